@@ -77,8 +77,8 @@ test-slow: $(STAMP) ## Run the slow tests of all tiers: exhaustive searches, pla
 thorough: $(STAMP) ## Thousands of scenes for the engine (SEED=1 picks them), more requests for the HTTP face
 	@echo "make thorough SEED=$(SEED)"
 	@$(PYTEST_PARALLEL) --timeout=1800 --hypothesis-profile=thorough --hypothesis-seed=$(SEED) \
-	  tests/engine/test_agreement.py
-	@UNMOOR_SCHEMA_EXAMPLES=25 $(PYTEST_PARALLEL) --timeout=1800 -m "not e2e" tests/sim/http/test_from_schemas.py
+	  tests/engine/binpacking/test_matches_reference.py
+	@UNMOOR_SCHEMA_EXAMPLES=25 $(PYTEST_PARALLEL) --timeout=1800 -m "not e2e" tests/sim/http/test_openapi_fuzz.py
 
 .PHONY: fmt
 fmt: $(STAMP) ## Format the code and mend what ruff can mend
@@ -125,7 +125,7 @@ screenshots: $(STAMP) ## Take the README's screenshots of a plan again (needs ch
 
 .PHONY: quiz
 quiz: $(STAMP) ## Ask four questions about five prepared clusters, and compare the answers with the keys
-	@$(PY) -m tests.quiz
+	@$(PY) -m tests.analysis.quiz
 
 .PHONY: bench
 bench: $(STAMP) ## Measure everything, or some of it (BENCH="sync watch")
@@ -152,7 +152,7 @@ endif
 
 .PHONY: e2e-aws
 e2e-aws: $(STAMP) controlplane ## Run `unmoor run --cloud aws` on that control plane and a fake AWS account
-	@$(PYTEST) -v -m e2e tests/aws/e2e
+	@$(PYTEST) -v -m e2e tests/cloud/aws/e2e
 
 ##@ Stages of .ci/run and make soak
 

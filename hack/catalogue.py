@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.cloud.ec2_specs import parse_description
+from unmoor.cloud.catalog.ec2_specs import parse_description
 
 TARGET = Path(__file__).parent.parent / "src/unmoor/cloud/data/ec2-types.json"
 SPOT_SHARE = {"a": 0.36, "b": 0.38, "c": 0.41}

@@ -19,20 +19,20 @@ from typing import NamedTuple
 
 import click
 
-from unmoor.app.metric_table import METRICS_BY_PREFIX
+from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import Effect
-from unmoor.model import crd_rules, crds
-from unmoor.model.base import JSON
+from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, UNUSED_KEYS, Setting
+from unmoor.model.core.meta import JSON
+from unmoor.model.crds import definitions, validation_rules
 from unmoor.model.kinds import KINDS
-from unmoor.model.settings import SETTINGS, STARTUP_KEYS, UNUSED_KEYS, Setting
-from unmoor.runtime.controller import WATCHED_KINDS
-from unmoor.sim.stored import PASSIVE_KINDS
+from unmoor.runtime.operator import WATCHED_KINDS
+from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path[:0] = [str(ROOT)]  # A script needs the repository root to import the ``hack`` package.
 
-from hack import cases, drawn_plan, drift, kinds, picture, plan_schema, reasons  # noqa: E402
+from hack import cases, demo_images, drift, kinds, plan_diagram, plan_schema, reasons  # noqa: E402
 from hack.markup import code, plain, table  # noqa: E402
 
 SRC = ROOT / "src/unmoor"
@@ -221,7 +221,7 @@ def rules_lines() -> Iterator[str]:
     An older object may violate a rule: the invalid field may stay unchanged while others are
     updated, and unmoor reports it and does not disrupt its nodes.
     """
-    for definition in crds.all_crds():
+    for definition in definitions.all_crds():
         kind = definition["spec"]["names"]["kind"]
         (version,) = definition["spec"]["versions"]
         rows = list(collect_rules(version["schema"]["openAPIV3Schema"], ""))
@@ -229,7 +229,7 @@ def rules_lines() -> Iterator[str]:
             yield from ("", f"## {kind}")
             yield from table(("field", "what is wrong, and the remedy"), rows)
     yield from ("", "## Judged by unmoor alone")
-    yield from table(("kind", "what", "why no rule says it"), crd_rules.CODE_ONLY_CHECKS)
+    yield from table(("kind", "what", "why no rule says it"), validation_rules.CODE_ONLY_CHECKS)
 
 
 def collect_rules(schema: JSON, path: str) -> Iterator[tuple[str, str]]:
@@ -294,9 +294,9 @@ def render_help(command: click.Command, parent: click.Context | None, name: str)
 
 PAGES = (
     Page("docs/reference/plan.schema.json", plan_schema.render_schema),
-    Page("docs/demo.svg", picture.render_demo),
-    Page("docs/shutdown.svg", picture.render_shutdowns),
-    Page("docs/engine.svg", drawn_plan.render_worked_example),
+    Page("docs/demo.svg", demo_images.render_demo),
+    Page("docs/shutdown.svg", demo_images.render_shutdowns),
+    Page("docs/engine.svg", plan_diagram.render_worked_example),
     make_page("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases.render_lines),
     *(
         make_page(f"docs/reference/{name}", title, f"src/unmoor/{source}", lines)
@@ -304,11 +304,16 @@ PAGES = (
             ("cli.md", "Command line", "app/cli/__init__.py", cli_lines),
             ("effects.md", "Effects", "lifecycle/effects.py", effects_lines),
             ("kinds.md", "Kinds", "model/kinds.py", kinds_lines),
-            ("metrics.md", "Metrics", "app/metric_table.py", metrics_lines),
-            ("drift.md", "What drifts", "model/drift_fields.py", lambda: drift.render_lines(table)),
+            ("metrics.md", "Metrics", "app/observability/metric_definitions.py", metrics_lines),
+            (
+                "drift.md",
+                "What drifts",
+                "model/karpenter/drift_fields.py",
+                lambda: drift.render_lines(table),
+            ),
             ("reasons.md", "Reasons", "policy/verdict.py", reasons_lines),
-            ("rules.md", "Rules", "model/crd_rules.py", rules_lines),
-            ("settings.md", "Settings", "model/settings.py", settings_lines),
+            ("rules.md", "Rules", "model/crds/validation_rules.py", rules_lines),
+            ("settings.md", "Settings", "model/config/settings.py", settings_lines),
         )
     ),
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from hack.drift_examples import ACCOUNT, EXAMPLES, LABELS, Example
-from unmoor.model.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, DriftField
+from unmoor.model.karpenter.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, DriftField
 
 Table = Callable[[tuple[str, ...], Iterable[tuple[str, ...]]], Iterator[str]]
 

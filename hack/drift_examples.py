@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from unmoor.model.drift_fields import NODE_TEMPLATE, PROVISIONER
+from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER
 
 ACCOUNT = {
     "images": "ami-1 family=AL2 team=shop\nami-2 family=AL2023 team=web",

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from hack.openapi_fields import GROUP_VERSION_KIND, REF, fetch
-from tests.controlplane import ControlPlane
-from unmoor.sim.stored import SERVED_KINDS
+from tests.support.controlplane import ControlPlane
+from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 
 TARGET = Path(__file__).parent.parent / "src" / "unmoor" / "sim" / "data" / "openapi.json"
 EXTRA_KINDS = {

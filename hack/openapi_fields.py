@@ -13,8 +13,8 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from tests import controlplane
-from tests.controlplane import ControlPlane
+from tests.support import controlplane
+from tests.support.controlplane import ControlPlane
 from unmoor.model.kinds import KINDS
 
 TARGET = Path(__file__).parent.parent / "tests" / "model" / "data" / "openapi-fields.json"

@@ -4,11 +4,11 @@ import json
 
 import msgspec
 
-from unmoor.lifecycle.planning.document import PlanDocument
+from unmoor.analysis.plan.schema import PlanDocument
 
 HEAD = {
     "$schema": "https://json-schema.org/draft/2020-12/schema",
-    "$comment": "Generated from lifecycle/planning/document.py. Do not edit: `make docs`.",
+    "$comment": "Generated from analysis/plan/schema.py. Do not edit: `make docs`.",
 }
 
 

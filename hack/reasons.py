@@ -14,7 +14,7 @@ from typing import NamedTuple
 from unmoor.policy.verdict import Reason
 
 SRC = Path(__file__).resolve().parents[1] / "src/unmoor"
-SCANNED_PACKAGES = ("policy", "lifecycle")
+SCANNED_PACKAGES = ("policy", "lifecycle", "analysis")
 
 
 class ReasonRow(NamedTuple):
@@ -65,7 +65,7 @@ def collect_usages() -> dict[str, list[tuple[str, str]]]:
 @functools.cache
 def list_functions() -> tuple[tuple[Path, ast.FunctionDef], ...]:
     paths = sorted(path for package in SCANNED_PACKAGES for path in (SRC / package).rglob("*.py"))
-    paths = [path for path in paths if path.parent.name != "explaining"]  # Only repeats reasons.
+    paths = [path for path in paths if path.parent.name != "explain"]  # Only repeats reasons.
     bodies = [(path, ast.parse(path.read_text()).body) for path in paths]
     return tuple(
         (p, node) for p, body in bodies for node in body if isinstance(node, ast.FunctionDef)

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from hack import sketch
 from hack.sketch import Node, Pool, Sketch, Workload
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON
-from unmoor.sim.clusters import bodies
+from unmoor.model.core.meta import JSON
+from unmoor.sim.clusters import objects
 
 PATH = Path(__file__).resolve().parents[1] / "examples/sample-cluster.json.gz"
 SEED = 7
@@ -37,12 +37,12 @@ def dedicated_taints(pool: str) -> tuple[JSON, ...]:
 
 def zone_spread(app: str) -> JSON:
     constraint = {"maxSkew": 2, "topologyKey": names.ZONE, "whenUnsatisfiable": "DoNotSchedule"}
-    selector = bodies.selector({"app": app})
+    selector = objects.selector({"app": app})
     return {"topologySpreadConstraints": [constraint | {"labelSelector": selector}]}
 
 
 def host_anti_affinity(app: str) -> JSON:
-    term = {"topologyKey": names.HOSTNAME, "labelSelector": bodies.selector({"app": app})}
+    term = {"topologyKey": names.HOSTNAME, "labelSelector": objects.selector({"app": app})}
     required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
     return {"affinity": {"podAntiAffinity": required}}
 
@@ -159,7 +159,7 @@ def build_cluster(rng: Random) -> Sketch:
             allocatable = sketch.TYPES[node.type].allocatable
             free[name] = (
                 allocatable["cpu"] - sum(daemon.cpu for daemon in DAEMONS.values()),
-                allocatable["memory"] // bodies.MIB
+                allocatable["memory"] // objects.MIB
                 - sum(daemon.memory for daemon in DAEMONS.values()),
             )
     workloads = dict(DAEMONS)
@@ -190,7 +190,7 @@ def build_history(rng: Random) -> Iterator[JSON]:
             "reason": reason,
             "summary": ", ".join(nodes),
             "nodes": [
-                {"name": node, "uid": bodies.stable_uid(kinds.NODES, node)} for node in nodes
+                {"name": node, "uid": objects.stable_uid(kinds.NODES, node)} for node in nodes
             ],
             "savingPerHour": saving,
             "movedPods": pods,

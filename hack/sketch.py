@@ -11,17 +11,17 @@ from typing import Any, Literal
 
 import msgspec
 
-from unmoor.app.survey import v1
-from unmoor.app.survey.inventory import INPUT_KINDS
-from unmoor.cloud import catalogue
-from unmoor.model import kinds, names, resources, settings
-from unmoor.model.base import JSON
+from unmoor.app.snapshot.types import INPUT_KINDS
+from unmoor.cloud.catalog import instance_types
+from unmoor.model import karpenter_v1, kinds, names, resources
+from unmoor.model.config import settings
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
-from unmoor.model.snapshot import OperatorIdentity
-from unmoor.policy import made_from
-from unmoor.runtime.store import Store
-from unmoor.sim.clusters import bodies
+from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy.drift.static import build_hash_annotations
+from unmoor.runtime.cache.store import Store
+from unmoor.sim.clusters import objects
 from unmoor.sim.clusters.nodes import DEFAULT_VOLUME_LIMIT, DRIVER, KUBELET_VERSION, POOL
 
 TAKEN_AT = datetime(2026, 3, 10, 14, 0, tzinfo=UTC)
@@ -29,7 +29,7 @@ TAKEN_AT = datetime(2026, 3, 10, 14, 0, tzinfo=UTC)
 CLUSTER = "shop-prod"
 REGION = "us-east-1"
 IMAGE = "ami-0a1b2c3d4e5f60718"
-TYPES = {instance_type.name: instance_type for instance_type in catalogue.ec2_types()}
+TYPES = {instance_type.name: instance_type for instance_type in instance_types.ec2_types()}
 NAME_LETTERS = "bcdfghjklmnpqrstvwxz2456789"
 NODE_CLASS = {"group": names.AWS_GROUP, "kind": "EC2NodeClass", "name": "default"}
 DISK: JSON = {"accessModes": ["ReadWriteOnce"], "storageClassName": "gp3"}
@@ -112,7 +112,7 @@ def suffix(seed: str, length: int, letters: str = NAME_LETTERS) -> str:
 
 def make_object(resource: Resource[Any], key: str, spec: JSON | None = None, **meta: Any) -> JSON:
     namespace, _, name = key.rpartition("/")
-    _, body = bodies.stored_object(resource, name, spec, namespace)
+    _, body = objects.stored_object(resource, name, spec, namespace)
     body["metadata"] |= {field: value for field, value in meta.items() if value}
     return body
 
@@ -162,20 +162,20 @@ def _template(*, is_v1: bool) -> JSON:
         spec |= {"amiSelectorTerms": [{"id": IMAGE}], "role": f"{CLUSTER}-node"}
     else:
         spec |= dict.fromkeys(selectors, tags) | {"amiSelector": {"aws-ids": IMAGE}}
-    amd64 = bodies.expression(names.ARCH, "In", "amd64")
+    amd64 = objects.expression(names.ARCH, "In", "amd64")
     status = {
         "amis": [{"id": IMAGE, "name": "shop-node-2026-02", "requirements": [amd64]}],
         "subnets": [{"id": _id("subnet", zone), "zone": REGION + zone} for zone in "abc"],
         "securityGroups": [{"id": _id("sg", CLUSTER), "name": f"{CLUSTER}-node"}],
     }
-    resource = v1.NODE_CLASSES if is_v1 else kinds.NODE_TEMPLATES
+    resource = karpenter_v1.NODE_CLASSES if is_v1 else kinds.NODE_TEMPLATES
     return make_object(resource, "default", spec) | {"status": status}
 
 
 def _launch_spec(pool: Pool) -> JSON:
     requirements = [
-        bodies.expression(names.INSTANCE_TYPE, "In", *pool.types),
-        bodies.expression(names.CAPACITY_TYPE, "In", pool.capacity_type),
+        objects.expression(names.INSTANCE_TYPE, "In", *pool.types),
+        objects.expression(names.CAPACITY_TYPE, "In", pool.capacity_type),
     ]
     return {"requirements": requirements, "taints": pool.taints}
 
@@ -184,7 +184,7 @@ def _node_pool(name: str, pool: Pool) -> tuple[JSON, dict[str, str]]:
     """Return the NodePool and the annotations of its NodeClaims."""
     spec = _launch_spec(pool) | {"nodeClassRef": NODE_CLASS, "expireAfter": "720h"}
     template = {"metadata": {"labels": {POOL: name}}, "spec": spec}
-    return make_object(v1.NODE_POOLS, name, {"template": template} | pool.spec), {}
+    return make_object(karpenter_v1.NODE_POOLS, name, {"template": template} | pool.spec), {}
 
 
 def _provisioner(name: str, pool: Pool, template: JSON) -> tuple[JSON, dict[str, str]]:
@@ -193,9 +193,7 @@ def _provisioner(name: str, pool: Pool, template: JSON) -> tuple[JSON, dict[str,
     body = make_object(kinds.PROVISIONERS, name, spec | pool.spec)
     store = Store(settings.DEFAULTS, OperatorIdentity(CLUSTER, "aws"))
     store.put(kinds.NODE_TEMPLATES, msgspec.convert(template, kinds.NODE_TEMPLATES.type))
-    drift_hashes = made_from.build_hash_annotations(
-        store, msgspec.convert(body, kinds.PROVISIONERS.type)
-    )
+    drift_hashes = build_hash_annotations(store, msgspec.convert(body, kinds.PROVISIONERS.type))
     hashed = {names.PROVISIONER_HASH: drift_hashes[names.PROVISIONER_HASH]}
     body["metadata"]["annotations"] = pool.annotations | hashed
     return body, drift_hashes | {names.MANAGED_BY: CLUSTER, names.LAUNCH_ATTEMPT: "1"}
@@ -232,7 +230,7 @@ def _claim(node: Node, body: JSON, pool: JSON, annotations: dict[str, str]) -> J
     meta, created_at = body["metadata"], ago(days=node.days)
     status = {key: body["status"][key] for key in ("capacity", "allocatable")}
     status |= {"nodeName": meta["name"], "providerID": body["spec"]["providerID"]}
-    is_v1 = pool["kind"] == v1.NODE_POOLS.kind
+    is_v1 = pool["kind"] == karpenter_v1.NODE_POOLS.kind
     stages = (
         "Machine" * (not is_v1) + stage for stage in ("Launched", "Registered", "Initialized")
     )
@@ -247,16 +245,16 @@ def _claim(node: Node, body: JSON, pool: JSON, annotations: dict[str, str]) -> J
         status["conditions"] += _true_conditions(emptied, "MachineEmpty") if emptied else []
     node_only_labels = {names.HOSTNAME, names.REGISTERED, names.INITIALIZED}
     claim = make_object(
-        v1.NODE_CLAIMS if is_v1 else kinds.MACHINES,
+        karpenter_v1.NODE_CLAIMS if is_v1 else kinds.MACHINES,
         machine_name(node.pool, meta["name"]),
         spec,
         creationTimestamp=created_at,
         labels={key: value for key, value in meta["labels"].items() if key not in node_only_labels},
         annotations=annotations,
         finalizers=[names.TERMINATION_FINALIZER],
-        ownerReferences=[bodies.owner_reference(pool, is_controller=False)],
+        ownerReferences=[objects.owner_reference(pool, is_controller=False)],
     )
-    meta["ownerReferences"] = [bodies.owner_reference(claim, is_controller=False)]
+    meta["ownerReferences"] = [objects.owner_reference(claim, is_controller=False)]
     meta["finalizers"] = [names.TERMINATION_FINALIZER]
     return claim | {"status": status}
 
@@ -275,7 +273,7 @@ def _workload(sketch: Sketch, key: str, workload: Workload) -> Iterator[JSON]:
     owners = _owners(key, workload.kind, template, len(nodes))
     yield from owners
     meta = template["metadata"] | {
-        "ownerReferences": list(map(bodies.owner_reference, owners[-1:]))
+        "ownerReferences": list(map(objects.owner_reference, owners[-1:]))
     }
     for number, node in enumerate(nodes):
         name, spec = app, template["spec"]
@@ -286,10 +284,12 @@ def _workload(sketch: Sketch, key: str, workload: Workload) -> Iterator[JSON]:
             yield from _volume(namespace, f"data-{name}", REGION + sketch.nodes[node].zone)
         elif owners:
             name = f"{owners[-1]['metadata']['name']}-{suffix(f'{key}{number}', 5)}"
-        text = msgspec.json.encode(bodies.pod(name, namespace, spec, node=node, **meta)[1]).decode()
+        text = msgspec.json.encode(
+            objects.pod(name, namespace, spec, node=node, **meta)[1]
+        ).decode()
         started = ago(days=sketch.nodes[node].days, minutes=-2)
         yield msgspec.json.decode(
-            text.replace(bodies.CREATED_AT, started).replace(bodies.STARTED_AT, started)
+            text.replace(objects.CREATED_AT, started).replace(objects.STARTED_AT, started)
         )
     if workload.pdb:
         yield make_pdb(key, workload.pdb, len(nodes))
@@ -297,7 +297,7 @@ def _workload(sketch: Sketch, key: str, workload: Workload) -> Iterator[JSON]:
 
 def _pod_template(sketch: Sketch, key: str, workload: Workload) -> JSON:
     app, image = key.partition("/")[2], f"registry.example/{key}:1"
-    main = bodies.container(app, cpu_milli=workload.cpu, memory_mib=workload.memory, image=image)
+    main = objects.container(app, cpu_milli=workload.cpu, memory_mib=workload.memory, image=image)
     spec: JSON = {"containers": [main]}
     if workload.pool:
         spec["nodeSelector"] = {POOL: workload.pool}
@@ -313,7 +313,7 @@ def _pod_template(sketch: Sketch, key: str, workload: Workload) -> JSON:
 def _owners(key: str, kind: str, template: JSON, count: int) -> list[JSON]:
     """Return the pods' owner chain; the last one is their controller."""
     labels = template["metadata"]["labels"]
-    spec: JSON = {"selector": bodies.selector(labels), "template": template}
+    spec: JSON = {"selector": objects.selector(labels), "template": template}
     if kind == "Pod":
         return []
     if kind == "DaemonSet":
@@ -327,7 +327,7 @@ def _owners(key: str, kind: str, template: JSON, count: int) -> list[JSON]:
         spec["volumeClaimTemplates"] = [{"metadata": {"name": "data"}, "spec": CLAIM}]
         return [make_object(kinds.STATEFUL_SETS, key, spec) | ready]
     deployment = make_object(kinds.DEPLOYMENTS, key, spec) | ready
-    meta = {"labels": labels, "ownerReferences": [bodies.owner_reference(deployment)]}
+    meta = {"labels": labels, "ownerReferences": [objects.owner_reference(deployment)]}
     return [
         deployment,
         make_object(kinds.REPLICA_SETS, f"{key}-{suffix(key, 9)}", spec, **meta) | ready,
@@ -344,15 +344,15 @@ def make_pdb(key: str, spec: dict[str, int], pods: int) -> JSON:
         "desiredHealthy": desired,
         "disruptionsAllowed": max(0, pods - desired),
     }
-    selector = bodies.selector({"app": key.partition("/")[2]})
+    selector = objects.selector({"app": key.partition("/")[2]})
     return make_object(kinds.PDBS, key, {"selector": selector, **spec}, generation=1) | {
         "status": status
     }
 
 
 def _volume(namespace: str, claim: str, zone: str) -> Iterator[JSON]:
-    uid = bodies.stable_uid(kinds.CLAIMS, claim, namespace)
-    term = {"matchExpressions": [bodies.expression(names.ZONE, "In", zone)]}
+    uid = objects.stable_uid(kinds.CLAIMS, claim, namespace)
+    term = {"matchExpressions": [objects.expression(names.ZONE, "In", zone)]}
     volume = DISK | {
         "capacity": CLAIM["resources"]["requests"],
         "claimRef": {"namespace": namespace, "name": claim, "uid": uid},

@@ -7,7 +7,7 @@ import pytest
 import structlog
 from hypothesis import settings
 
-from tests import tiers, tools
+from tests.support import tiers, tools
 
 # Tests create little garbage, and collecting at the default thresholds costs a third of the CPU
 # time.
@@ -23,7 +23,15 @@ settings.register_profile("gate", derandomize=True, deadline=None)
 settings.register_profile(THOROUGH, max_examples=4000, deadline=None, print_blob=True)
 settings.load_profile("gate")
 
-pytest.register_assert_rewrite("tests.builders")
+pytest.register_assert_rewrite(
+    "tests.support.builders",
+    "tests.support.app",
+    "tests.support.e2e",
+    "tests.support.engine",
+    "tests.support.lifecycle",
+    "tests.support.policy",
+    "tests.support.runtime",
+)
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m looks at the marks

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests import ports
+from tests.support import ports
 
 OTHER = """
 import os

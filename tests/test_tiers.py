@@ -6,7 +6,7 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from tests import tiers
+from tests.support import tiers
 
 TESTS = Path(__file__).parent
 MAKEFILE = (TESTS.parent / "Makefile").read_text()
@@ -59,9 +59,9 @@ def test_the_table_lists_existing_tests_once_under_known_stages():
         ("new/test_new.py::test_new", {"slow"}, "ci_slow"),
         ("new/test_new.py::test_new", {"slow", "e2e"}, "ci_e2e"),
         ("bench/test_new.py::test_new", {"bench"}, "bench"),
-        ("plans/test_plans_are_legal.py::test_new", set(), "ci_slow"),
-        ("plans/test_plans_are_legal.py::test_new", {"e2e"}, "ci_e2e"),
-        ("plans/test_plans_are_legal.py::test_sample_cluster_plan_is_valid", set(), "quick"),
+        ("analysis/plan/test_plan_validity.py::test_new", set(), "ci_slow"),
+        ("analysis/plan/test_plan_validity.py::test_new", {"e2e"}, "ci_e2e"),
+        ("analysis/plan/test_plan_validity.py::test_sample_cluster_plan_is_valid", set(), "quick"),
         ("chaos/e2e/test_new.py::test_new", {"e2e"}, "soak_e2e"),
     ],
 )

@@ -7,11 +7,11 @@ from typing import Any
 import yaml
 from click.testing import CliRunner
 
-from unmoor.app import price_books
+from unmoor.app import pricing
 from unmoor.app.cli import main
 from unmoor.app.cli.run import CLUSTER_NAME_PLACEHOLDER, run
 from unmoor.cloud.aws.infra import build_template
-from unmoor.model.settings import SETTINGS
+from unmoor.model.config.settings import SETTINGS
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAME = "prices"
@@ -41,7 +41,7 @@ def test_price_example_is_mounted_at_configured_path(tmp_path: Path) -> None:
     assert path == f"{mount['mountPath']}/{file}"
 
     (tmp_path / file).write_text(text)
-    catalog, warning = price_books.load_catalog(str(tmp_path / file))
+    catalog, warning = pricing.load_catalog(str(tmp_path / file))
     assert warning == ""
     offerings = catalog.types_by_name["c6a.large"].offerings
     prices = {

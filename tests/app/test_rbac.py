@@ -1,46 +1,23 @@
 """``deploy/rbac.yaml`` grants every request that the controller makes."""
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
-from tests.app import loopback
-from tests.app.loopback import LoopbackCluster
-from tests.app.test_run import run_controller
-from unmoor.model.base import Ref
+from tests.support.app import loopback_cluster
+from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.app.rbac import DEPLOY, is_allowed, read_rules
+from tests.support.app.run import run_controller
+from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import KINDS
-from unmoor.runtime.controller import WATCHED_KINDS
+from unmoor.runtime.operator import WATCHED_KINDS
 from unmoor.sim.http import RequestInfo
 
-DEPLOY = Path(__file__).parents[2] / "deploy"
 NAMESPACES = {"ConfigMap": "karpenter", "Lease": "kube-node-lease"}
 """The namespaces of kinds that are not watched cluster-wide."""
-
-
-def read_rules(*files: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yield each rule with its namespace, or "" if it is cluster-wide."""
-    for file in files:
-        for document in yaml.safe_load_all((DEPLOY / file).read_text()):
-            if document["kind"] in {"ClusterRole", "Role"}:
-                for rule in document["rules"]:
-                    yield document["metadata"].get("namespace", ""), rule
-
-
-def is_allowed(request: RequestInfo, *files: str) -> bool:
-    for namespace, rule in read_rules(*files):
-        names = rule.get("resourceNames", [])
-        if (
-            namespace in {"", request.namespace}
-            and request.group in rule["apiGroups"]
-            and request.resource in rule["resources"]
-            and request.verb in rule["verbs"]
-            and (not names or request.name in names)
-        ):
-            return True
-    return False
 
 
 def is_simulated(request: RequestInfo) -> bool:
@@ -50,7 +27,7 @@ def is_simulated(request: RequestInfo) -> bool:
 
 @pytest.fixture
 async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
-    async with loopback.serve_cluster(tmp_path) as served:
+    async with loopback_cluster.serve_cluster(tmp_path) as served:
         await served.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
         yield served
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.bench.consolidation import BENCHMARKS
-from tests.bench.measuring import ROOT, BenchSize, Figure
+from tests.bench.harness import ROOT, BenchSize, Figure
 
 RESULTS_FILE = ROOT / ".benchmarks" / "measured.json"
 """The latest results, by benchmark."""

@@ -8,21 +8,21 @@ from collections.abc import Iterator
 from statistics import median
 from typing import Any
 
-from tests.bench.gauges import Stopwatch, cpu_s, memory_mb
-from tests.bench.measuring import Benchmark, BenchSize, Figure
-from tests.host.agents import AgentHost, embedded_agent_host
-from tests.host.rig import until
+from tests.bench.harness import Benchmark, BenchSize, Figure
+from tests.bench.instruments import Stopwatch, cpu_s, memory_mb
+from tests.support.host.agent import AgentHost, embedded_agent_host
+from tests.support.host.logind import until
 from unmoor.app.agent.process import AgentTelemetry
-from unmoor.app.cluster import connect
+from unmoor.app.connect import connect
 from unmoor.host.state_file import StateFile
+from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
-from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.config import Config
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ObjectChange
-from unmoor.runtime.shutdown_api import ApiNode
-from unmoor.runtime.shutdown_driver import ShutdownDriver
-from unmoor.runtime.shutdown_ports import ShutdownPorts
+from unmoor.runtime.shutdown.api_node import ApiNode
+from unmoor.runtime.shutdown.driver import ShutdownDriver
+from unmoor.runtime.shutdown.ports import ShutdownPorts
 
 COUNT, ROUNDS = 250, 3
 

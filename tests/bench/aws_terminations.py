@@ -7,21 +7,21 @@ import sys
 from collections import Counter
 from random import Random
 
-from tests.aws import fake
-from tests.bench.embedded import wall
-from tests.bench.measuring import ROOT, Benchmark, Figure
-from unmoor.app import loading
+from tests.bench.embedded_server import wall
+from tests.bench.harness import ROOT, Benchmark, Figure
+from tests.support.aws import fake
+from unmoor.app.manifests import seed
 from unmoor.cloud import plugins
 from unmoor.cloud.aws import tags
 from unmoor.model import kinds, names
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
-from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.reconcilers import RECONCILERS
+from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.runtime.reconcile.registry import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
-from unmoor.sim import manifests
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
-from unmoor.sim.direct import DirectApi
+from unmoor.sim.apiserver.client import DirectApi
 
 CLUSTER = "bench"
 ZONE = "us-east-1a"
@@ -31,10 +31,10 @@ POLL_S = 0.2
 
 async def terminate_all(instance_ids):
     clock, server = SystemClock(), ApiServer(wall, seed=1, features=LENIENT_ALL_KINDS)
-    await loading.seed_cluster(server, [manifests.provisioner("default")], cluster=CLUSTER)
+    await seed.seed_cluster(server, [fixtures.provisioner("default")], cluster=CLUSTER)
     api = DirectApi(server)
     for instance_id in instance_ids:
-        ref, body = manifests.machine(instance_id, "default", cluster=CLUSTER, types=("m5.large",))
+        ref, body = fixtures.machine(instance_id, "default", cluster=CLUSTER, types=("m5.large",))
         body["metadata"]["finalizers"] = [names.TERMINATION_FINALIZER]
         await api.create(ref, body)
         status = {"providerID": f"aws:///{ZONE}/{instance_id}"}

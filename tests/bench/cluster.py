@@ -15,11 +15,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from tests import builders
 from tests.bench.pods import JsonTemplate, encode_values, pod_template, stable_hash
+from tests.support import builders
 from unmoor.model import names
-from unmoor.model.base import JSON, ObjectMeta, OwnerReference
 from unmoor.model.cluster import Instance, InstanceSpec, InstanceStatus, Lease, LeaseSpec
+from unmoor.model.core.meta import JSON, ObjectMeta, OwnerReference
 from unmoor.model.kinds import (
     INSTANCES,
     JOBS,

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import agent, aws_terminations, catalogue, engine, interruption, zone
-from tests.bench.measuring import GIB, Benchmark, BenchSize, Figure, run_client
+from tests.bench import agent, aws_terminations, catalog, engine, interruption, zone_outage
+from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
 
 CLUSTERS = (100, 300, 1_000)
 STRATEGIES = {"ours": "our way", "plain": "the page's plain way"}
@@ -30,7 +30,7 @@ KARPENTER_USD_PER_H, KARPENTER_EVICTIONS, KARPENTER_BOUND_USD_PER_H = 22.32, 606
 def run_disruption_pass(size: BenchSize) -> dict[str, Any]:
     """Measure a realistic cluster with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return run_client("tests.bench.looking", *sizes, limit_s=LONG_LIMIT_S)
+    return run_client("tests.bench.disruption_pass", *sizes, limit_s=LONG_LIMIT_S)
 
 
 def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -66,7 +66,7 @@ def run_convergence(size: BenchSize) -> dict[str, Any]:
     node_counts = [nodes for nodes in CLUSTERS if nodes <= size.nodes]
     return {
         str(nodes): run_client(
-            "tests.bench.converging", "--nodes", str(nodes), "--pods", "0", limit_s=LONG_LIMIT_S
+            "tests.bench.convergence", "--nodes", str(nodes), "--pods", "0", limit_s=LONG_LIMIT_S
         )
         for nodes in node_counts
     }
@@ -106,13 +106,13 @@ def run_end_to_end(size: BenchSize) -> dict[str, Any]:
     results: dict[str, Any] = {}
     for nodes in (count for count in CLUSTERS if count <= size.nodes):
         strategies = [*STRATEGIES] if nodes < max(CLUSTERS) else ["ours"]
-        args = ("tests.bench.living", "--nodes", str(nodes), "--minutes", MINUTES[-1], "--way")
+        args = ("tests.bench.end_to_end", "--nodes", str(nodes), "--minutes", MINUTES[-1], "--way")
         results[str(nodes)] = {
             strategy: run_client(*args, strategy, limit_s=LONG_LIMIT_S) for strategy in strategies
         }
     if results:
         recorded_args = (
-            "tests.bench.living",
+            "tests.bench.end_to_end",
             "--recorded",
             "--at-once",
             "--minutes",
@@ -199,7 +199,7 @@ def _end_to_end_figures(nodes: int, strategy: str, measured: dict[str, Any]) -> 
 def run_churn(size: BenchSize) -> dict[str, Any]:
     """One run, with a row for each minute."""
     args = ("--nodes", str(min(size.nodes, CHURN_NODES)), "--minutes", str(CHURN_MINUTES))
-    return run_client("tests.bench.churning", *args, limit_s=LONG_LIMIT_S)
+    return run_client("tests.bench.churn", *args, limit_s=LONG_LIMIT_S)
 
 
 def read_churn(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -307,9 +307,9 @@ BENCHMARKS = (
         run_planning,
         read_planning,
     ),
-    zone.BENCHMARK,
+    zone_outage.BENCHMARK,
     interruption.BENCHMARK,
     aws_terminations.BENCHMARK,
-    catalogue.BENCHMARK,
+    catalog.BENCHMARK,
 )
 """All benchmarks, in the order of docs/performance.md."""

@@ -7,8 +7,8 @@ from math import log
 from statistics import linear_regression
 from typing import Any, NamedTuple
 
-from tests.bench import measuring
-from tests.bench.measuring import GIB, Benchmark, BenchSize, Figure, run_client
+from tests.bench import harness
+from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
 
 GROWTH_DIVISORS = (100, 30, 10, 3, 1)
 """Each cluster has twice the design node count, divided by one of these."""
@@ -44,7 +44,7 @@ STEPS = (
 def run_engine_pass(size: BenchSize) -> dict[str, Any]:
     """Simulate each node of a realistic cluster with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return run_client("tests.bench.passes", *sizes)
+    return run_client("tests.bench.removal_pass", *sizes)
 
 
 def read_engine_pass(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -70,7 +70,7 @@ def read_engine_pass(raw: dict[str, Any]) -> Iterator[Figure]:
 def run_engine_changed(size: BenchSize) -> dict[str, Any]:
     """Measure incremental updates of a realistic cluster with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return run_client("tests.bench.changed", *sizes)
+    return run_client("tests.bench.incremental_update", *sizes)
 
 
 def read_engine_changed(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -101,7 +101,7 @@ def read_engine_growth(raw: dict[str, Any]) -> Iterator[Figure]:
 
 
 BENCHMARKS = (
-    *measuring.BENCHMARKS,
+    *harness.BENCHMARKS,
     Benchmark(
         "engine-pass",
         "Would its pods fit elsewhere? Asked of every node",

@@ -11,12 +11,12 @@ from __future__ import annotations
 import gc
 from typing import Any
 
-from tests.bench.changed import measure_updates
-from tests.bench.gauges import Stopwatch, print_measured
-from tests.bench.passes import build_store, measure_pass
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.engine.bulk.whatif import RemovalSimulator
-from unmoor.engine.scenery import ClusterStateBuilder
+from tests.bench.incremental_update import measure_updates
+from tests.bench.instruments import Stopwatch, print_measured
+from tests.bench.removal_pass import build_store, measure_pass
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.engine.removal.simulator import RemovalSimulator
+from unmoor.engine.snapshot.builder import ClusterStateBuilder
 
 SAMPLE = 100
 

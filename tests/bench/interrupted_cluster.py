@@ -8,16 +8,16 @@ import gc
 import json
 import sys
 
-from tests.bench.converging import build_mix
-from tests.bench.embedded import wall
-from tests.bench.living import build_instance
-from unmoor.app import loading
-from unmoor.cloud.catalogue import ec2_types
+from tests.bench.convergence import build_mix
+from tests.bench.embedded_server import wall
+from tests.bench.end_to_end import build_instance
+from unmoor.app.manifests import seed
+from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
-from unmoor.sim import manifests
+from unmoor.sim import fixtures
 from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
 from unmoor.sim.clusters import generator
-from unmoor.sim.clusters.mix import ClusterProfile
+from unmoor.sim.clusters.profile import ClusterProfile
 from unmoor.sim.http import HttpApiServer
 
 SPARE = "spare"
@@ -27,12 +27,12 @@ WARNED = 6
 
 def _pod_needing_new_node(index, node):
     """A pod on ``node`` that fits no existing node, nor the replacement of another such pod."""
-    spec = manifests.pod_spec(nodeName=node, nodeSelector={names.PROVISIONER_NAME: SPARE})
+    spec = fixtures.pod_spec(nodeName=node, nodeSelector={names.PROVISIONER_NAME: SPARE})
     spec["tolerations"] = [{"key": SPARE, "operator": "Exists"}]
     spec["containers"][0]["ports"] = [{"containerPort": 80, "hostPort": 18080}]
     name = f"warned-{index}"
     owner = {"apiVersion": "v1", "kind": "Custom", "name": name, "uid": name, "controller": True}
-    return manifests.bare_pod(name, "default", spec, ownerReferences=[owner])
+    return fixtures.bare_pod(name, "default", spec, ownerReferences=[owner])
 
 
 async def serve(scenario, nodes, pods):
@@ -54,10 +54,10 @@ async def serve(scenario, nodes, pods):
     bodies = [body for ref, body in objects if ref.kind == kinds.NODES.kind and ref.name in managed]
     instances = [body["metadata"]["name"] for body in bodies]
     objects += [build_instance(body, mix.cluster) for body in bodies]
-    objects.append(manifests.provisioner(SPARE, taints=[{"key": SPARE, "effect": "NoSchedule"}]))
+    objects.append(fixtures.provisioner(SPARE, taints=[{"key": SPARE, "effect": "NoSchedule"}]))
     objects += [_pod_needing_new_node(index, node) for index, node in enumerate(instances[:WARNED])]
     server = ApiServer(wall, seed=1, features=LENIENT_ALL_KINDS)
-    await loading.seed_cluster(server, objects, cluster=mix.cluster)
+    await seed.seed_cluster(server, objects, cluster=mix.cluster)
     del objects, bodies
     gc.freeze()
     gc.enable()

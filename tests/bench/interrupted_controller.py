@@ -10,32 +10,32 @@ from pathlib import Path
 
 import msgspec
 
-from tests.aws import events
-from tests.bench.gauges import Stopwatch, memory_mb
+from tests.bench.disruption_pass import RejectingSimulation
+from tests.bench.instruments import Stopwatch, memory_mb
 from tests.bench.interrupted_cluster import SPARE, WARNED
-from tests.bench.looking import RejectingSimulation
-from unmoor.app import logs
-from unmoor.app.collecting import pause_gc_until_synced
-from unmoor.app.metrics import Metrics
+from tests.support.aws import events
+from unmoor.app.observability.logging import LogObserver, configure_logging
+from unmoor.app.observability.metrics import Metrics
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.interruptions import AwsInterruptions
-from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.kube.access import RestConfig
-from unmoor.kube.auth import Secret, TokenAuth
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
-from unmoor.lifecycle import on_sale
+from unmoor.kube.rest_config import RestConfig
+from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.effects import Acknowledge, Delete
 from unmoor.lifecycle.step import Step
-from unmoor.model import kinds, settings
-from unmoor.model.aws_settings import AWSSettings
-from unmoor.policy import methods
-from unmoor.policy.look import DisruptionContext
-from unmoor.policy.simulation import SimulationCache
+from unmoor.model import kinds
+from unmoor.model.config import settings
+from unmoor.model.config.settings import AWSSettings
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.policy.methods import registry as methods_registry
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
-from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.garbage_rests import GcTuner
-from unmoor.runtime.reconcilers import RECONCILERS
+from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
+from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.runtime.reconcile.registry import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 
 POLL_S = 0.05
@@ -77,10 +77,12 @@ class StepObserver:
         ctx = DisruptionContext(view, moment, simulator)
         if ctx.simulation is not None:
             ctx.__dict__["simulation"] = RejectingSimulation(ctx.simulation)
-            methods.propose(ctx)
+            methods_registry.propose(ctx)
         self.pass_s = max(self.pass_s, watch.wall_s)
         return Step(
-            effects=on_sale.cloud_queries_due(view, moment), memory=simulator, wake_at=moment.mono
+            effects=live_reads.cloud_queries_due(view, moment),
+            memory=simulator,
+            wake_at=moment.mono,
         )
 
 
@@ -121,7 +123,7 @@ def _assemble(api, aws, cluster, observed):
         interruptions=AwsInterruptions(aws),
         jitter=random.Random(1).random,
     )
-    observers = (logs.LogObserver(clock), Metrics(clock), observed)
+    observers = (LogObserver(clock), Metrics(clock), observed)
     return Operator(ports, OperatorOptions(lease=None, cluster=cluster), observers=observers)
 
 
@@ -179,5 +181,5 @@ def _has_started(observed, machines):
 
 if __name__ == "__main__":
     with Path(os.devnull).open("w") as nowhere:
-        logs.configure_logging(level="info", log_format="json", stream=nowhere)
+        configure_logging(level="info", log_format="json", stream=nowhere)
         print(json.dumps(asyncio.run(measure(*sys.argv[1:], json.loads(sys.stdin.read())))))

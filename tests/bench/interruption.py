@@ -11,9 +11,9 @@ import threading
 import time
 from itertools import count, islice
 
-from tests.aws import events, fake
-from tests.bench.gauges import percentile
-from tests.bench.measuring import GIB, ROOT, Benchmark, Figure, start_server
+from tests.bench.harness import GIB, ROOT, Benchmark, Figure, start_server
+from tests.bench.instruments import percentile
+from tests.support.aws import events, fake
 
 QUEUE = "interruptions"
 FLOODED_NODES = 1_000

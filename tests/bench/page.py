@@ -13,7 +13,7 @@ from typing import Any
 
 from tests.bench.__main__ import RESULTS_FILE, format_figure
 from tests.bench.consolidation import BENCHMARKS
-from tests.bench.measuring import ROOT, Figure
+from tests.bench.harness import ROOT, Figure
 
 PAGE = ROOT / "docs/performance.md"
 PARTS_SHOWN = 10
@@ -37,7 +37,7 @@ two milliseconds is late by.
 KARPENTER_NOTE = """
 The peer is the scheduler of Karpenter (kubernetes-sigs/karpenter, its core as of v1.14), in Go. It
 was measured once, on two cores of such a machine, and `make bench` does not measure it again: its
-figures are constants in `tests/bench/measuring.py`. Its rates are those of its solver on its public
+figures are constants in `tests/bench/harness.py`. Its rates are those of its solver on its public
 mix, which ours is made after. Its 580 s for the backlog are what its solver took in all, as part of
 a whole controller beside a real control plane on these two cores, with 15 types. A round of it
 ends after a minute; there were nine, in which some pods were solved more than once. So that is a

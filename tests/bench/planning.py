@@ -18,16 +18,16 @@ from tempfile import TemporaryDirectory
 import msgspec
 
 from tests.bench.cluster import BenchCluster
-from tests.bench.gauges import Stopwatch, memory_mb, print_measured
-from unmoor.app.survey import ClusterSnapshot, from_files
-from unmoor.app.survey.assembly import with_rare_gc, without_gc
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.lifecycle.explaining.node import explain_node
-from unmoor.lifecycle.planning.document import PlanDocument
-from unmoor.lifecycle.planning.report import build_plan
+from tests.bench.instruments import Stopwatch, memory_mb, print_measured
+from unmoor.analysis.explain.node import explain_node
+from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app.snapshot.loader import from_files, with_rare_gc, without_gc
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds
 from unmoor.sim.clusters import generator
-from unmoor.sim.clusters.mix import ClusterProfile
+from unmoor.sim.clusters.profile import ClusterProfile
 
 SMALL = 300
 

@@ -11,7 +11,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 
 DELIMITER = "\x1a"
 """Encloses the name of a placeholder."""

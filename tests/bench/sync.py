@@ -10,15 +10,15 @@ import asyncio
 import json
 import random
 
-from tests.bench import weights
-from tests.bench.gauges import TICK_S, LoopLatency, Stopwatch, memory_mb
-from unmoor.app.collecting import pause_gc_until_synced
-from unmoor.kube.access import RestConfig
+from tests.bench import memory_usage
+from tests.bench.instruments import TICK_S, LoopLatency, Stopwatch, memory_mb
 from unmoor.kube.client import KubeApi
+from unmoor.kube.rest_config import RestConfig
 from unmoor.model.kinds import NODES, PODS
+from unmoor.runtime.cache.informer import Informer
+from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.informer import Informer
-from unmoor.runtime.store import Store
+from unmoor.runtime.gc_tuning import pause_gc_until_synced
 
 
 async def measure(url: str, authority: str, *, profile_memory: bool) -> dict[str, float]:
@@ -45,7 +45,7 @@ async def measure(url: str, authority: str, *, profile_memory: bool) -> dict[str
         "peak_mb": memory_mb(),
         "after_mb": memory_mb("VmRSS"),
     } | pauses.percentiles_ms()
-    return figures | (weights.measure_store(store) if profile_memory else {})
+    return figures | (memory_usage.measure_store(store) if profile_memory else {})
 
 
 def main() -> None:

@@ -11,18 +11,18 @@ import msgspec
 import pytest
 from pytest_benchmark.fixture import BenchmarkFixture
 
-from tests import builders
-from tests.scenarios import virtual
-from tests.scenarios.scenarios import SCENARIOS
-from unmoor.lifecycle import termination
+from tests.support import builders
+from tests.support.scenarios import virtual_cluster
+from tests.support.scenarios.registry import SCENARIOS
+from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model import kinds, names, quantity
-from unmoor.model.base import JSON
-from unmoor.model.pod import Pod
-from unmoor.model.snapshot import View
-from unmoor.runtime.queue import WorkQueue
-from unmoor.runtime.store import Store
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.reconcile.workqueue import WorkQueue
 from unmoor.sim.apiserver.server import ApiServer
-from unmoor.sim.virtual import EPOCH, run
+from unmoor.sim.virtual_time import EPOCH, run
 
 NODES = 5_000
 PODS_PER_NODE = 30
@@ -82,7 +82,7 @@ def test_drain_reconcile(benchmark: BenchmarkFixture) -> None:
     view = View.from_objects(
         node, builders.machine("m-a"), *pods, builders.pdb("web"), identity=builders.IDENTITY
     )
-    step = benchmark(lambda: termination.reconcile(view, "a", None, builders.moment()))
+    step = benchmark(lambda: termination_controller.reconcile(view, "a", None, builders.moment()))
 
     assert step.effects
 
@@ -124,7 +124,7 @@ def test_full_drain_in_virtual_time(benchmark: BenchmarkFixture) -> None:
     """Launch three machines, run an application, then drain and terminate a node."""
 
     async def run_scenario() -> None:
-        async with virtual.scenario_cluster() as context:
+        async with virtual_cluster.scenario_cluster() as context:
             await SCENARIOS["manual-delete"](context)
 
     benchmark(lambda: run(run_scenario()))

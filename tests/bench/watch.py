@@ -21,24 +21,23 @@ from typing import Any
 
 import aiohttp
 
-from tests import builders
-from tests.bench.canned import SENT_ANNOTATION, TICK
-from tests.bench.gauges import LoopLatency, Stopwatch, memory_mb, percentile
-from unmoor.app import logs
-from unmoor.app.collecting import pause_gc_until_synced
-from unmoor.app.logs import LogObserver
-from unmoor.app.metrics import Metrics
-from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.kube.access import RestConfig
+from tests.bench.canned_server import SENT_ANNOTATION, TICK
+from tests.bench.instruments import LoopLatency, Stopwatch, memory_mb, percentile
+from tests.support import builders
+from unmoor.app.observability.logging import LogObserver, configure_logging
+from unmoor.app.observability.metrics import Metrics
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.kube.client import KubeApi
+from unmoor.kube.rest_config import RestConfig
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.kinds import MACHINES
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
-from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.reconciler import new_or_old
-from unmoor.runtime.reconcilers import RECONCILERS
-from unmoor.runtime.story import StepRecord
+from unmoor.runtime.gc_tuning import pause_gc_until_synced
+from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.runtime.reconcile.reconciler import new_or_old
+from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.runtime.trace import StepRecord
 
 POLL_S = 0.05
 
@@ -176,7 +175,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, required=True)
     args = parser.parse_args()
     with Path(os.devnull).open("w") as devnull:
-        logs.configure_logging(level="info", log_format="json", stream=devnull)
+        configure_logging(level="info", log_format="json", stream=devnull)
         print(json.dumps(asyncio.run(measure(args.url, args.rate, args.seconds))))
 
 

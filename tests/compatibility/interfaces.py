@@ -18,10 +18,10 @@ from hack import plan_schema
 from tests.compatibility.record import REQUIRES, new_section
 from unmoor.app.agent.process import AgentTelemetry
 from unmoor.app.cli import main
-from unmoor.app.metric_table import METRICS_BY_PREFIX
+from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.model.names import SIM_GROUP, WELL_KNOWN_LABELS
 from unmoor.policy.verdict import Reason
-from unmoor.sim.virtual import run
+from unmoor.sim.virtual_time import run
 
 SOURCE = Path(unmoor.__file__).parent
 QUALIFIED_NAME = re.compile(r'"((?:[a-z0-9-]+\.)+(?:dev|sh|aws|io))/([\w.-]*\w)"')

@@ -13,10 +13,10 @@ from urllib.parse import quote
 import aiohttp
 from click.testing import CliRunner
 
-from tests.app import loopback
 from tests.compatibility.record import new_section
+from tests.support.app import loopback_cluster
 from unmoor.app.cli import main
-from unmoor.model.base import Ref
+from unmoor.model.core.meta import Ref
 
 UNMOOR = (sys.executable, "-c", "from unmoor.app.cli import main; main()")
 OPAQUE = {"items", "met", "moves", "nodesRefusing"}
@@ -98,7 +98,7 @@ def live(release, directory):
 
 async def _live(release, directory):
     section = new_section()
-    async with loopback.serve_cluster(directory) as cluster:
+    async with loopback_cluster.serve_cluster(directory) as cluster:
         await cluster.create_node("a")
         await cluster.create_deployment("web", 1)
         await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a"))

@@ -16,21 +16,21 @@ from click.testing import CliRunner
 
 import unmoor
 from tests.compatibility import interfaces, outputs, record
-from tests.scenarios import objects
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.app.cli import main as cli
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.host.state_file import StateFile
 from unmoor.lifecycle.shutdown.protocol import Record
-from unmoor.model.base import Ref
+from unmoor.model.config.settings import SETTINGS
+from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import KINDS
-from unmoor.model.settings import SETTINGS
-from unmoor.runtime.controller import OperatorOptions
+from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Query
-from unmoor.sim.gate import ApiGate
-from unmoor.sim.virtual import run
-from unmoor.sim.world import ControllerProcess, Environment
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.virtual_time import run
 
 PYTHON_API = {
     "unmoor": "__version__",

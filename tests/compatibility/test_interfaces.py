@@ -11,12 +11,12 @@ from unmoor.cloud import fencing
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
 from unmoor.host.state_file import StateFile
-from unmoor.model import settings
+from unmoor.model.config import settings
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.policy.shutdown import config
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.shutdown_driver import ShutdownDriver
-from unmoor.runtime.shutdown_ports import ShutdownPorts
+from unmoor.runtime.shutdown.driver import ShutdownDriver
+from unmoor.runtime.shutdown.ports import ShutdownPorts
 
 PAGE = Path(__file__).parents[2] / "docs/compatibility.md"
 SAMPLE_VALUES = (

@@ -9,22 +9,22 @@ import pytest
 
 from tests.compatibility.outputs import invoke
 from tests.compatibility.record import RELEASES
-from unmoor.app.applying import plan_file
-from unmoor.app.applying.run import PlanRunner
-from unmoor.app.applying.target import TargetCluster
+from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.app.apply import plan_file
+from unmoor.app.apply.cluster import TargetCluster
+from unmoor.app.apply.runner import PlanRunner
 from unmoor.app.replay.world import Restored
-from unmoor.app.survey import SnapshotOptions, from_files
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.app.snapshot.loader import SnapshotOptions, from_files
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.host.state_file import StateFile
-from unmoor.lifecycle.planning.applying import ApplyMode
-from unmoor.model.base import Ref
+from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import KINDS
-from unmoor.runtime import controller
+from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Query
-from unmoor.sim.gate import ApiGate
-from unmoor.sim.virtual import run
-from unmoor.sim.world import ControllerProcess, Environment
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.virtual_time import run
 
 pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 
@@ -98,7 +98,7 @@ async def upgrade(cluster):
 
     async with restore_cluster(cluster) as env:
         process = ControllerProcess(
-            env, controller.OperatorOptions(lease=None), api=ApiGate(env.api, after=after_call)
+            env, OperatorOptions(lease=None), api=ApiGate(env.api, after=after_call)
         )
         await process.start()
         await env.clock.sleep(OBSERVED_S)

@@ -4,37 +4,37 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.contract import faces
-from tests.contract.faces import BACKENDS, ApiEnv, Backend
-from tests.controlplane import ControlPlane
+from tests.support.contract import api_backends
+from tests.support.contract.api_backends import BACKENDS, ApiEnv, Backend
+from tests.support.controlplane import ControlPlane
 
 
 @pytest.fixture(scope="session")
 def plane() -> Iterator[ControlPlane]:
     """A standalone API server."""
-    with faces.real_plane() as started:
+    with api_backends.real_plane() as started:
         yield started
 
 
 @pytest.fixture(scope="session")
 def gc_plane() -> Iterator[ControlPlane]:
     """An API server with only the garbage collector and the namespace controller."""
-    with faces.real_plane(collects_garbage=True) as started:
+    with api_backends.real_plane(collects_garbage=True) as started:
         yield started
 
 
 @pytest.fixture(params=BACKENDS)
 def backend(request: pytest.FixtureRequest) -> Backend:
-    if request.param in faces.EMBEDDED:
-        return faces.EMBEDDED[request.param]
-    return faces.real(request.getfixturevalue("plane"))
+    if request.param in api_backends.EMBEDDED:
+        return api_backends.EMBEDDED[request.param]
+    return api_backends.real(request.getfixturevalue("plane"))
 
 
 @pytest.fixture(params=BACKENDS)
 def gc_backend(request: pytest.FixtureRequest) -> Backend:
-    if request.param in faces.EMBEDDED:
-        return faces.with_garbage_collector(faces.EMBEDDED[request.param])
-    return faces.real(request.getfixturevalue("gc_plane"))
+    if request.param in api_backends.EMBEDDED:
+        return api_backends.with_garbage_collector(api_backends.EMBEDDED[request.param])
+    return api_backends.real(request.getfixturevalue("gc_plane"))
 
 
 @pytest.fixture

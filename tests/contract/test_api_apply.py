@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.contract.faces import ApiEnv
-from tests.contract.wire import RawClient, apply_as, apply_deployment, data, fields
-from unmoor.model.base import JSON
+from tests.support.contract.api_backends import ApiEnv
+from tests.support.contract.raw_client import RawClient, apply_as, apply_deployment, data, fields
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import CONFIG_MAPS, NODES, PDBS
 
 

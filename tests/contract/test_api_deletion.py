@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from tests.contract.faces import WORKLOAD, ApiEnv, causes, exists, expect_api_error
-from unmoor.model.base import JSON, Ref
+from tests.support.contract.api_backends import WORKLOAD, ApiEnv, causes, exists, expect_api_error
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import ATTACHMENTS, CONFIG_MAPS, CSI_NODES, DEPLOYMENTS, LEASES, PODS
 from unmoor.runtime.ports import DeleteOptions
 

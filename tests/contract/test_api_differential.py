@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from tests.contract import faces
-from tests.contract.faces import ApiEnv, causes
-from tests.controlplane import ControlPlane
-from unmoor.model.base import JSON, Ref
+from tests.support.contract import api_backends
+from tests.support.contract.api_backends import ApiEnv, causes
+from tests.support.controlplane import ControlPlane
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, MACHINES, NODES, PDBS, PODS, Resource
 from unmoor.runtime.ports import ApiError, DeleteOptions
 
@@ -175,7 +175,7 @@ class RequestGenerator:
                 selector = {"matchLabels": {"app": self.choose("x", "y")}}
                 return {"minAvailable": self.choose(1, 2), "selector": selector}
             case _:
-                return faces.WORKLOAD if is_new else {"replicas": self.choose(1, 2)}
+                return api_backends.WORKLOAD if is_new else {"replicas": self.choose(1, 2)}
 
     def status(self, resource: Resource[Any]) -> JSON:
         ready = {"type": "Ready", "status": self.choose("True", "False")}
@@ -246,7 +246,7 @@ async def dump_state(env: ApiEnv) -> Any:
     for resource in TESTED_KINDS:
         for name in ("a", "b"):
             ref = make_ref(env, resource, name)
-            if await faces.exists(env.api, ref):
+            if await api_backends.exists(env.api, ref):
                 obj = await env.api.get(ref)
                 label = f"{resource.kind} {name}"
                 objects[label] = normalize(obj)
@@ -264,7 +264,7 @@ def format_object_history(history: list[str]) -> str:
 @pytest.mark.timeout(300)
 async def test_embedded_and_real_server_respond_identically(plane: ControlPlane, seed: int) -> None:
     generator = RequestGenerator(seed)
-    async with faces.direct() as embedded_api, faces.real(plane)() as real_api:
+    async with api_backends.direct() as embedded_api, api_backends.real(plane)() as real_api:
         envs = ApiEnv(embedded_api), ApiEnv(real_api)
         envs[0].suffix = envs[1].suffix
         envs[0].namespace = envs[1].namespace

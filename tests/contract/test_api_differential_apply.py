@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from tests.contract import faces
-from tests.contract.customs import CustomKind
-from tests.contract.faces import ApiEnv
-from tests.contract.wire import RawClient, RawResponse
-from tests.controlplane import ControlPlane
-from unmoor.model.base import JSON, Ref
+from tests.support.contract import api_backends
+from tests.support.contract.api_backends import ApiEnv
+from tests.support.contract.custom_resources import CustomKind
+from tests.support.contract.raw_client import RawClient, RawResponse
+from tests.support.controlplane import ControlPlane
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, NODES
 from unmoor.runtime.ports import PatchType
 
@@ -200,7 +200,7 @@ async def test_embedded_and_real_server_agree_on_managed_fields(
     plane: ControlPlane, seed: int
 ) -> None:
     generator, history = WriteGenerator(ObjectGenerator(seed)), list[str]()
-    async with faces.direct() as embedded, faces.real(plane)() as real:
+    async with api_backends.direct() as embedded, api_backends.real(plane)() as real:
         envs = ApiEnv(embedded), ApiEnv(real)
         envs[0].suffix = envs[1].suffix
         envs[0].namespace = envs[1].namespace

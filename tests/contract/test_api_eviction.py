@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.contract.faces import ApiEnv, exists, expect_api_error
-from unmoor.model.base import JSON
+from tests.support.contract.api_backends import ApiEnv, exists, expect_api_error
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import PODS
 
 PDB_VIOLATION = "Cannot evict pod as it would violate the pod's disruption budget."

@@ -1,13 +1,13 @@
 """Namespace deletion through the Api port."""
 
-from tests.contract.faces import (
+from tests.support.contract.api_backends import (
     ApiEnv,
     exists,
     expect_api_error,
     wait_for_object,
     wait_until_deleted,
 )
-from unmoor.model.base import JSON, Ref
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import LEASES, NAMESPACES
 
 

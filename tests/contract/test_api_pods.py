@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.contract.faces import WORKLOAD, ApiEnv, causes, expect_api_error
-from unmoor.model.base import JSON
+from tests.support.contract.api_backends import WORKLOAD, ApiEnv, causes, expect_api_error
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import DEPLOYMENTS, MACHINES, PODS
 
 # Pods and nodes

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.contract.faces import ApiEnv, causes, exists, expect_api_error
+from tests.support.contract.api_backends import ApiEnv, causes, exists, expect_api_error
 from unmoor.model.kinds import (
     CONFIG_MAPS,
     MACHINES,

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.contract.customs import DEFAULTED_SPEC, CustomKind
-from tests.contract.faces import ApiEnv
-from tests.contract.wire import fields
-from unmoor.model.base import JSON
+from tests.support.contract.api_backends import ApiEnv
+from tests.support.contract.custom_resources import DEFAULTED_SPEC, CustomKind
+from tests.support.contract.raw_client import fields
+from unmoor.model.core.meta import JSON
 
 
 @pytest.fixture

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.contract.faces import (
+from tests.support.contract.api_backends import (
     TIMEOUT_S,
     ApiEnv,
     collect_changes,
@@ -12,9 +12,9 @@ from tests.contract.faces import (
     get_list_version,
     watching,
 )
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import CONFIG_MAPS, INSTANCES, MACHINES, NODES, PODS
-from unmoor.model.pod import Pod
 from unmoor.runtime.ports import ObjectChange, Query, Undecodable
 
 

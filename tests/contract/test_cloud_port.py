@@ -13,25 +13,25 @@ from random import Random
 
 import pytest
 
-from tests import controlplane
-from tests.contract import cloud_launching, cloud_living  # noqa: F401 - for their cases
-from tests.contract.cloud_port import CASES, CloudEnv
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.kube import config
+from tests.support import controlplane
+from tests.support.contract import cloud_launch_cases, cloud_lifecycle_cases  # noqa: F401 - for their cases
+from tests.support.contract.cloud_env import CASES, CloudEnv
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.kube.client import KubeApi
-from unmoor.model.base import JSON
+from unmoor.kube.config import loader as config_loader
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
-from unmoor.model.crds import all_crds
+from unmoor.model.core.meta import JSON
+from unmoor.model.crds.definitions import all_crds
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.kinds import INSTANCES
-from unmoor.model.node_class import NodeClass
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud
-from unmoor.sim import virtual
-from unmoor.sim.actors.actor import ControllerContext
-from unmoor.sim.actors.machines import InstanceController, InstanceDelays
+from unmoor.sim import virtual_time
 from unmoor.sim.apiserver import ApiServer
-from unmoor.sim.direct import DirectApi
+from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.controller import ControllerContext
+from unmoor.sim.node.instances import InstanceController, InstanceDelays
 
 CLOSE_WAIT_S = 0.1
 SHORT_DELAYS = InstanceDelays(launch_s=(0.2, 0.5), shut_down_s=(0.2, 0.5), stop_s=(0.2, 0.5))
@@ -95,12 +95,12 @@ async def simulated_env(api: Api, clock: Clock, cluster: str) -> AsyncIterator[C
 @pytest.mark.parametrize("name", CASES)
 def test_simulated(name: str) -> None:
     async def run() -> None:
-        clock = virtual.VirtualClock()
+        clock = virtual_time.VirtualClock()
         api = DirectApi(ApiServer(clock=clock.wall, seed=0))
         async with simulated_env(api, clock, "harbour") as env:
             await CASES[name](env)
 
-    virtual.run(run())
+    virtual_time.run(run())
 
 
 @pytest.fixture(scope="module")
@@ -117,7 +117,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
 @pytest.mark.parametrize("name", CASES)
 async def test_simulated_on_real_control_plane(name: str, plane: controlplane.ControlPlane) -> None:
     clock = SystemClock()
-    rest_config = config.load(path=str(plane.kubeconfig))
+    rest_config = config_loader.load(path=str(plane.kubeconfig))
     async with (
         KubeApi(rest_config, clock=clock, random=Random(0)) as api,
         simulated_env(api, clock, f"harbour-{name}") as env,

@@ -4,16 +4,16 @@ from itertools import count
 
 import pytest
 
-from tests.contract.interruptions_port import CASES, QUEUE, Sender
-from tests.sim.actors.cluster import TYPES_BY_NAME, in_virtual_time
-from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.cloud.simulated_interruptions import NOTICE_LABELS
+from tests.support.contract.interruption_cases import CASES, QUEUE, Sender
+from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from unmoor.cloud.simulated.interruptions import NOTICE_LABELS
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model.cloudprovider.interruption import InterruptionKind as Kind
+from unmoor.model.cloudprovider.interruption import instance_id
+from unmoor.model.cloudprovider.types import InstanceState, LaunchRequest
 from unmoor.model.cluster import SPOT_WARNING
-from unmoor.model.instance import InstanceState, LaunchRequest
-from unmoor.model.interruption import InterruptionKind as Kind
-from unmoor.model.interruption import instance_id
 from unmoor.model.kinds import INSTANCES
-from unmoor.sim.world import Environment
+from unmoor.sim.environment import Environment
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
 LABELS = {kind: label for label, kind in NOTICE_LABELS.items()}

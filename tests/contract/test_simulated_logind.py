@@ -6,9 +6,9 @@ from collections.abc import Callable, Coroutine
 
 import pytest
 
-from tests.contract.logind import CASES, Host
-from unmoor.sim import virtual
-from unmoor.sim.logind import LogindClient, SimulatedLogind
+from tests.support.contract.logind_cases import CASES, Host
+from unmoor.sim import virtual_time
+from unmoor.sim.node.logind import LogindClient, SimulatedLogind
 
 
 class SimulatedHost:
@@ -38,4 +38,4 @@ class SimulatedHost:
 def test_simulated_logind_meets_contract(
     case: Callable[[Host], Coroutine[None, None, None]],
 ) -> None:
-    virtual.run(case(SimulatedHost()))
+    virtual_time.run(case(SimulatedHost()))

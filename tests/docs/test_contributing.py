@@ -6,13 +6,13 @@ from itertools import chain
 import pytest
 
 from tests.tidy import rules, tree
-from unmoor.policy.methods import METHODS
+from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import Method
 
 PAGE = tree.ROOT / "CONTRIBUTING.md"
 MAX_LINES = 100
 PATH = re.compile(r"`([\w.<>/-]+/[\w.<>/-]*|[\w<>-]+\.(?:py|toml|md))`")
-EXAMPLES = {"<method>": "emptiness", "<actor>": "budgets"}
+EXAMPLES = {"<method>": "emptiness", "<actor>": "pdb"}
 """An existing example for each placeholder."""
 METHOD_CHECKLIST = "## A new disruption method touches"
 
@@ -67,7 +67,10 @@ def test_checklist_covers_every_module_that_names_a_method(method: Method) -> No
         if source.path.startswith("src/") and pattern.search(source.text)
     }
 
-    assert {f"src/unmoor/policy/{module}.py", "src/unmoor/policy/methods.py"} <= mentioning
+    assert {
+        f"src/unmoor/policy/methods/{module}.py",
+        "src/unmoor/policy/methods/registry.py",
+    } <= mentioning
     assert mentioning - listed == set(), "a new method would have to touch them, too"
 
 

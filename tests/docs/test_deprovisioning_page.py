@@ -8,10 +8,9 @@ import msgspec
 import pytest
 import yaml
 
-from tests.builders import moment
-from tests.docs.test_docs import FENCE
-from tests.policy.test_graceful import PROPOSE, due_node
-from tests.policy.underused import (
+from tests.support.builders import moment
+from tests.support.docs.docs import FENCE
+from tests.support.policy.priced_cluster import (
     LARGE,
     MEDIUM,
     SMALL,
@@ -21,14 +20,18 @@ from tests.policy.underused import (
     node,
     pod,
 )
+from tests.support.policy.rolling_replacement import PROPOSE, due_node
 from tests.tidy import tree
-from unmoor.lifecycle import commitment
-from unmoor.model import names, settings
-from unmoor.model.base import Object
-from unmoor.model.provisioner import Provisioner, validate
-from unmoor.model.snapshot import View
-from unmoor.policy import budgets, methods, observing, pause
-from unmoor.policy.command import Command, Proposal
+from unmoor.lifecycle.disruption import record
+from unmoor.model import names
+from unmoor.model.config import settings
+from unmoor.model.core.meta import Object
+from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pause
+from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption.types import Command, Proposal
+from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason
 
 TEXT = (tree.ROOT / "docs/deprovisioning.md").read_text()
@@ -77,7 +80,7 @@ def render_lines(proposal: Proposal) -> list[str]:
 
 
 def _describe(command: Command) -> str:
-    return commitment.commit(View(), command, moment()).cause
+    return record.commit(View(), command, moment()).cause
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
@@ -105,7 +108,7 @@ def test_careful_provisioner_matches_page() -> None:
     assert errors == ()
     assert [budget.nodes for budget in parsed] == ["10%", "0"]
     assert str(paused) == "paused by anna until 2026-12-01T18:00:00Z: the database moves"
-    assert observing.get_observe_reason(View(), Method.CONSOLIDATION, careful)
+    assert observe_mode.get_observe_reason(View(), Method.CONSOLIDATION, careful)
 
 
 def test_example_settings_are_valid() -> None:
@@ -136,7 +139,7 @@ def test_documented_events_and_reasons_exist() -> None:
 def test_method_table_is_in_priority_order() -> None:
     rows = re.findall(r"^\| \[(\w+)\]\(#\1\) \|", TEXT, re.MULTILINE)
 
-    assert rows == [str(row.method) for row in methods.METHODS]
+    assert rows == [str(row.method) for row in methods_registry.METHODS]
 
 
 def test_example_provisioners_enable_only_their_method() -> None:

@@ -8,10 +8,10 @@ import pytest
 
 from hack import docs, reasons
 from hack.docs import Page
+from tests.support.docs.docs import FENCE
 from tests.tidy import tree
 from unmoor.app.cli import COMMANDS
 
-FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
 INLINE = re.compile(r"`([^`\n]+)`")
 SHELL = {"sh", "bash", "console"}
 TARGET = re.compile(r"^([a-z0-9-]+):", re.MULTILINE)

@@ -7,14 +7,14 @@ import msgspec
 import pytest
 import yaml
 
-from tests.docs.test_docs import FENCE
-from tests.policy.test_drift_examples import detect
+from tests.support.docs.docs import FENCE
+from tests.support.policy.documented_examples import detect
 from tests.tidy import tree
-from unmoor.model import settings
-from unmoor.model.drift_fields import NODE_TEMPLATE, PROVISIONER, DriftReason
-from unmoor.model.provisioner import Provisioner, validate
-from unmoor.model.static_hash import DIGITS, MAX_SHOWN_CHARS
-from unmoor.policy import budgets
+from unmoor.model.config import settings
+from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER, DriftReason
+from unmoor.model.karpenter.hash import DIGITS, MAX_SHOWN_CHARS
+from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.policy.disruption import budgets
 
 TEXT = (tree.ROOT / "docs/drift.md").read_text()
 BLOCKS = FENCE.findall(TEXT)

@@ -10,7 +10,7 @@ import pytest
 from tests.bench import interruption, page
 from tests.bench.__main__ import format_figure, format_number
 from tests.bench.engine import BENCHMARKS
-from tests.bench.measuring import Benchmark, BenchSize, Figure
+from tests.bench.harness import Benchmark, BenchSize, Figure
 
 TINY = BenchSize(
     nodes=12, pods=300, rate=500, seconds=0.5, face_pods=20, placed_pods=100, placed_in_all=100

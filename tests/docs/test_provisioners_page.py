@@ -7,9 +7,9 @@ import msgspec
 import pytest
 import yaml
 
-from tests.docs.test_docs import FENCE
-from tests.engine.pieces import make_view
-from tests.lifecycle.pending import (
+from tests.support.docs.docs import FENCE
+from tests.support.engine.objects import make_view
+from tests.support.lifecycle.pending_pods import (
     ANTI_AFFINITY,
     list_machines,
     only_machine,
@@ -18,21 +18,21 @@ from tests.lifecycle.pending import (
     requirements_by_key,
 )
 from tests.tidy import tree
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.engine import solving
-from unmoor.engine.scene import ClusterState
-from unmoor.engine.scenery import build_cluster_state
-from unmoor.lifecycle.provisioner import desired_status
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.engine import solver
+from unmoor.engine.cluster_state import ClusterState
+from unmoor.engine.snapshot.builder import build_cluster_state
+from unmoor.lifecycle.status.provisioner import desired_status
 from unmoor.model import names
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner, node_requirements, validate
 from unmoor.model.kinds import PROVISIONERS
-from unmoor.model.machine import Machine
-from unmoor.model.provisioner import Provisioner, node_requirements, validate
 from unmoor.model.requirement import OPERATORS, Requirement
-from unmoor.policy.usage import compute_usage
+from unmoor.policy.provisioning.resource_usage import compute_usage
 from unmoor.runtime.ports import ApiError
-from unmoor.sim import virtual
+from unmoor.sim import virtual_time
 from unmoor.sim.apiserver import ApiServer
-from unmoor.sim.direct import DirectApi
+from unmoor.sim.apiserver.client import DirectApi
 
 TEXT = (tree.ROOT / "docs/provisioners.md").read_text()
 BLOCKS = FENCE.findall(TEXT)
@@ -54,7 +54,7 @@ def create(name: str) -> None:
     """Create the example on a server that has unmoor's CRDs."""
 
     async def send() -> None:
-        api = DirectApi(ApiServer(clock=virtual.VirtualClock().wall))
+        api = DirectApi(ApiServer(clock=virtual_time.VirtualClock().wall))
         await api.create(PROVISIONERS.ref(name), BODIES[name])
 
     asyncio.run(send())
@@ -166,7 +166,7 @@ def capped_state(*machines: Machine) -> ClusterState:
 def test_in_flight_machine_counts_as_largest_type() -> None:
     pods = [pending_pod(f"web-{number}", spec={"affinity": ANTI_AFFINITY}) for number in range(2)]
 
-    plan = solving.solve(capped_state(), pods)
+    plan = solver.solve(capped_state(), pods)
     ((failure,),) = plan.unschedulable.values()
     assert [sorted(machine.instance_types) for machine in plan.machines] == [
         ["m5.large", "m5.xlarge"]
@@ -185,7 +185,7 @@ def test_in_flight_machine_counts_as_largest_type() -> None:
             type(first.status),
         ),
     )
-    again = solving.solve(capped_state(first), pods)
+    again = solver.solve(capped_state(first), pods)
     assert not again.unschedulable
     assert [machine.instance_types for machine in again.machines] == [("m5.large",)]
 

@@ -14,10 +14,9 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 import pytest_asyncio
 
-from tests.controlplane import ControlPlane, binaries_or_skip
-from tests.e2e import vouching
-from tests.e2e.vouching import SchedulerHarness
-from unmoor.model.base import JSON
+from tests.support.controlplane import ControlPlane, binaries_or_skip
+from tests.support.e2e.scheduler_harness import SchedulerHarness, control_plane, open_harness
+from unmoor.model.core.meta import JSON
 
 _RUN_TIMEOUT_S = 900
 
@@ -34,7 +33,7 @@ def non_graceful_runs(
     """The results from the simulated cluster and from the real control plane."""
     binaries_or_skip()
     directory = tmp_path_factory.mktemp("non-graceful")
-    command = [sys.executable, "-m", "tests.e2e.non_graceful", str(directory)]
+    command = [sys.executable, "-m", "tests.support.e2e.non_graceful", str(directory)]
     with (
         (directory / "run.log").open("wb") as log,
         subprocess.Popen(
@@ -50,11 +49,11 @@ def non_graceful_runs(
 
 @pytest.fixture(scope="module")
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
-    with vouching.control_plane(tmp_path_factory.mktemp("plane")) as started:
+    with control_plane(tmp_path_factory.mktemp("plane")) as started:
         yield started
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def scheduler_harness(plane: ControlPlane) -> AsyncIterator[SchedulerHarness]:
-    async with vouching.open_harness(plane) as harness:
+    async with open_harness(plane) as harness:
         yield harness

@@ -8,19 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.contract.logind import CASES, Host
-from tests.controlplane import ControlPlane
-from tests.host.agents import UNMOOR, AgentHost, agent_host, embedded_agent_host
-from tests.host.rig import LOGIN, real_logind, until
-from tests.tools import require
-from unmoor.app.cluster import connect
+from tests.support.contract.logind_cases import CASES, Host
+from tests.support.controlplane import ControlPlane
+from tests.support.host.agent import UNMOOR, AgentHost, agent_host, embedded_agent_host
+from tests.support.host.logind import LOGIN, real_logind, until
+from tests.support.tools import require
+from unmoor.app.connect import connect
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.files import write_atomically
 from unmoor.model import names
 from unmoor.model.kinds import EVENTS, PODS
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
-from unmoor.runtime.shutdown_api import ApiNode
+from unmoor.runtime.shutdown.api_node import ApiNode
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 STATE = "var/lib/unmoor/graceful_node_shutdown_state"

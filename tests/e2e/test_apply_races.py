@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.app.small_dumps import node, pdb, pod, pod_affinity, protected_node
-from tests.app.test_apply import OVERSIZED_NODE, ApplyHarness, both_modes, run_scenario
-from tests.app.test_apply_resumed import WITHOUT_PDB, apply_until_write, count_ready
-from unmoor.app.applying.run import PlanRunner
-from unmoor.lifecycle.planning.applying import ApplyMode
-from unmoor.lifecycle.planning.document import PlanDocument
+from tests.support.app.apply_runner import OVERSIZED_NODE, ApplyHarness, both_modes, run_scenario
+from tests.support.app.node_group_dumps import node, pdb, pod, pod_affinity, protected_node
+from tests.support.app.runner_resume import WITHOUT_PDB, apply_until_write, count_ready
+from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app.apply.runner import PlanRunner
 from unmoor.model import kinds, names
-from unmoor.runtime.around import ApiCall
-from unmoor.sim.actors.kubelet import READY, KubeletDelays
-from unmoor.sim.gate import ApiGate
+from unmoor.runtime.middleware import ApiCall
+from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.node.kubelet import READY, KubeletDelays
 
 pytestmark = pytest.mark.e2e
 

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from tests import certificates, controlplane
-from tests.controlplane import ADMIN_TOKEN, UNPRIVILEGED_TOKEN, ControlPlane, eventually
-from tests.e2e.identity import OffsetClock, get_user_info, get_username, make_client
-from tests.kube.authority import CertificateAuthority
-from tests.kube.issuer import CLIENT_ID, FakeIssuer
-from tests.kube.plugins import V1, V1BETA1, FakePlugin, credential_output
-from unmoor.kube import config
+from tests.support import certificates, controlplane
+from tests.support.controlplane import ADMIN_TOKEN, UNPRIVILEGED_TOKEN, ControlPlane, eventually
+from tests.support.e2e.auth_client import OffsetClock, get_user_info, get_username, make_client
+from tests.support.kube.certificates import CertificateAuthority
+from tests.support.kube.exec_plugins import V1, V1BETA1, FakePlugin, credential_output
+from tests.support.kube.oidc_issuer import CLIENT_ID, FakeIssuer
 from unmoor.kube.client import KubeApi
+from unmoor.kube.config import loader as config_loader
 from unmoor.model.kinds import NODES
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
@@ -197,7 +197,7 @@ async def test_id_token_is_refreshed(
         assert issuer.refreshes == before + 1
 
     # The next process can use the refreshed token from the file.
-    rest_config = config.load(path=str(tmp_path / "config"), environ={})
+    rest_config = config_loader.load(path=str(tmp_path / "config"), environ={})
     async with KubeApi(rest_config, clock=SystemClock(), random=random.Random(1)) as api:
         assert await get_username(api) == "oidc:ann"
     assert issuer.refreshes == before + 1

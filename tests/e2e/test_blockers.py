@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
 from unmoor.model import names
-from unmoor.model.base import JSON
-from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.core.meta import JSON
 
 pytestmark = pytest.mark.e2e
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests import controlplane
-from tests.controlplane import ControlPlane
+from tests.support import controlplane
+from tests.support.controlplane import ControlPlane
 
 pytestmark = pytest.mark.e2e
 
@@ -205,7 +205,7 @@ def test_a_killed_test_run_leaves_no_process(tmp_path: Path) -> None:
     controlplane.binaries_or_skip()
     script = (
         "import json, pathlib, sys\n"
-        "from tests.controlplane import ControlPlane\n"
+        "from tests.support.controlplane import ControlPlane\n"
         "plane = ControlPlane(directory=pathlib.Path(sys.argv[1]))\n"
         "plane.start()\n"
         "print(json.dumps(plane.pids()), flush=True)\n"

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from tests import controlplane
-from tests.controlplane import ControlPlane, eventually
-from unmoor.kube import config
+from tests.support import controlplane
+from tests.support.controlplane import ControlPlane, eventually
 from unmoor.kube.client import ClientSettings, KubeApi
+from unmoor.kube.config import loader as config_loader
 from unmoor.lifecycle.effects import Publish
-from unmoor.model.base import JSON, Object
-from unmoor.model.crds import all_crds
+from unmoor.model.core.meta import JSON, Object
+from unmoor.model.crds.definitions import all_crds
 from unmoor.model.kinds import (
     CONFIG_MAPS,
     CSI_NODES,
@@ -27,8 +27,8 @@ from unmoor.model.kinds import (
     PODS,
     Resource,
 )
+from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.informer import Informer
 from unmoor.runtime.ports import (
     ApiError,
     Bookmark,
@@ -63,7 +63,7 @@ def is_served(plane: ControlPlane, plural: str) -> bool:
 
 def make_client(plane: ControlPlane, context: str, **settings: Any) -> KubeApi:
     return KubeApi(
-        config.load(path=str(plane.kubeconfig), context=context),
+        config_loader.load(path=str(plane.kubeconfig), context=context),
         clock=SystemClock(),
         random=random.Random(1),
         settings=ClientSettings(**settings),
@@ -113,7 +113,7 @@ async def test_service_account_token_rotation(plane: ControlPlane, tmp_path: Pat
     (tmp_path / "ca.crt").write_bytes(plane.ca_file.read_bytes())
     (tmp_path / "token").write_text("expired")
     plane.kubectl("create", "serviceaccount", "unmoor")
-    rest_config = config.load(environ=environ, service_account=tmp_path)
+    rest_config = config_loader.load(environ=environ, service_account=tmp_path)
     async with KubeApi(rest_config, clock=SystemClock(), random=random.Random(1)) as client:
         with pytest.raises(ApiError, match="401 Unauthorized"):
             await client.list(PODS)

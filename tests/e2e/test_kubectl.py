@@ -14,52 +14,59 @@ from pathlib import Path
 
 import pytest
 
-from tests import controlplane
-from tests.controlplane import ControlPlane
-from tests.e2e import clusters, kubectl
-from tests.e2e.clusters import Script
-from tests.e2e.verbs import asking, exposing, objects, reading, running, writing
-from unmoor.model.crds import all_crds
+from tests.support import controlplane
+from tests.support.controlplane import ControlPlane
+from tests.support.e2e import kubectl, kubectl_clusters
+from tests.support.e2e.kubectl_clusters import Script
+from tests.support.e2e.kubectl_scripts import (
+    discovery,
+    objects,
+    operating,
+    passive_kinds,
+    reading,
+    writing,
+)
+from unmoor.model.crds.definitions import all_crds
 from unmoor.model.kinds import INSTANCES
-from unmoor.sim.stored import SERVED_KINDS
+from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 
 pytestmark = pytest.mark.e2e
 
 IDENTICAL: dict[str, tuple[Script, ...]] = {
     "annotate": (writing.annotate,),
-    "api-resources": (asking.api_resources,),
-    "api-versions": (asking.api_versions,),
+    "api-resources": (discovery.api_resources,),
+    "api-versions": (discovery.api_versions,),
     "apply": (writing.apply, writing.apply_server_side),
-    "auth": (asking.cluster_queries,),
-    "cluster-info": (asking.cluster_queries,),
-    "cordon": (running.cordon,),
+    "auth": (discovery.cluster_queries,),
+    "cluster-info": (discovery.cluster_queries,),
+    "cordon": (operating.cordon,),
     "create": (
         writing.create,
         writing.create_storage,
         writing.create_custom,
-        exposing.create_stored,
+        passive_kinds.create_stored,
     ),
     "delete": (writing.delete, writing.delete_pods, writing.delete_cascade),
     "describe": (reading.describe,),
     "diff": (writing.diff,),
-    "drain": (running.drain,),
+    "drain": (operating.drain,),
     "edit": (writing.edit,),
     "events": (reading.events,),
-    "expose": (exposing.expose,),
-    "explain": (asking.explain,),
+    "expose": (passive_kinds.expose,),
+    "explain": (discovery.explain,),
     "get": (reading.get, reading.get_watch, reading.get_workloads),
     "label": (writing.label,),
     "patch": (writing.patch,),
-    "proxy": (asking.proxy,),
+    "proxy": (discovery.proxy,),
     "replace": (writing.replace,),
-    "rollout": (running.rollout, running.rollout_pause, running.rollout_of_sets),
+    "rollout": (operating.rollout, operating.rollout_pause, operating.rollout_of_sets),
     "run": (writing.run,),
-    "scale": (running.scale,),
-    "set": (running.set_,),
-    "taint": (running.taint,),
-    "top": (asking.cluster_queries,),
-    "uncordon": (running.cordon,),
-    "version": (asking.cluster_queries,),
+    "scale": (operating.scale,),
+    "set": (operating.set_,),
+    "taint": (operating.taint,),
+    "top": (discovery.cluster_queries,),
+    "uncordon": (operating.cordon,),
+    "version": (discovery.cluster_queries,),
     "wait": (reading.wait,),
 }
 CONTAINERS = "containers do not run in a simulated cluster"
@@ -107,10 +114,12 @@ async def test_output_matches_real_cluster(
     name = script.__name__.strip("_").replace("_", "-")
     async with asyncio.TaskGroup() as tasks:
         embedded = tasks.create_task(
-            clusters.run_script(clusters.embedded_cluster(tmp_path, name), script)
+            kubectl_clusters.run_script(kubectl_clusters.embedded_cluster(tmp_path, name), script)
         )
         real = tasks.create_task(
-            clusters.run_script(clusters.real_cluster(plane, tmp_path, name), script)
+            kubectl_clusters.run_script(
+                kubectl_clusters.real_cluster(plane, tmp_path, name), script
+            )
         )
 
     diff = kubectl.diff_results(embedded.result(), real.result())
@@ -120,7 +129,7 @@ async def test_output_matches_real_cluster(
 
 
 async def test_unsupported_commands_fail_with_clear_error(tmp_path: Path) -> None:
-    async with clusters.embedded_cluster(tmp_path, "refused") as k:
+    async with kubectl_clusters.embedded_cluster(tmp_path, "refused") as k:
         await objects.create_ready_nodes(k, "node-refused")
         manifests = (objects.pod("one"), objects.workload("Deployment", "web", replicas=1))
         await k.run("create -f -", stdin=objects.to_documents(*manifests))
@@ -145,6 +154,6 @@ async def test_every_subcommand_is_classified(plane: ControlPlane) -> None:
 
 
 def test_explain_covers_every_served_kind() -> None:
-    explained = {name.partition(".")[0] for name in asking.EXPLAINED}
+    explained = {name.partition(".")[0] for name in discovery.EXPLAINED}
 
     assert {resource.plural for resource in SERVED_KINDS.values()} - explained == {INSTANCES.plural}

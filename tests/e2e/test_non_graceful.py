@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 from unmoor.policy.shutdown.attach_detach import FORCED_DETACHES_METRIC
 from unmoor.policy.shutdown.pod_gc import DELETIONS_METRIC, GCReason
 

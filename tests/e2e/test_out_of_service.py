@@ -9,19 +9,19 @@ from random import Random
 
 import pytest
 
-from tests import controlplane
-from tests.app.loopback import UNMOOR
-from tests.e2e.test_scenarios import real_scenario_env
-from tests.scenarios import objects
-from tests.scenarios.power_cuts import create_database
-from tests.scenarios.settings import SETTINGS
-from tests.scenarios.stage import ScenarioCluster
-from tests.scenarios.virtual import NAMESPACE
+from tests.support import controlplane
+from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.e2e.scenarios import real_scenario_env
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.settings import SETTINGS
+from tests.support.scenarios.stateful_database import create_database
+from tests.support.scenarios.virtual_cluster import NAMESPACE
 from unmoor.model import kinds, names
-from unmoor.model.crds import all_crds
-from unmoor.model.instance import InstanceState
-from unmoor.sim.actors import actor
-from unmoor.sim.actors.attacher import AttacherDelays, CsiAttacher
+from unmoor.model.cloudprovider.types import InstanceState
+from unmoor.model.crds.definitions import all_crds
+from unmoor.sim.controller import ControllerContext
+from unmoor.sim.controllers.csi_attacher import AttacherDelays, CsiAttacher
 
 pytestmark = pytest.mark.e2e
 
@@ -86,7 +86,7 @@ async def recover_manually(stage: ScenarioCluster, kubeconfig: str) -> None:
 @pytest.mark.timeout(300)
 async def test_stateful_pod_moves_off_stopped_machine(plane: controlplane.ControlPlane) -> None:
     async with real_scenario_env(plane) as stage, asyncio.TaskGroup() as tasks:
-        context = actor.ControllerContext(stage.api, stage.clock, Random(2))
+        context = ControllerContext(stage.api, stage.clock, Random(2))
         delays = AttacherDelays(attach_s=(0.1, 0.1), detach_s=(0.1, 0.1))
         attacher_task = tasks.create_task(context.run([CsiAttacher(context, delays)]))
         await asyncio.gather(

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 from playwright.async_api import Browser, Page, async_playwright, expect
 
 from hack import sample_cluster
-from tests.app.shown_plans import INJECTION_PAYLOAD, halving_plan, plan_with_injection
-from tests.tools import require
+from tests.support.app.sample_plans import INJECTION_PAYLOAD, halving_plan, plan_with_injection
+from tests.support.tools import require
+from unmoor.analysis.plan.schema import PlanTotals
 from unmoor.app.cli import main
-from unmoor.app.plan_view.page import render_page
-from unmoor.lifecycle.planning.document import PlanTotals
+from unmoor.app.render.page import render_page
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 expect.set_options(timeout=30_000)  # milliseconds; allows for a busy host

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import load_snapshot, write_dump
-from tests.plans.against_run import TOLERANCE, PlanTrial
-from tests.plans.dumps import N100, N100_TYPES, random_dump, run_plan
-from tests.plans.referee.inputs import load_catalog, read_json
-from tests.plans.referee.review import validate_plan
+from tests.support.analysis.plan_validator.inputs import load_catalog, read_json
+from tests.support.analysis.plan_validator.validate import validate_plan
+from tests.support.analysis.plan_vs_run import TOLERANCE, PlanTrial
+from tests.support.analysis.random_dumps import N100, N100_TYPES, random_dump, run_plan
+from tests.support.app.node_group_dumps import load_snapshot, write_dump
 
 pytestmark = pytest.mark.e2e
 

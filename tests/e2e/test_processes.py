@@ -8,30 +8,21 @@ hollow node.
 from __future__ import annotations
 
 import json
-import os
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import pytest
 
-from tests import ending
-from tests.controlplane import ControlPlane, binaries_or_skip, eventually
-from tests.e2e.deployed import DEPLOY, UNMOOR, service_account_kubeconfig
+from tests.support import shutdown_timer
+from tests.support.controlplane import ControlPlane, binaries_or_skip, eventually
+from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
+from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
 from unmoor.model import names
-from unmoor.model.crds import all_crds
+from unmoor.model.crds.definitions import all_crds
 
-
-class ObjectGetter(Protocol):
-    """A cluster whose objects can be read."""
-
-    def get(self, *args: str) -> dict[str, Any]: ...
-
-
-TIMEOUT_S = 60.0
 FAST_POLLING = {"cadence.deprovisioningPoll": "500ms", "cadence.drainPoll": "200ms"}
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -49,47 +40,6 @@ def plane(tmp_path: Path) -> Iterator[ControlPlane]:
         for file in ("namespace.yaml", "rbac.yaml", "rbac-simulated.yaml"):
             started.kubectl("apply", f"--filename={DEPLOY / file}")
         yield started
-
-
-@contextmanager
-def run_process(kubeconfig: Path, log: Path, *args: str) -> Iterator[subprocess.Popen[str]]:
-    with log.open("w") as log_file:
-        child = subprocess.Popen(
-            [UNMOOR, *args, f"--kubeconfig={kubeconfig}"],
-            env={**os.environ, "HOME": str(log.parent)},
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL if args[0] == "run" else log_file,
-            stderr=log_file,
-            text=True,
-        )
-        try:
-            yield child
-        finally:
-            child.kill()
-            child.wait()
-
-
-def provisioner(**spec: object) -> dict[str, Any]:
-    return {
-        "apiVersion": "karpenter.sh/v1alpha5",
-        "kind": "Provisioner",
-        "metadata": {"name": "default"},
-        "spec": {"providerRef": {"name": "any"}, **spec},
-    }
-
-
-def machine(name: str) -> dict[str, Any]:
-    types = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
-    return {
-        "apiVersion": "karpenter.sh/v1alpha5",
-        "kind": "Machine",
-        "metadata": {
-            "name": name,
-            "labels": {names.PROVISIONER_NAME: "default"},
-            "annotations": {names.MANAGED_BY: "shop"},
-        },
-        "spec": {"machineTemplateRef": {"name": "any"}, "requirements": [types]},
-    }
 
 
 def workload(replicas: int, available: int) -> tuple[dict[str, Any], dict[str, Any]]:
@@ -133,19 +83,6 @@ def ready_pod_nodes(plane: ControlPlane) -> dict[str, str]:
     }
 
 
-def wait_for_node(plane: ObjectGetter, name: str) -> str:
-    """Wait until the Machine is initialized, and return its node's name."""
-
-    def initialized() -> str:
-        stored = plane.get("machine", name)
-        conditions = stored.get("status", {}).get("conditions", [])
-        if any(c["type"] == "MachineInitialized" and c["status"] == "True" for c in conditions):
-            return str(stored["status"]["nodeName"])
-        return ""
-
-    return eventually(f"node of {name}", initialized, timeout_s=TIMEOUT_S)
-
-
 def is_gone(plane: ControlPlane, *resource: str) -> bool:
     return not plane.kubectl("get", *resource, "--ignore-not-found").stdout
 
@@ -182,7 +119,7 @@ def test_controller_and_hollow_nodes_work_with_bundled_rbac(plane: ControlPlane)
         eventually("m2 is gone", lambda: is_gone(plane, "machine", "m2"), timeout_s=TIMEOUT_S)
         assert is_gone(plane, "node", second)
 
-        code, duration_s = ending.signal_and_wait_sync(unmoor, signal.SIGTERM)
+        code, duration_s = shutdown_timer.signal_and_wait_sync(unmoor, signal.SIGTERM)
         assert code == 0
         assert duration_s < 2.0
 

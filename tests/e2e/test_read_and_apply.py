@@ -15,10 +15,10 @@ from typing import NamedTuple
 import pytest
 import yaml
 
-from tests.app.loopback import UNMOOR
-from tests.controlplane import eventually
-from tests.e2e.recording import RecordingProxy, WriteRequest
-from tests.e2e.test_observed import (
+from tests.support.app.loopback_cluster import UNMOOR
+from tests.support.controlplane import eventually
+from tests.support.e2e.deployment import DEPLOY
+from tests.support.e2e.observe_mode import (
     CLUSTERS,
     RUN,
     KubectlCluster,
@@ -27,7 +27,8 @@ from tests.e2e.test_observed import (
     set_up_idle_and_oversized_nodes,
     settings,
 )
-from tests.e2e.test_processes import DEPLOY, provisioner, run_process
+from tests.support.e2e.processes import provisioner, run_process
+from tests.support.e2e.recording_proxy import RecordingProxy, WriteRequest
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

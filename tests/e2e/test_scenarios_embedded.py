@@ -15,22 +15,22 @@ from random import Random
 
 import pytest
 
-from tests.scenarios.scenarios import SCENARIOS
-from tests.scenarios.stage import ScenarioCluster
-from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE, OUTAGE_S, running_unmoor
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.kube import config
-from unmoor.kube.access import RestConfig
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.registry import SCENARIOS
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE, OUTAGE_S, running_unmoor
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.kube.client import KubeApi
-from unmoor.runtime.controller import OperatorOptions
-from unmoor.runtime.story import format_trace
-from unmoor.sim import paced
+from unmoor.kube.config import loader as config_loader
+from unmoor.kube.rest_config import RestConfig
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.runtime.trace import format_trace
+from unmoor.sim import paced_time
 from unmoor.sim.apiserver import CONFORMANT
-from unmoor.sim.gate import ApiGate
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.http import HttpApiServer
-from unmoor.sim.http.face import ServingOptions
-from unmoor.sim.world import ControllerProcess, Environment
+from unmoor.sim.http.server import ServingOptions
 
 pytestmark = pytest.mark.e2e
 SPEED = 4.0
@@ -41,7 +41,7 @@ SPEED = 4.0
 def test_scenario(name: str, tmp_path: Path) -> None:
 
     async def main() -> None:
-        paced.get_running_loop().speed = SPEED
+        paced_time.get_running_loop().speed = SPEED
         async with _scenario_env(tmp_path / "kubeconfig") as stage:
             try:
                 await SCENARIOS[name](stage)
@@ -49,7 +49,7 @@ def test_scenario(name: str, tmp_path: Path) -> None:
                 error.add_note(_format_trace(stage))
                 raise
 
-    paced.run(main())
+    paced_time.run(main())
 
 
 def _format_trace(stage: ScenarioCluster) -> str:
@@ -62,7 +62,7 @@ def _format_trace(stage: ScenarioCluster) -> str:
 def _load_client_config(http_server: HttpApiServer, file: Path) -> RestConfig:
     """Write the server's kubeconfig and load it as a client would."""
     file.write_text(json.dumps(http_server.kubeconfig()))
-    return config.load(path=str(file))
+    return config_loader.load(path=str(file))
 
 
 @asynccontextmanager

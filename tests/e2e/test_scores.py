@@ -12,21 +12,21 @@ from typing import Final
 
 import pytest
 
-from tests.e2e import hollow, score_mistakes
-from tests.e2e.score_clusters import Objects, cluster
-from tests.e2e.scores import ByNode, ByPlugin, ScoreLog
-from tests.e2e.vouching import SCHEDULER, SchedulerHarness
-from tests.facts import reading
-from unmoor.engine.scheduler.floor import Cache
-from unmoor.engine.scheduler.placing import (
+from tests.support.conformance import decoding
+from tests.support.e2e import hollow_cluster, injected_scoring_bugs
+from tests.support.e2e.scheduler_harness import SCHEDULER, SchedulerHarness
+from tests.support.e2e.scheduler_score_log import ByNode, ByPlugin, ScoreLog
+from tests.support.e2e.scoring_clusters import Objects, cluster
+from unmoor.engine.kube_scheduler.cache import Cache
+from unmoor.engine.kube_scheduler.schedule_one import (
     FitError,
     build_required_pod_info,
     schedule_pod,
     score_nodes,
 )
-from unmoor.engine.scheduler.scoring import WEIGHTS, ScorePlugin
-from unmoor.engine.wish import PodInfo
-from unmoor.model.base import JSON
+from unmoor.engine.kube_scheduler.score import WEIGHTS, ScorePlugin
+from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.model.core.meta import JSON
 
 pytestmark = [pytest.mark.e2e]
 on_one_loop = pytest.mark.asyncio(loop_scope="module")
@@ -38,12 +38,12 @@ UNIMPLEMENTED: Final[dict[str, str]] = {
 }
 """Plugins that are not implemented, and why. They must score all nodes equally here."""
 BUGS = (
-    score_mistakes.ignores_owners,
-    score_mistakes.ignores_existing_affinity,
-    score_mistakes.ignores_soft_taints,
-    score_mistakes.counts_terminating_pods,
-    score_mistakes.ignores_pod_level_resources,
-    score_mistakes.ignores_default_requests,
+    injected_scoring_bugs.ignores_owners,
+    injected_scoring_bugs.ignores_existing_affinity,
+    injected_scoring_bugs.ignores_soft_taints,
+    injected_scoring_bugs.counts_terminating_pods,
+    injected_scoring_bugs.ignores_pod_level_resources,
+    injected_scoring_bugs.ignores_default_requests,
 )
 
 
@@ -52,12 +52,12 @@ class SimulatedScorer:
 
     def __init__(self, objects: Objects) -> None:
         """Load the cluster."""
-        self._view = reading.build_view(objects)
+        self._view = decoding.build_view(objects)
         self._cache = Cache(self._view)
         self._cache.refresh(())
 
     def pod_info(self, body: JSON) -> PodInfo:
-        return build_required_pod_info(reading.read_pod(body), self._view)
+        return build_required_pod_info(decoding.read_pod(body), self._view)
 
     def scores(self, pod_info: PodInfo, names: Sequence[str]) -> dict[ScorePlugin, ByNode]:
         """Return the nodes' weighted scores, as kube-scheduler logs them."""
@@ -100,8 +100,10 @@ async def find_differences(
             if len(feasible) > 1:
                 scored = simulated.scores(pod_info, feasible)
                 problems += (
-                    f"{hollow.key(body)}: {problem}"
-                    for problem in compare_scores(scored, scores.for_pod(hollow.key(body)), chosen)
+                    f"{hollow_cluster.key(body)}: {problem}"
+                    for problem in compare_scores(
+                        scored, scores.for_pod(hollow_cluster.key(body)), chosen
+                    )
                 )
             simulated.assume(pod_info, chosen)
     return problems

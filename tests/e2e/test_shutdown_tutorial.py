@@ -3,7 +3,7 @@
 import pytest
 
 from hack import tutorial
-from tests import controlplane
+from tests.support import controlplane
 
 pytestmark = pytest.mark.e2e
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tests import builders
-from tests.builders import machine, node, provisioner, replace_fields
-from tests.engine.pieces import (
+from tests.support import builders
+from tests.support.builders import machine, node, provisioner, replace_fields
+from tests.support.engine.objects import (
     daemon_set,
     instance_type,
     make_pod_spec,
@@ -20,13 +20,14 @@ from tests.engine.pieces import (
     with_requests,
     with_spec,
 )
-from unmoor.engine import oracle, solving
-from unmoor.engine.bulk.whatif import RemovalSimulator
-from unmoor.engine.plan import SchedulingResult
-from unmoor.engine.scene import ClusterState
-from unmoor.engine.scenery import build_cluster_state
-from unmoor.model.instance import InstanceType
-from unmoor.model.pod import Pod
+from unmoor.engine import solver
+from unmoor.engine.cluster_state import ClusterState
+from unmoor.engine.removal.simulator import RemovalSimulator
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling import reference
+from unmoor.engine.snapshot.builder import build_cluster_state
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.pod import Pod
 
 HUGE = ("1e30", "9Ei", "9223372036854775807", "8Ei", "4611686018427387904", "1e400")
 GPU = "example.com/gpu"
@@ -39,7 +40,7 @@ def pending(name: str, **amounts: str) -> Pod:
 
 def solve_with_both(state: ClusterState, pods: list[Pod]) -> SchedulingResult:
     """Solve with both implementations, and check that they agree."""
-    plan, fast = oracle.solve(state, pods), solving.solve(state, pods)
+    plan, fast = reference.solve(state, pods), solver.solve(state, pods)
     assert fast.placements == plan.placements
     assert dict(fast.unschedulable) == dict(plan.unschedulable)
     assert fast.machines == plan.machines

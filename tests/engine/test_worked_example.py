@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.engine.scenes import solve
-from tests.engine.worked_example import PODS, PROVISIONING_PODS, PROVISIONING_STATE, STATE, TYPES
-from unmoor.engine import solving
-from unmoor.engine.plan import SchedulingResult
+from tests.support.engine.states import solve
+from tests.support.engine.worked_example import (
+    PODS,
+    PROVISIONING_PODS,
+    PROVISIONING_STATE,
+    STATE,
+    TYPES,
+)
+from unmoor.engine import solver
+from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
-from unmoor.model.money import format_usd_per_h
+from unmoor.model.formatting import format_usd_per_h
 
 PAGE = Path(__file__).parents[2] / "docs" / "engine.md"
 
@@ -29,14 +35,14 @@ def render_lines(plan: SchedulingResult) -> list[str]:
 
 
 def test_page_matches_placements() -> None:
-    plan = solving.solve(STATE, PODS)
+    plan = solver.solve(STATE, PODS)
 
     assert plan == solve(STATE, list(PODS))
     assert "\n".join(render_lines(plan)) in PAGE.read_text()
 
 
 def test_page_matches_new_machines() -> None:
-    plan = solving.solve(PROVISIONING_STATE, PROVISIONING_PODS)
+    plan = solver.solve(PROVISIONING_STATE, PROVISIONING_PODS)
     lines = [f"{name:<7}{target}" for (_, name), target in plan.placements.items()]
     lines += [
         f"{machine.name}  {machine.provisioner:<9}{', '.join(machine.instance_types):<14}"

@@ -15,7 +15,7 @@ from unmoor.host.files import write_atomically
 from unmoor.host.logind import DbusLogind
 from unmoor.host.state_file import CorruptState, StateFile
 from unmoor.lifecycle.shutdown.protocol import Record
-from unmoor.runtime.shutdown_ports import LogindError
+from unmoor.runtime.shutdown.ports import LogindError
 
 ASSIGNMENT = b"[Login]\nInhibitDelayMaxSec="
 NOW = datetime(2026, 1, 5, 8, 0, 10, 250_000, UTC)

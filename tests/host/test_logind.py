@@ -12,10 +12,10 @@ import pytest
 from dbus_fast import Message, Variant
 from dbus_fast.aio import MessageBus
 
-from tests.host.rig import DBUS, LOGIN, LogindHarness, object_path, private_bus, until
+from tests.support.host.logind import DBUS, LOGIN, LogindHarness, object_path, private_bus, until
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
-from unmoor.runtime.shutdown_ports import LogindError
+from unmoor.runtime.shutdown.ports import LogindError
 
 SIGNAL = "PrepareForShutdown"
 

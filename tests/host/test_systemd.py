@@ -10,7 +10,7 @@ import pytest
 
 from unmoor.host.drop_ins import INFINITY_S
 from unmoor.host.systemd import MAX_STATUS_CHARS, SystemdNotifier
-from unmoor.sim import virtual
+from unmoor.sim import virtual_time
 
 
 @pytest.fixture(params=["path", "abstract"])
@@ -98,14 +98,14 @@ def test_the_watchdog_is_reset_twice_in_each_period(
 
     async def main() -> None:
         healthy_until_s, end_s = 21.0, 100.0
-        clock = virtual.VirtualClock()
+        clock = virtual_time.VirtualClock()
         task = asyncio.create_task(
             notifier.keep_alive(clock, lambda: clock.now().mono < healthy_until_s)
         )
         await clock.sleep(end_s)
         task.cancel()
 
-    virtual.run(main())
+    virtual_time.run(main())
 
     listener.setblocking(False)
     seen = 0
@@ -120,9 +120,9 @@ def test_the_watchdog_is_reset_twice_in_each_period(
 
 def test_keep_alive_returns_at_once_without_watchdog() -> None:
     async def main() -> float:
-        clock = virtual.VirtualClock()
+        clock = virtual_time.VirtualClock()
         started_at = clock.now().mono
         await asyncio.wait_for(SystemdNotifier({}).keep_alive(clock), 100.0)
         return clock.now().mono - started_at
 
-    assert virtual.run(main()) == 0.0
+    assert virtual_time.run(main()) == 0.0

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.kube.kubeconfigs import KEY, PEM, write
-from tests.kube.server import FakeServer, ManualClock, node, respond
+from tests.support.kube.fake_server import FakeServer, ManualClock, node, respond
+from tests.support.kube.kubeconfigs import KEY, PEM, write
 
 
 @pytest.fixture

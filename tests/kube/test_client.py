@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.kube.server import (
+from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
     RecordedRequest,
@@ -16,7 +16,7 @@ from tests.kube.server import (
     respond_status,
 )
 from unmoor import __version__
-from unmoor.kube.auth import BasicAuth, Secret, TokenAuth, TokenFileAuth
+from unmoor.kube.auth.types import BasicAuth, Secret, TokenAuth, TokenFileAuth
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import LEASES, MACHINES, NODES, PDBS, PODS
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, PatchType, Query, Unreachable

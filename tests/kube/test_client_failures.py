@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.kube.server import (
+from tests.support.kube.fake_server import (
     SHORT_TIMEOUTS,
     START,
     FakeServer,
@@ -20,7 +20,7 @@ from tests.kube.server import (
     status,
     stream_body,
 )
-from unmoor.kube.auth import Secret, TokenAuth
+from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.ports import ApiError, PortError, Unreachable

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from tests.kube.server import event, list_body, node
+from tests.support.kube.fake_server import event, list_body, node
 from unmoor.kube.codec import MalformedResponseError, WatchStatusError, get_codec
 from unmoor.model.kinds import CSI_NODES, NODES, PODS, Resource
 from unmoor.runtime.ports import Bookmark, ObjectChange, Undecodable

@@ -11,13 +11,20 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from tests.kube.authority import CertificateAuthority
-from tests.kube.kubeconfigs import SECRET_MARKER, inline, kubeconfig, load_file, write
-from tests.kube.server import FakeServer, ManualClock, event, node, respond, stream_body
-from tests.kube.tunnel import FakeProxy
-from unmoor.kube.auth import Secret
+from tests.support.kube.certificates import CertificateAuthority
+from tests.support.kube.fake_proxy import FakeProxy
+from tests.support.kube.fake_server import (
+    FakeServer,
+    ManualClock,
+    event,
+    node,
+    respond,
+    stream_body,
+)
+from tests.support.kube.kubeconfigs import SECRET_MARKER, inline, kubeconfig, load_file, write
+from unmoor.kube.auth.types import Secret
 from unmoor.kube.client import KubeApi
-from unmoor.kube.config import ConfigError, RestConfig, load, load_in_cluster
+from unmoor.kube.config.loader import ConfigError, RestConfig, load, load_in_cluster
 from unmoor.kube.proxy import Proxy, parse_proxy_url, proxy_from_environment
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import Unreachable

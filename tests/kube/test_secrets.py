@@ -17,11 +17,9 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from tests.kube.authority import CertificateAuthority
-from tests.kube.issuer import FakeIssuer
-from tests.kube.kubeconfigs import inline, kubeconfig, load_file, write
-from tests.kube.plugins import FakePlugin, credential_output
-from tests.kube.server import (
+from tests.support.kube.certificates import CertificateAuthority
+from tests.support.kube.exec_plugins import FakePlugin, credential_output
+from tests.support.kube.fake_server import (
     FakeServer,
     ManualClock,
     node,
@@ -29,8 +27,10 @@ from tests.kube.server import (
     respond,
     respond_status,
 )
+from tests.support.kube.kubeconfigs import inline, kubeconfig, load_file, write
+from tests.support.kube.oidc_issuer import FakeIssuer
 from unmoor.kube.client import KubeApi
-from unmoor.kube.config import ConfigError
+from unmoor.kube.config.loader import ConfigError
 from unmoor.kube.secret import Secret
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import PortError

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests import builders
-from tests.builders import condition, machine, node
-from unmoor.lifecycle import effects, launch, registration
+from tests.support import builders
+from tests.support.builders import condition, machine, node
+from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
-from unmoor.model.base import Object
+from unmoor.lifecycle.machine import launch, registration
+from unmoor.model.core.meta import Object
 from unmoor.model.kinds import object_ref
 from unmoor.policy.verdict import Method, Reason, Verdict
 

@@ -12,22 +12,23 @@ import msgspec
 import pytest
 from msgspec import inspect
 
-from tests import builders
-from tests.engine.scenes import preferred, required, spread, term
-from tests.lifecycle.driver import FakeEnvironment
-from tests.lifecycle.pending import (
+from tests.support import builders
+from tests.support.engine.states import preferred, required, spread, term
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.pending_pods import (
     UNSCHEDULABLE,
     pending_env,
     pending_pod,
     provisioner,
     unschedulable_pods,
 )
-from tests.lifecycle.rows import ALL, PROVISIONER, PROVISIONING
-from unmoor.engine import oracle, solving
-from unmoor.engine.bulk.whatif import RemovalSimulator
-from unmoor.engine.scenery import build_cluster_state
+from tests.support.lifecycle.reconcilers import ALL, PROVISIONER, PROVISIONING
+from unmoor.engine import solver
+from unmoor.engine.removal.simulator import RemovalSimulator
+from unmoor.engine.scheduling import reference
+from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.model import names
-from unmoor.model.base import Object
+from unmoor.model.core.meta import Object
 from unmoor.model.disruption import (
     ActualCosts,
     DisruptionSpec,
@@ -157,8 +158,8 @@ def assert_unaffected(kind: str, paths: Iterable[Path], value: int) -> FakeEnvir
     cluster = build_cluster_state(env.view, env.types)
     pods = [pod for pod in env.view.sorted(PODS) if not pod.node_name]
     plan, fast, what_if = (
-        oracle.solve(cluster, pods),
-        solving.solve(cluster, pods),
+        reference.solve(cluster, pods),
+        solver.solve(cluster, pods),
         RemovalSimulator(cluster),
     )
     what_if.find_unremovable(["a"])

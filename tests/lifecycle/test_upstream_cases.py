@@ -2,15 +2,15 @@
 
 import pytest
 
-from tests.builders import NOW, instance, machine, node, provisioner, replace_fields
-from tests.lifecycle import replacing, test_drifted
-from tests.lifecycle.driver import FakeEnvironment
-from tests.lifecycle.pending import provisioner as provisioner_with
-from tests.lifecycle.rows import ALL, NODE_TEMPLATE
-from tests.lifecycle.test_node_template import template
-from tests.model.test_drift_fields import OTHER
-from tests.policy import underused
-from tests.policy.test_graceful import due_node
+from tests.support.builders import NOW, instance, machine, node, provisioner, replace_fields
+from tests.support.lifecycle import drift_condition, replacements
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.node_template import template
+from tests.support.lifecycle.pending_pods import provisioner as provisioner_with
+from tests.support.lifecycle.reconcilers import ALL, NODE_TEMPLATE
+from tests.support.model.drift_fields import OTHER
+from tests.support.policy import priced_cluster
+from tests.support.policy.rolling_replacement import due_node
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
@@ -59,11 +59,11 @@ def edit_template(env, **spec):
     ],
 )
 def test_t441_a_static_field_of_the_node_template_is_drift(field):
-    env = test_drifted.make_env()
-    assert test_drifted.drift_condition(env) is None
+    env = drift_condition.make_env()
+    assert drift_condition.drift_condition(env) is None
 
     edit_template(env, **{field: OTHER[field]})
-    reason, message = test_drifted.drift_reason(env)
+    reason, message = drift_condition.drift_reason(env)
 
     assert reason == "NodeTemplateDrift"
     assert field in message
@@ -83,18 +83,18 @@ def test_a_replacement_that_never_initializes_leaves_the_original_node(method, r
     objects = (
         provisioner_with("default", **spec),
         *due_node("a", method),
-        underused.pod("web-1", "a"),
+        priced_cluster.pod("web-1", "a"),
     )
     env = FakeEnvironment(*objects, instances=[instance("a")])
-    env.types = underused.TYPES
-    env.run(*replacing.RECONCILERS, for_s=replacing.VALIDATION_S + 5, tick_s=5)
-    assert replacing.last_command(env).spec.method == method
-    assert not replacing.is_uncordoned(env)
+    env.types = priced_cluster.TYPES
+    env.run(*replacements.RECONCILERS, for_s=replacements.VALIDATION_S + 5, tick_s=5)
+    assert replacements.last_command(env).spec.method == method
+    assert not replacements.is_uncordoned(env)
 
     if registers:
-        replacing.register_replacement_node(env, is_ready=False)
-    env.run(*replacing.RECONCILERS, for_s=replacing.REPLACEMENT_TIMEOUT_S + 10, tick_s=10)
+        replacements.register_replacement_node(env, is_ready=False)
+    env.run(*replacements.RECONCILERS, for_s=replacements.REPLACEMENT_TIMEOUT_S + 10, tick_s=10)
 
-    assert replacing.first_command(env).phase is DisruptionPhase.CANCELLED
-    assert replacing.is_uncordoned(env)
+    assert replacements.first_command(env).phase is DisruptionPhase.CANCELLED
+    assert replacements.is_uncordoned(env)
     assert (env.names("Node"), env.names("Machine")) == (["a"], ["m-a"])

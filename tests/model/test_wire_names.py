@@ -14,7 +14,7 @@ import pytest
 from msgspec import inspect
 
 import unmoor.sim
-from unmoor.model import base
+from unmoor.model.core import meta
 from unmoor.model.kinds import KINDS, Resource
 
 SIMULATED = Path(unmoor.sim.__file__).parent / "data"
@@ -95,14 +95,14 @@ def group_version_kind(resource: Resource[Any]) -> dict[str, str]:
     [("", True), ("apps", True), ("storage.k8s.io", True), ("karpenter.k8s.aws", False)],
 )
 def test_is_built_in_depends_on_the_group(group: str, *, expected: bool) -> None:
-    assert Resource("Kind", "kinds", group, "v1", False, base.Object).is_built_in is expected
+    assert Resource("Kind", "kinds", group, "v1", False, meta.Object).is_built_in is expected
 
 
 def test_a_misspelt_name_is_found() -> None:
-    class Spec(base.Struct):
+    class Spec(meta.Struct):
         provider_id: str = ""  # without an explicit name this is providerId
 
-    class Node(base.Object):
+    class Node(meta.Object):
         spec: Spec = Spec()
 
     struct: Any = inspect.type_info(Node)

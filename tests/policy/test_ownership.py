@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.builders import IDENTITY, machine, node
+from tests.support.builders import IDENTITY, machine, node
 from unmoor.model import names
-from unmoor.model.base import Object, ObjectMeta
-from unmoor.model.machine import Machine
-from unmoor.model.snapshot import OperatorIdentity, View
+from unmoor.model.core.meta import Object, ObjectMeta
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy import ownership
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.builders import at, moment
-from tests.policy.underused import consolidating_pool, make_context, node, pod
+from tests.support.builders import at, moment
+from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
 from unmoor.model import names
-from unmoor.model.settings import Settings
-from unmoor.policy import consolidation, pause
+from unmoor.model.config.settings import Settings
+from unmoor.policy import pause
+from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.verdict import Reason
 
 SOON = "2024-05-01T12:01:00Z"
@@ -56,7 +57,7 @@ def test_pause_blocks_disruption_until_it_expires(
     if scope == "provisioner":
         pool.metadata.annotations.update(annotations)
 
-    proposal = consolidation.propose(
+    proposal = consolidation_method.propose(
         make_context(pool, pair, pod("web-1", "a"), settings=settings, after_s=after_s)
     )
 

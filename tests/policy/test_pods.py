@@ -4,9 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from tests.builders import TOLERATES_CORDON, at, daemon_pod, mirror_pod, moment, pod, replace_fields
+from tests.support.builders import (
+    TOLERATES_CORDON,
+    at,
+    daemon_pod,
+    mirror_pod,
+    moment,
+    pod,
+    replace_fields,
+)
 from unmoor.model import names
-from unmoor.model.pod import Pod
+from unmoor.model.core.pod import Pod
 from unmoor.policy import pods
 from unmoor.policy.pods import PodDrainClass
 

@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from tests.kube.server import (
+from tests.support.kube.fake_server import (
     START,
     FakeServer,
     ManualClock,
@@ -19,7 +19,7 @@ from tests.kube.server import (
 )
 from unmoor.kube.client import KubeApi
 from unmoor.lifecycle.effects import Publish
-from unmoor.model.base import Ref
+from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.runtime.recorder import ERROR_LOG_INTERVAL_S, EventLimits, EventRecorder
 

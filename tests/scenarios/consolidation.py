@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from tests.scenarios import objects
-from tests.scenarios.replacing import (
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.disruption import (
     enable_consolidation,
     list_machines,
     single_zone_spec,
     wait_for_any_command,
     wait_for_commands,
 )
-from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.disruption import DisruptionPhase
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.scenarios import objects
-from tests.scenarios.replacing import list_machines, single_zone_spec, wait_for_commands
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.disruption import list_machines, single_zone_spec, wait_for_commands
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
+from unmoor.model.core.meta import JSON
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.runtime.ports import ApiError
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.scenarios import objects
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption, DisruptionPhase
 

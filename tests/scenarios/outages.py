@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds
 
 

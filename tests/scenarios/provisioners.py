@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON, Ref, find_condition
-from unmoor.model.provisioner import Provisioner
+from unmoor.model.core.meta import JSON, Ref, find_condition
+from unmoor.model.karpenter.provisioner import Provisioner
 
 
 async def provisioner_status_tracks_resources(cluster: ScenarioCluster) -> None:

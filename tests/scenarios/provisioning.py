@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.scenarios import objects
-from tests.scenarios.replacing import list_machines
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.disruption import list_machines
 from unmoor.model import kinds, names
 
 

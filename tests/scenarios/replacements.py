@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.scenarios import objects
-from tests.scenarios.replacing import enable_consolidation, list_machines
-from tests.scenarios.stage import ScenarioCluster
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.disruption import enable_consolidation, list_machines
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
-from unmoor.model.machine import Machine
+from unmoor.model.karpenter.machine import Machine
 from unmoor.runtime.ports import ApiError
 
 SMALL, LARGE = "m6i.large", "m6i.4xlarge"

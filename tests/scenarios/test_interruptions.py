@@ -10,27 +10,27 @@ import msgspec
 import pytest
 import structlog
 
-from tests.aws import events
-from tests.scenarios import objects
-from tests.scenarios.stage import ScenarioCluster
-from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
-from tests.sim.actors.cluster import TYPES_BY_NAME, in_virtual_time
-from unmoor.app import logs
-from unmoor.app.metrics import Metrics
+from tests.support.aws import events
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
+from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from unmoor.app.observability.logging import LogObserver, configure_logging
+from unmoor.app.observability.metrics import Metrics
 from unmoor.cloud.aws.interruptions import parse_message
-from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.effects import Create, Evict, Launch
 from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.interruption import instance_id
+from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.instance import LaunchRequest
-from unmoor.model.interruption import instance_id
-from unmoor.runtime.around import ApiMiddleware
-from unmoor.runtime.controller import OperatorOptions
-from unmoor.runtime.interpreter import MAX_CONCURRENT_REQUESTS
+from unmoor.runtime.middleware import ApiMiddleware
+from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import ApiError, CloudError
-from unmoor.runtime.reconcilers import OBSERVE_MODE_RECONCILERS, RECONCILERS
-from unmoor.sim.world import ControllerProcess, Environment
+from unmoor.runtime.reconcile.interpreter import MAX_CONCURRENT_REQUESTS
+from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS, RECONCILERS
+from unmoor.sim.environment import ControllerProcess, Environment
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
 POLL_S = 0.25
@@ -99,11 +99,11 @@ class InterruptionCluster(ScenarioCluster):
         self.metrics = Metrics(env.clock)
         self.records = []
         self._log = io.StringIO()
-        logs.configure_logging(level="warning", log_format="json", stream=self._log)
+        configure_logging(level="warning", log_format="json", stream=self._log)
         super().__init__(env.api, env.clock, env.cloud, self.process(), None)
 
     def process(self, options=OperatorOptions(lease=None), reconcilers=RECONCILERS):
-        observers = (self.records.append, self.metrics, logs.LogObserver(self.env.clock))
+        observers = (self.records.append, self.metrics, LogObserver(self.env.clock))
         process = ControllerProcess(
             self.env, options, api=self.intercepted, observers=observers, reconcilers=reconcilers
         )

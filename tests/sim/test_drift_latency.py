@@ -5,19 +5,19 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from tests.scenarios import objects
 from tests.scenarios.drift import _create_node_template
-from tests.scenarios.stage import ScenarioCluster
-from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.cloud.simulated import SimulatedCloud
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
-from unmoor.model.machine import MACHINE_DRIFTED
-from unmoor.model.node_template import AMI, SecurityGroup, Subnet
-from unmoor.model.settings import Settings
-from unmoor.runtime.controller import OperatorOptions
-from unmoor.sim.virtual import run
-from unmoor.sim.world import ControllerProcess, Environment
+from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_template import AMI, SecurityGroup, Subnet
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.virtual_time import run
 
 CACHE_S = Settings().cadence.discovery_memory_s
 MACHINES = ("first", "second")

@@ -2,23 +2,23 @@
 
 import pytest
 
-from tests.scenarios import objects, virtual
 from tests.scenarios.drift import _create_node_template, _set_images
-from tests.scenarios.replacing import (
+from tests.support.scenarios import objects, virtual_cluster
+from tests.support.scenarios.disruption import (
     enable_consolidation,
     list_machines,
     single_zone_spec,
     wait_for_commands,
 )
-from tests.sim.actors.cluster import in_virtual_time
+from tests.support.sim.cluster import in_virtual_time
 from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
-from unmoor.model.instance import LaunchRequest
-from unmoor.model.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED
-from unmoor.model.settings import CONFIG_MAP_NAME
-from unmoor.model.static_hash import provisioner_hash, template_hash
-from unmoor.sim.actors.kubelet import KubeletDelays
-from unmoor.sim.world import SimDelays
+from unmoor.model.config.settings import CONFIG_MAP_NAME
+from unmoor.model.karpenter.hash import provisioner_hash, template_hash
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED
+from unmoor.sim.environment import SimDelays
+from unmoor.sim.node.kubelet import KubeletDelays
 
 POOL = "pool"
 SELECTORS = ("amiSelector", "securityGroupSelector", "subnetSelector")
@@ -59,7 +59,7 @@ async def edit_pool(cluster, pool=POOL, **spec):
 
 async def configure(cluster, data):
     await cluster.api.patch(
-        kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, virtual.NAMESPACE), {"data": data}
+        kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, virtual_cluster.NAMESPACE), {"data": data}
     )
 
 
@@ -87,7 +87,7 @@ async def expect_replaced_once_unprotected(cluster, pod, condition):
 
 @in_virtual_time
 async def test_t416_the_default_instance_profile_is_not_written_to_the_provisioner():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await configure(cluster, {"aws.defaultInstanceProfile": "default-profile"})
         await cluster.create_pool(POOL, **pool_spec())
         before = await cluster.find(kinds.PROVISIONERS.ref(POOL))
@@ -99,7 +99,7 @@ async def test_t416_the_default_instance_profile_is_not_written_to_the_provision
 @pytest.mark.slow
 @in_virtual_time
 async def test_t434_consolidation_deletes_spot_nodes_after_a_scale_down():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec("m5.2xlarge", capacity_types=["spot"]))
         pods = await deploy(cluster, 100, containers=requesting("1"))
         before = {machine.name for machine in await list_machines(cluster, POOL)}
@@ -119,7 +119,7 @@ async def test_t434_consolidation_deletes_spot_nodes_after_a_scale_down():
 @pytest.mark.slow
 @in_virtual_time
 async def test_t435_consolidation_replaces_large_nodes_when_the_large_pods_are_gone():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec("m5.large", "m5.2xlarge"))
         await deploy(cluster, 3, app="big", containers=requesting("4"))
         await deploy(cluster, 3, containers=requesting("1800m"), affinity=ONE_PER_NODE)
@@ -140,7 +140,7 @@ async def test_t435_consolidation_replaces_large_nodes_when_the_large_pods_are_g
 
 @in_virtual_time
 async def test_t436_consolidation_replaces_on_demand_nodes_with_spot():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec())
         await deploy(cluster, 2, affinity=ONE_PER_NODE)
 
@@ -181,7 +181,7 @@ async def select_new(cluster, selector):
 )
 @in_virtual_time
 async def test_a_changed_selector_replaces_the_node_once_its_pod_may_be_evicted(selector):
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         [pod] = await start_with_template(cluster, annotations={names.DO_NOT_EVICT: "true"})
         await select_new(cluster, selector)
 
@@ -190,7 +190,7 @@ async def test_a_changed_selector_replaces_the_node_once_its_pod_may_be_evicted(
 
 @in_virtual_time
 async def test_t438_with_the_drift_gate_off_the_node_stays():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await configure(cluster, {"featureGates.driftEnabled": "false"})
         [pod] = await start_with_template(cluster)
         await select_new(cluster, "amiSelector")
@@ -214,7 +214,7 @@ async def test_t438_with_the_drift_gate_off_the_node_stays():
 )
 @in_virtual_time
 async def test_t440_an_edited_provisioner_drifts_its_node(spec):
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec())
         [node] = await cluster.create_nodes(POOL, "old")
         await edit_pool(cluster, **spec)
@@ -226,7 +226,7 @@ async def test_t440_an_edited_provisioner_drifts_its_node(spec):
 
 @in_virtual_time
 async def test_t444_an_expired_node_is_replaced_once_its_pod_may_be_evicted():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec(), ttlSecondsUntilExpired=30)
         [pod] = await deploy(cluster, 1, annotations={names.DO_NOT_EVICT: "true"})
 
@@ -235,7 +235,7 @@ async def test_t444_an_expired_node_is_replaced_once_its_pod_may_be_evicted():
 
 @in_virtual_time
 async def test_t445_an_expired_node_with_a_pdb_is_replaced_by_one_node():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, **pool_spec(), ttlSecondsUntilExpired=60)
         await cluster.deploy_with_pdb(POOL, 5, minAvailable=4)
         [old] = await list_machines(cluster, POOL)
@@ -251,7 +251,7 @@ async def test_t445_an_expired_node_with_a_pdb_is_replaced_by_one_node():
 
 @in_virtual_time
 async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, ttlSecondsAfterEmpty=10**6)
         [node] = await cluster.create_nodes(POOL, "empty")
         await wait_for_machines(cluster, lambda machines: machines[0].has(MACHINE_EMPTY))
@@ -263,7 +263,7 @@ async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
 
 @in_virtual_time
 async def test_t450_hash_annotations_match_the_objects():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await start_with_template(cluster)
         [provisioner] = await cluster.list_objects(kinds.PROVISIONERS)
         [template] = await cluster.list_objects(kinds.NODE_TEMPLATES)
@@ -276,7 +276,7 @@ async def test_t450_hash_annotations_match_the_objects():
 
 @in_virtual_time
 async def test_t451_a_node_lease_without_an_owner_is_deleted():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         ref = kinds.LEASES.ref("ownerless", names.NODE_LEASES)
         await cluster.apply((ref, {"metadata": {"name": ref.name}, "spec": {}}))
 
@@ -285,7 +285,7 @@ async def test_t451_a_node_lease_without_an_owner_is_deleted():
 
 @in_virtual_time
 async def test_t452_garbage_collection_works_in_both_directions():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL)
         [node] = await cluster.create_nodes(POOL, "terminated")
         [provider_id] = await cluster.instances("terminated")
@@ -307,7 +307,7 @@ async def test_t452_garbage_collection_works_in_both_directions():
 @pytest.mark.parametrize("deleted", ["Machine", "Node"])
 @in_virtual_time
 async def test_t454_a_standalone_machine_gets_the_node_it_specifies(deleted):
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL)
         [name] = await cluster.create_nodes(
             POOL,
@@ -340,7 +340,7 @@ async def test_t454_a_standalone_machine_gets_the_node_it_specifies(deleted):
 async def test_t455_tainting_every_new_node_causes_no_runaway(spec):
     # The bound depends on the boot time, so nodes take about as long as on EC2.
     delays = SimDelays(kubelet=KubeletDelays(boot_s=(30.0, 45.0)))
-    async with virtual.scenario_cluster(delays=delays) as cluster:
+    async with virtual_cluster.scenario_cluster(delays=delays) as cluster:
         await cluster.create_pool(POOL, **pool_spec(), **spec)
         await cluster.apply(objects.deployment("web", namespace=POOL, replicas=1))
         taint = {"spec": {"taints": [{"key": "example.org/chaos", "effect": "NoExecute"}]}}
@@ -359,7 +359,7 @@ async def test_t455_tainting_every_new_node_causes_no_runaway(spec):
 @pytest.mark.slow
 @in_virtual_time
 async def test_t456_four_methods_work_at_once_on_ten_nodes_each():
-    async with virtual.scenario_cluster() as cluster:
+    async with virtual_cluster.scenario_cluster() as cluster:
         old = {}
         for pool in ("consolidation", "emptiness", "expiration", "drift"):
             await cluster.create_pool(pool, **pool_spec(pool=pool))

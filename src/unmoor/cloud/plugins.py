@@ -14,8 +14,8 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.cloud.fencing import PluginError
-from unmoor.model.prices import PriceBook
-from unmoor.model.settings import Settings
+from unmoor.model.cloudprovider.pricing import PriceBook
+from unmoor.model.config.settings import Settings
 from unmoor.runtime.ports import Api, Clock, Cloud
 
 GROUP = "unmoor.clouds"

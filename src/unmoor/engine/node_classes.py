@@ -6,24 +6,26 @@ from collections.abc import Iterable, Mapping, Sized
 
 import msgspec
 
-from unmoor.model import names, node_class, node_model, user_data
-from unmoor.model.aws_settings import AWSSettings
+from unmoor.model import names
+from unmoor.model.cloudprovider import node_model
+from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME
-from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
-from unmoor.model.machine import Machine
-from unmoor.model.node import Node
-from unmoor.model.node_class import NodeClass
-from unmoor.model.node_template import AWSNodeTemplate, validate
-from unmoor.model.observation import Observation, QueryKind
-from unmoor.model.provisioner import Provisioner
-from unmoor.model.selection import (
+from unmoor.model.config.settings import AWSSettings
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter import node_class, user_data
+from unmoor.model.karpenter.discovery import (
     Selection,
     find_empty_selectors,
     selection_from_status,
     template_selectors,
 )
-from unmoor.model.snapshot import View
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
 
 
 class PoolClass(msgspec.Struct, frozen=True):

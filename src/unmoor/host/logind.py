@@ -19,7 +19,7 @@ from dbus_fast import BusType, Message, MessageType
 from dbus_fast.aio import MessageBus
 
 from unmoor.host.drop_ins import DropIns
-from unmoor.runtime.shutdown_ports import LogindError
+from unmoor.runtime.shutdown.ports import LogindError
 
 INHIBITOR_NAME = "unmoor"
 INHIBITOR_REASON = "Pods need time to stop before the node shuts down"

@@ -21,18 +21,17 @@ import aiohttp
 import msgspec
 
 from unmoor import __version__
-from unmoor.kube.access import RestConfig
-from unmoor.kube.answer import (
-    check_response_matches,
-    error_from_response,
-    error_from_status,
-    excerpt,
-)
-from unmoor.kube.auth import AuthError
+from unmoor.kube.auth.credentials import new_credential_source
+from unmoor.kube.auth.refresh import RequestCredentials
+from unmoor.kube.auth.tls import TlsContextCache
+from unmoor.kube.auth.types import AuthError
+from unmoor.kube.clock_skew import ClockSkewDetector
 from unmoor.kube.codec import MalformedResponseError, WatchStatusError, decode_object, get_codec
 from unmoor.kube.connection import (
+    MAX_LINE_BYTES,
     NO_TIMEOUT,
     ConnectionPool,
+    LineTooLongError,
     ResponseTooLargeError,
     enable_tcp_keepalive,
     iter_lines,
@@ -40,9 +39,12 @@ from unmoor.kube.connection import (
     read_short_body,
     release_response,
 )
-from unmoor.kube.credentials import new_credential_source
-from unmoor.kube.lines import MAX_LINE_BYTES, LineTooLongError
-from unmoor.kube.renewal import RequestCredentials
+from unmoor.kube.errors import (
+    check_response_matches,
+    error_from_response,
+    error_from_status,
+    excerpt,
+)
 from unmoor.kube.request import (
     PATCH_TYPES,
     ApiRequest,
@@ -52,11 +54,9 @@ from unmoor.kube.request import (
     selector_params,
     write_params,
 )
-from unmoor.kube.skew import ClockSkewDetector
-from unmoor.kube.tls import TlsContextCache
-from unmoor.model.base import JSON, Ref
+from unmoor.kube.rest_config import RestConfig
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import KINDS, Resource
-from unmoor.runtime.bucket import TokenBucket
 from unmoor.runtime.ports import (
     ALL,
     Clock,
@@ -68,6 +68,7 @@ from unmoor.runtime.ports import (
     Unreachable,
     WatchEvent,
 )
+from unmoor.runtime.rate_limit import TokenBucket
 
 T = TypeVar("T")
 

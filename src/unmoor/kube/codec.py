@@ -12,10 +12,10 @@ from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
 
-from unmoor.kube.sharing import ObjectInterner
-from unmoor.model.base import JSON, without_nulls
+from unmoor.kube.interning import ObjectInterner
+from unmoor.model.core.meta import JSON, without_nulls
 from unmoor.model.kinds import Resource
-from unmoor.runtime.broken import to_undecodable
+from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.ports import Bookmark, ListPage, ObjectChange, Undecodable, WatchEvent
 
 T = TypeVar("T")

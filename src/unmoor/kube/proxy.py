@@ -1,7 +1,13 @@
-"""HTTP proxy selection."""
+"""Host name validation and HTTP proxy selection.
+
+An explicit proxy wins over the environment. ``HTTPS_PROXY``, ``HTTP_PROXY`` and ``NO_PROXY`` follow
+kubectl rather than curl: loopback is never proxied, and a name in ``NO_PROXY`` also matches its
+subdomains.
+"""
 
 from __future__ import annotations
 
+import re
 from base64 import b64encode
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
@@ -10,9 +16,26 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 import msgspec
 
-from unmoor.kube.host import is_valid_host
-from unmoor.kube.refusal import ConfigError
+from unmoor.kube.errors import ConfigError
 from unmoor.kube.secret import Secret
+
+
+def is_valid_host(text: str) -> bool:
+    """Check for a host name (IDNs included) or an IP address, without a port."""
+    if ":" in text:
+        try:
+            IPv6Address(text)
+        except ValueError:
+            return False
+        return True
+    if not re.fullmatch(r"[\w-][\w.-]*", text):
+        return False
+    try:
+        text.encode("idna")
+    except UnicodeError:  # a label is empty, too long, or invalid under IDNA
+        return False
+    return True
+
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _SOCKS_SCHEMES = {"socks", "socks4", "socks4a", "socks5", "socks5h"}

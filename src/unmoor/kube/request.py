@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from unmoor.model.base import JSON, Ref
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import ApiError, DeleteOptions, PatchType, Query

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle.effects import MetricSample, Patch, set_conditions, with_condition
-from unmoor.model.base import Condition
-from unmoor.model.machine import LIFECYCLE_CONDITIONS, READY, Machine
+from unmoor.model.core.meta import Condition
+from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, READY, Machine
 from unmoor.model.moment import Moment
 
 

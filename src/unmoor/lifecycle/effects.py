@@ -17,12 +17,12 @@ from typing import Any, TypeAlias
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.base import Condition, Key, Object, OwnerReference, Ref
-from unmoor.model.instance import LaunchRequest
-from unmoor.model.interruption import Interruption
+from unmoor.model.cloudprovider.interruption import Interruption
+from unmoor.model.cloudprovider.types import LaunchRequest
+from unmoor.model.core.meta import Condition, Key, Object, OwnerReference, Ref
+from unmoor.model.core.node import Node
 from unmoor.model.kinds import KINDS, object_ref
-from unmoor.model.node import Node
-from unmoor.model.observation import QueryKind
+from unmoor.model.state.observations import QueryKind
 from unmoor.policy.verdict import Verdict
 
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from msgspec import field
 from msgspec.structs import replace
 
-from unmoor.model.base import Object, Ref, Struct
-from unmoor.model.instance import InstanceType
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import Object, Ref, Struct
 
 
 class Namespace(Object):

@@ -13,7 +13,7 @@ from enum import StrEnum
 import msgspec
 from msgspec import field
 
-from unmoor.model.base import Object, Struct
+from unmoor.model.core.meta import Object, Struct
 from unmoor.model.moment import MIN_TIME
 from unmoor.model.requirement import NodeSelectorRequirement
 

@@ -9,19 +9,10 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from unmoor.model import (
-    cluster,
-    disruption,
-    disruption_budget,
-    machine,
-    node,
-    node_template,
-    pod,
-    provisioner,
-    storage,
-    workload,
-)
-from unmoor.model.base import JSON, Object, Ref
+from unmoor.model import cluster, disruption
+from unmoor.model.core import node, pdb, pod, storage, workload
+from unmoor.model.core.meta import JSON, Object, Ref
+from unmoor.model.karpenter import machine, node_template, provisioner
 from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP, SIM_GROUP, UNMOOR_GROUP
 
 T = TypeVar("T")
@@ -96,7 +87,7 @@ PDBS = Resource(
     "policy",
     "v1",
     True,
-    disruption_budget.PodDisruptionBudget,
+    pdb.PodDisruptionBudget,
 )
 PRIORITY_CLASSES = Resource(
     "PriorityClass", "priorityclasses", "scheduling.k8s.io", "v1", False, cluster.PriorityClass

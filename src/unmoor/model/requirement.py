@@ -17,8 +17,8 @@ from functools import lru_cache
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.base import Struct
-from unmoor.model.wording import join_limited
+from unmoor.model.core.meta import Struct
+from unmoor.model.formatting import join_limited
 
 IN = "In"
 NOT_IN = "NotIn"

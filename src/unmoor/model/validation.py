@@ -11,9 +11,10 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from unmoor.model import duration, names, quantity, resources, taint
+from unmoor.model import duration, names, quantity, resources
+from unmoor.model.core import taint
+from unmoor.model.core.taint import Taint
 from unmoor.model.requirement import OPERATORS, NodeSelectorRequirement
-from unmoor.model.taint import Taint
 
 AT_LEAST_ONE_VALUE = frozenset({"In"})
 ONE_INTEGER = frozenset({"Gt", "Lt", "Gte", "Lte"})

@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections import Counter
 
 from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.machine import Machine
 from unmoor.model.kinds import MACHINES
-from unmoor.model.machine import Machine
-from unmoor.model.node import Node
-from unmoor.model.snapshot import OperatorIdentity, View
-from unmoor.model.wording import pluralize
+from unmoor.model.state.snapshot import OperatorIdentity, View
 
 MAX_LISTED_OWNERS = 3
 """Number of other cluster names in a message, those with the most machines first."""

@@ -13,10 +13,10 @@ from datetime import UTC, datetime
 import msgspec
 
 from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.moment import Moment, rfc3339
-from unmoor.model.node import Node
-from unmoor.model.provisioner import Provisioner
-from unmoor.model.snapshot import View
+from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 
 _KEYS = ("by", "until", "reason")

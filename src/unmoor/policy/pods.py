@@ -21,12 +21,12 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from unmoor.model import taint
-from unmoor.model.base import Key
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import KINDS, PODS
 from unmoor.model.moment import Moment
-from unmoor.model.pod import Pod
-from unmoor.model.snapshot import View
+from unmoor.model.state.snapshot import View
 
 
 class PodDrainClass(msgspec.Struct, frozen=True):

@@ -10,7 +10,7 @@ from enum import StrEnum
 
 import msgspec
 
-from unmoor.model.base import Ref
+from unmoor.model.core.meta import Ref
 
 
 class Method(StrEnum):

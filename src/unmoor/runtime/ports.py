@@ -15,13 +15,18 @@ from typing import Any, Generic, Literal, Protocol, TypeAlias, TypeVar, runtime_
 import msgspec
 
 from unmoor.lifecycle.effects import Publish
-from unmoor.model.base import JSON, Ref
+from unmoor.model.cloudprovider.interruption import Interruption
+from unmoor.model.cloudprovider.types import (
+    CloudInstance,
+    InstanceType,
+    LaunchRequest,
+    OfferingName,
+)
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.fencing import FencingTarget, PowerState
-from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest, OfferingName
-from unmoor.model.interruption import Interruption
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.model.moment import Moment
-from unmoor.model.selection import Selection, SelectorTerms
 
 T = TypeVar("T")
 R = TypeVar("R")

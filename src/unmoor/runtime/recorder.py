@@ -20,12 +20,12 @@ import msgspec
 import structlog
 
 from unmoor.lifecycle.effects import Publish
-from unmoor.model.base import JSON, Ref
-from unmoor.model.cadence import Timing
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import EVENTS, KINDS
 from unmoor.model.moment import rfc3339
-from unmoor.runtime.bucket import TokenBucket
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
+from unmoor.runtime.rate_limit import TokenBucket
 
 CLUSTER_SCOPED_NAMESPACE = "default"
 """The namespace of events on cluster-scoped objects, where kubectl expects them."""

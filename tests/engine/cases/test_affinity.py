@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.engine.rounds import Rounds
-from tests.engine.scenes import (
+from tests.support.engine.rounds import Rounds
+from tests.support.engine.states import (
     WEB,
     ZONES,
     as_object,
@@ -22,10 +22,10 @@ from tests.engine.scenes import (
     template,
     term,
 )
-from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.cluster import Namespace
-from unmoor.model.pod import Pod
+from unmoor.model.core.pod import Pod
 
 ZONE, HOST, ARCH = names.ZONE, names.HOSTNAME, names.ARCH
 ONE, TWO, THREE = ZONES

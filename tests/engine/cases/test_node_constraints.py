@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from tests.engine.rounds import Rounds
-from tests.engine.scenes import WEB, ZONES, instance_type, make_pods, pod, spread, template
-from unmoor.engine.plan import NewMachine, SchedulingResult
-from unmoor.engine.scene import MachineTemplate
+from tests.support.engine.rounds import Rounds
+from tests.support.engine.states import WEB, ZONES, instance_type, make_pods, pod, spread, template
+from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.model import names
-from unmoor.model.pod import Pod
-from unmoor.model.taint import Taint
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.taint import Taint
 
 ZONE, ARCH, OS, KIND, TYPE = (
     names.ZONE,

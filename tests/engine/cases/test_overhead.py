@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.builders import provisioner
-from tests.engine.pieces import (
+from tests.support.builders import provisioner
+from tests.support.engine.objects import (
     affinity,
     daemon_pod,
     daemon_set,
@@ -17,13 +17,13 @@ from tests.engine.pieces import (
     make_view,
     with_spec,
 )
-from tests.engine.scenes import as_object, pod, reasons, solve
-from unmoor.engine.plan import SchedulingResult
-from unmoor.engine.refusal import Constraint
-from unmoor.engine.scenery import build_cluster_state
-from unmoor.model.pod import Pod, PodSpec
-from unmoor.model.taint import Taint
-from unmoor.model.workload import DaemonSet
+from tests.support.engine.states import as_object, pod, reasons, solve
+from unmoor.engine.reasons import Constraint
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.snapshot.builder import build_cluster_state
+from unmoor.model.core.pod import Pod, PodSpec
+from unmoor.model.core.taint import Taint
+from unmoor.model.core.workload import DaemonSet
 
 TYPES = tuple(instance_type(f"cpu-{cpu}", cpu=cpu) for cpu in (1, 2, 4, 8, 16))
 """Each has 100m reserved, and twice as many GiB as cpu."""

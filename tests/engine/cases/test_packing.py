@@ -6,13 +6,21 @@ from typing import Any
 
 import pytest
 
-from tests.engine.rounds import Rounds
-from tests.engine.scenes import TYPES, ZONES, instance_type, make_pods, pod, reasons, template
-from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import MachineTemplate
+from tests.support.engine.rounds import Rounds
+from tests.support.engine.states import (
+    TYPES,
+    ZONES,
+    instance_type,
+    make_pods,
+    pod,
+    reasons,
+    template,
+)
+from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.reasons import Constraint
 from unmoor.model import names
-from unmoor.model.instance import InstanceType
-from unmoor.model.pod import Pod
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.pod import Pod
 
 ARCH, OS, TYPE, ZONE = names.ARCH, names.OS, names.INSTANCE_TYPE, names.ZONE
 NVME = "karpenter.k8s.aws/instance-local-nvme"

@@ -4,27 +4,27 @@ from typing import Any
 
 import pytest
 
-from tests import builders
-from tests.builders import IDENTITY, NOW, moment, replace_fields
-from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
-from tests.lifecycle.shutdown import lost
-from tests.lifecycle.shutdown.lost import ON, get_node, is_tainted
-from unmoor.lifecycle import termination
+from tests.support import builders
+from tests.support.builders import IDENTITY, NOW, moment, replace_fields
+from tests.support.lifecycle import lost_node
+from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
+from tests.support.lifecycle.lost_node import ON, get_node, is_tainted
+from tests.support.lifecycle.out_of_service import RECONCILER, tainted_env
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service
+from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model import names
-from unmoor.model.base import Object
+from unmoor.model.cloudprovider.types import InstanceState
+from unmoor.model.config.settings import METHODS, Settings
+from unmoor.model.core.meta import Object
+from unmoor.model.core.taint import Taint, Toleration
 from unmoor.model.fencing import PowerState
-from unmoor.model.instance import InstanceState
-from unmoor.model.observation import Observation, QueryKind
-from unmoor.model.settings import METHODS, Settings
-from unmoor.model.taint import Taint, Toleration
+from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.shutdown.attach_detach import AttachableVolume
-from unmoor.policy.shutdown.taint_record import TAINT
+from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.verdict import Reason
 
-RECONCILER = FakeReconciler("out-of-service", out_of_service.reconcile, lambda _: ["a"])
-TERMINATION = FakeReconciler("termination", termination.reconcile, lambda _: ["a"])
+TERMINATION = FakeReconciler("termination", termination_controller.reconcile, lambda _: ["a"])
 FORCED = FakeReconciler("forced-detach", forced_detach.reconcile, lambda _: ["a"])
 STOPPED = builders.instance(state=InstanceState.STOPPED)
 
@@ -33,16 +33,9 @@ def verdict_reasons(env: FakeEnvironment, reconciler: FakeReconciler = RECONCILE
     return [verdict.reason for verdict in env.step(reconciler, "a").verdicts]
 
 
-def tainted_env(*objects: Object) -> FakeEnvironment:
-    env = lost.make_env(*objects)
-    env.settle(RECONCILER)
-    assert is_tainted(env)
-    return env
-
-
 @pytest.mark.parametrize("state", [*InstanceState, None])
 def test_only_stopped_and_terminated_are_proof(state: str | None) -> None:
-    env = lost.make_env(state=state)
+    env = lost_node.make_env(state=state)
     env.run(RECONCILER, for_s=30)
 
     is_off = state in {"stopped", "terminated"}
@@ -55,25 +48,25 @@ def test_only_stopped_and_terminated_are_proof(state: str | None) -> None:
 @pytest.mark.parametrize(
     ("node", "settings"),
     [
-        pytest.param(lost.node("True"), ON, id="ready"),
-        pytest.param(lost.node(), Settings(), id="off by default"),
-        pytest.param(lost.node(is_ours=False), ON, id="not ours"),
-        pytest.param(lost.node(provider_id="gce://a"), ON, id="another cloud"),
-        pytest.param(lost.node(provider_id=""), ON, id="no provider id"),
+        pytest.param(lost_node.node("True"), ON, id="ready"),
+        pytest.param(lost_node.node(), Settings(), id="off by default"),
+        pytest.param(lost_node.node(is_ours=False), ON, id="not ours"),
+        pytest.param(lost_node.node(provider_id="gce://a"), ON, id="another cloud"),
+        pytest.param(lost_node.node(provider_id=""), ON, id="no provider id"),
         pytest.param(
-            lost.node(taints=(replace_fields(TAINT, effect="NoSchedule"),)), ON, id="by hand"
+            lost_node.node(taints=(replace_fields(TAINT, effect="NoSchedule"),)), ON, id="by hand"
         ),
     ],
 )
 def test_no_queries_or_writes(node: Object, settings: Settings) -> None:
-    env = lost.make_env(node, settings=settings)
+    env = lost_node.make_env(node, settings=settings)
     env.run(RECONCILER, for_s=60)
 
     assert env.effects == env.events()
 
 
 def test_errors_lists_and_stale_results_are_no_proof() -> None:
-    env = lost.make_env()
+    env = lost_node.make_env()
     env.view._observations[QueryKind.INSTANCES][IDENTITY.cluster] = Observation(
         moment(), (STOPPED,)
     )
@@ -87,7 +80,7 @@ def test_errors_lists_and_stale_results_are_no_proof() -> None:
 
 @pytest.mark.parametrize(("took_s", "is_proof"), [(15, True), (16, False)])
 def test_proof_age_counts_from_its_request(took_s: float, *, is_proof: bool) -> None:
-    env = lost.make_env()
+    env = lost_node.make_env()
     env.step(RECONCILER, "a")
     env.wait(took_s)
     slow = Observation(env.moment, STOPPED, started_at=moment().mono)
@@ -100,14 +93,14 @@ def test_proof_age_counts_from_its_request(took_s: float, *, is_proof: bool) -> 
 @pytest.mark.parametrize(
     "update",
     [
-        pytest.param(lost.lease(1), id="lease renewed"),
-        pytest.param(lost.lease(-3600), id="lease renewed by a slow clock"),
-        pytest.param(lost.node("True"), id="ready"),
-        pytest.param(replace_fields(lost.node(), metadata__uid="another"), id="namesake"),
+        pytest.param(lost_node.lease(1), id="lease renewed"),
+        pytest.param(lost_node.lease(-3600), id="lease renewed by a slow clock"),
+        pytest.param(lost_node.node("True"), id="ready"),
+        pytest.param(replace_fields(lost_node.node(), metadata__uid="another"), id="namesake"),
     ],
 )
 def test_node_activity_invalidates_proof(update: Object) -> None:
-    env = lost.make_env()
+    env = lost_node.make_env()
     env.step(RECONCILER, "a")
     env.wait(1)
     env.cloud["sim:///a"] = builders.instance()
@@ -118,10 +111,10 @@ def test_node_activity_invalidates_proof(update: Object) -> None:
 
 
 def test_a_kubelet_that_reports_before_the_patch_arrives_makes_it_fail() -> None:
-    env = lost.make_env()
+    env = lost_node.make_env()
     memory = env.step(RECONCILER, "a").memory
     (patch,) = out_of_service.reconcile(env.view, "a", memory, env.moment).effects
-    lost.set_ready(env, "True")
+    lost_node.set_ready(env, "True")
     env.apply(patch)
 
     assert isinstance(patch, Patch)
@@ -130,9 +123,9 @@ def test_a_kubelet_that_reports_before_the_patch_arrives_makes_it_fail() -> None
 
 @pytest.mark.parametrize("skew_s", [0, 3600])
 def test_new_instance_with_old_name_is_not_tainted_while_lease_renews(skew_s: int) -> None:
-    env = lost.make_env(lost.node("False"), state="terminated")
+    env = lost_node.make_env(lost_node.node("False"), state="terminated")
     for second in range(0, 100, 10):
-        env.put(lost.lease(second + skew_s))
+        env.put(lost_node.lease(second + skew_s))
         env.run(RECONCILER, for_s=10)
     assert not env.effects
 
@@ -153,7 +146,7 @@ def test_new_instance_with_old_name_is_not_tainted_while_lease_renews(skew_s: in
 def test_either_source_proves_and_either_vetoes(
     cloud: str | None, fencing: str, *, is_proof: bool
 ) -> None:
-    env = lost.make_env(state=cloud, identity=replace_fields(IDENTITY, has_fencing=True))
+    env = lost_node.make_env(state=cloud, identity=replace_fields(IDENTITY, has_fencing=True))
     env.view._observations[QueryKind.POWER]["uid-node-a"] = Observation(
         moment(), PowerState(fencing)
     )
@@ -165,16 +158,16 @@ def test_either_source_proves_and_either_vetoes(
 @pytest.mark.parametrize(
     ("obj", "overrides"),
     [
-        (lost.node(annotations={names.PAUSED: "true"}), {}),
+        (lost_node.node(annotations={names.PAUSED: "true"}), {}),
         (builders.provisioner(annotations={names.PAUSED: "true"}), {}),
         (builders.provisioner(annotations={names.OBSERVE: "true"}), {}),
-        (lost.node(), {"settings": replace_fields(ON, paused="true")}),
-        (lost.node(), {"settings": replace_fields(ON, observe=METHODS)}),
-        (lost.node(), {"identity": replace_fields(IDENTITY, is_observing=True)}),
+        (lost_node.node(), {"settings": replace_fields(ON, paused="true")}),
+        (lost_node.node(), {"settings": replace_fields(ON, observe=METHODS)}),
+        (lost_node.node(), {"identity": replace_fields(IDENTITY, is_observing=True)}),
     ],
 )
 def test_paused_or_observing_only_reports(obj: Object, overrides: dict[str, Any]) -> None:
-    env = lost.make_env(obj, **overrides)
+    env = lost_node.make_env(obj, **overrides)
     env.settle(RECONCILER)
 
     assert not env.effects_by_type(Patch)
@@ -185,11 +178,11 @@ def test_paused_or_observing_only_reports(obj: Object, overrides: dict[str, Any]
 def test_f05_own_taint_is_removed_when_node_is_ready_and_clean(settings: Settings) -> None:
     other = Taint(key="team", effect="NoSchedule")
     stale = builders.pod(tolerations=(Toleration(operator="Exists"),))
-    env = tainted_env(lost.node(taints=(other,)), stale, lost.db(), *lost.VOLUME)
+    env = tainted_env(lost_node.node(taints=(other,)), stale, lost_node.db(), *lost_node.VOLUME)
     env.view.settings = settings
     env.restart()
-    lost.set_ready(env, "True")
-    for remaining in (lost.db(), lost.ATTACHMENT):
+    lost_node.set_ready(env, "True")
+    for remaining in (lost_node.db(), lost_node.ATTACHMENT):
         assert verdict_reasons(env) == [Reason.READY_BUT_OUT_OF_SERVICE]
         env.drop(remaining)
     env.step(RECONCILER, "a")
@@ -200,8 +193,8 @@ def test_f05_own_taint_is_removed_when_node_is_ready_and_clean(settings: Setting
 
 
 def test_own_taint_expires_on_ready_node_that_stays_unclean() -> None:
-    env = tainted_env(*lost.VOLUME)
-    lost.set_ready(env, "True")
+    env = tainted_env(*lost_node.VOLUME)
+    lost_node.set_ready(env, "True")
     env.run(RECONCILER, for_s=350, tick_s=10)
     assert is_tainted(env)
 
@@ -211,7 +204,7 @@ def test_own_taint_expires_on_ready_node_that_stays_unclean() -> None:
 
 @pytest.mark.parametrize("state", InstanceState)
 def test_taint_is_removed_when_instance_restarts_early(state: InstanceState) -> None:
-    env = tainted_env(lost.db())
+    env = tainted_env(lost_node.db())
     env.cloud["sim:///a"] = builders.instance(state=state)
     env.run(RECONCILER, for_s=10)
 
@@ -219,13 +212,13 @@ def test_taint_is_removed_when_instance_restarts_early(state: InstanceState) -> 
 
 
 @pytest.mark.parametrize("ready", ["False", "Unknown"])
-@pytest.mark.parametrize("remaining", [(), lost.VOLUME], ids=["clean", "volume left"])
+@pytest.mark.parametrize("remaining", [(), lost_node.VOLUME], ids=["clean", "volume left"])
 def test_own_taint_does_not_keep_returned_kubelet_from_becoming_ready(
     ready: str, remaining: tuple[Object, ...]
 ) -> None:
     env = tainted_env(*remaining)
-    lost.set_ready(env, ready)
-    env.put(lost.lease(0))
+    lost_node.set_ready(env, ready)
+    env.put(lost_node.lease(0))
     env.settle(RECONCILER)
 
     assert not is_tainted(env)
@@ -234,8 +227,10 @@ def test_own_taint_does_not_keep_returned_kubelet_from_becoming_ready(
 
 @pytest.mark.parametrize("cluster", ["another", ""])
 def test_the_taint_of_another_installation_stays(cluster: str) -> None:
-    env = lost.make_env(get_node(tainted_env()), identity=replace_fields(IDENTITY, cluster=cluster))
-    lost.set_ready(env, "True")
+    env = lost_node.make_env(
+        get_node(tainted_env()), identity=replace_fields(IDENTITY, cluster=cluster)
+    )
+    lost_node.set_ready(env, "True")
     env.settle(RECONCILER)
 
     assert not env.effects_by_type(Patch)
@@ -243,7 +238,7 @@ def test_the_taint_of_another_installation_stays(cluster: str) -> None:
 
 
 def test_proof_that_waited_in_a_queue_is_used_and_its_patch_expires_with_it() -> None:
-    env = lost.make_env()
+    env = lost_node.make_env()
     env.step(RECONCILER, "a")
     env.wait(12)
     (patch,) = env.step(RECONCILER, "a").effects
@@ -259,7 +254,7 @@ def test_user_taint_is_kept_and_warned_about(record: str | None) -> None:
     env.change(get_node(env), spec__taints=(TAINT,))
     if record:
         env.change(get_node(env), metadata__annotations={names.OUT_OF_SERVICE_RECORD: record})
-    lost.set_ready(env, "True")
+    lost_node.set_ready(env, "True")
     env.run(RECONCILER, for_s=600, tick_s=60)
 
     assert is_tainted(env)
@@ -272,7 +267,7 @@ def test_taint_removed_by_user_returns_only_in_next_outage() -> None:
     for status in ("True", "Unknown"):
         env.run(RECONCILER, for_s=30)
         assert not is_tainted(env)
-        lost.set_ready(env, status)
+        lost_node.set_ready(env, status)
     env.settle(RECONCILER)
 
     assert is_tainted(env)
@@ -281,17 +276,19 @@ def test_taint_removed_by_user_returns_only_in_next_outage() -> None:
 @pytest.mark.parametrize(
     ("state", "settings", "volume", "is_held"),
     [
-        ("terminated", ON, lost.VOLUME, True),
+        ("terminated", ON, lost_node.VOLUME, True),
         ("terminated", ON, (), False),
-        ("terminated", Settings(), lost.VOLUME, False),
-        ("terminated", replace_fields(ON, paused="true"), lost.VOLUME, False),
-        (None, ON, lost.VOLUME, False),
+        ("terminated", Settings(), lost_node.VOLUME, False),
+        ("terminated", replace_fields(ON, paused="true"), lost_node.VOLUME, False),
+        (None, ON, lost_node.VOLUME, False),
     ],
 )
 def test_r20_a_node_outlives_its_machine_for_a_bounded_time_to_free_volumes(
     state: str | None, settings: Settings, volume: tuple[Object, ...], *, is_held: bool
 ) -> None:
-    env = lost.make_env(lost.node(deleted_at=NOW), *volume, state=state, settings=settings)
+    env = lost_node.make_env(
+        lost_node.node(deleted_at=NOW), *volume, state=state, settings=settings
+    )
     env.settle(TERMINATION, RECONCILER)
     assert bool(env.names("Node")) == is_held
     env.run(TERMINATION, RECONCILER, for_s=350, tick_s=10)
@@ -303,31 +300,33 @@ def test_r20_a_node_outlives_its_machine_for_a_bounded_time_to_free_volumes(
 
 @pytest.mark.parametrize("state", ["stopped", "terminated", None])
 def test_r20_user_taint_frees_volumes_before_node_is_removed(state: str | None) -> None:
-    node = lost.node(deleted_at=NOW, taints=(TAINT,))
-    env = lost.make_env(node, *lost.VOLUME, state=state, settings=Settings())
+    node = lost_node.node(deleted_at=NOW, taints=(TAINT,))
+    env = lost_node.make_env(node, *lost_node.VOLUME, state=state, settings=Settings())
     env.run(TERMINATION, for_s=30)
     assert env.names("Node")
 
-    env.drop(lost.ATTACHMENT)
+    env.drop(lost_node.ATTACHMENT)
     env.run(TERMINATION, for_s=10)
     assert not env.names("Node")
 
 
 @pytest.mark.parametrize("state", ["stopped", "running"])
 def test_stopped_instance_is_not_awaited_to_unmount(state: str) -> None:
-    env = lost.make_env(lost.node(deleted_at=NOW), *lost.VOLUME, state=state, settings=Settings())
+    env = lost_node.make_env(
+        lost_node.node(deleted_at=NOW), *lost_node.VOLUME, state=state, settings=Settings()
+    )
     env.run(TERMINATION, for_s=30)
 
     assert bool(env.names("Node")) == (state == "running")
 
 
 def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
-    env = lost.make_env(*lost.VOLUME, settings=Settings())
+    env = lost_node.make_env(*lost_node.VOLUME, settings=Settings())
     env.step(FORCED, "a")
     env.wait(30)
     assert verdict_reasons(env, FORCED) == [Reason.FORCED_DETACH_PENDING]
 
-    env.change(lost.ATTACHMENT, metadata__deletion_timestamp=NOW)
+    env.change(lost_node.ATTACHMENT, metadata__deletion_timestamp=NOW)
     assert verdict_reasons(env, FORCED) == [Reason.FORCE_DETACHED]
     assert verdict_reasons(env, FORCED) == []
     for event in env.events():
@@ -338,27 +337,27 @@ def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
 @pytest.mark.parametrize(
     "node",
     [
-        lost.node("True"),
-        lost.node(taints=(TAINT,)),
-        replace_fields(lost.node(), status__volumes_in_use=("another",)),
+        lost_node.node("True"),
+        lost_node.node(taints=(TAINT,)),
+        replace_fields(lost_node.node(), status__volumes_in_use=("another",)),
     ],
     ids=["ready", "out of service", "unmounted"],
 )
 def test_other_detaches_are_not_warned_of(node: Object) -> None:
-    env = lost.make_env(*lost.VOLUME)
+    env = lost_node.make_env(*lost_node.VOLUME)
     env.step(FORCED, "a")
     env.wait(30)
     env.put(node)
-    env.drop(lost.ATTACHMENT)
+    env.drop(lost_node.ATTACHMENT)
 
     assert verdict_reasons(env, FORCED) == []
 
 
 @pytest.mark.parametrize("is_unmounted", [True, False])
 def test_an_unmount_may_be_seen_after_its_detach(*, is_unmounted: bool) -> None:
-    env = lost.make_env(lost.node("False"), *lost.VOLUME)
+    env = lost_node.make_env(lost_node.node("False"), *lost_node.VOLUME)
     env.run(FORCED, for_s=12)
-    env.drop(lost.ATTACHMENT)
+    env.drop(lost_node.ATTACHMENT)
     env.run(FORCED, for_s=2)
     if is_unmounted:
         env.change(get_node(env), status__volumes_in_use=("another",))
@@ -370,8 +369,8 @@ def test_an_unmount_may_be_seen_after_its_detach(*, is_unmounted: bool) -> None:
 @pytest.mark.parametrize("handle", ["vol-1", "vol-2"])
 def test_volume_without_csi_source_is_identified_by_attachment(handle: str) -> None:
     name = AttachableVolume("pv", "disks", handle).get_attachment_name("a")
-    attachment = replace_fields(lost.ATTACHMENT, metadata__name=name)
-    env = lost.make_env(attachment)
+    attachment = replace_fields(lost_node.ATTACHMENT, metadata__name=name)
+    env = lost_node.make_env(attachment)
     env.step(FORCED, "a")
     env.drop(attachment)
     env.run(FORCED, for_s=60)

@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.controlplane import ControlPlane, ControlPlaneError, eventually
-from unmoor.model import crds
-from unmoor.model.machine import Machine
-from unmoor.model.provisioner import Provisioner
+from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
+from unmoor.model.crds import definitions
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
 
 PROVISIONER = {"apiVersion": "karpenter.sh/v1alpha5", "kind": "Provisioner"}
 MACHINE = {"apiVersion": "karpenter.sh/v1alpha5", "kind": "Machine"}
@@ -22,8 +22,8 @@ DISRUPTION = {"apiVersion": "unmoor.dev/v1alpha1", "kind": "Disruption"}
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
     directory = tmp_path_factory.mktemp("controlplane")
     with ControlPlane(directory=directory, components=("etcd", "kube-apiserver")) as started:
-        started.create(*crds.all_crds())
-        for crd in crds.all_crds():
+        started.create(*definitions.all_crds())
+        for crd in definitions.all_crds():
             established = functools.partial(is_established, started, crd["metadata"]["name"])
             eventually("the definition is established", established)
         yield started
@@ -39,7 +39,7 @@ def make(kind: dict[str, str], name: str, **parts: Any) -> dict[str, Any]:
 
 
 def test_every_crd_is_established(plane: ControlPlane) -> None:
-    for crd in crds.all_crds():
+    for crd in definitions.all_crds():
         conditions = plane.get("crd", crd["metadata"]["name"])["status"]["conditions"]
 
         assert {c["type"]: c["status"] for c in conditions} == {

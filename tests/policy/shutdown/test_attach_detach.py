@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from unmoor.model import names
-from unmoor.model.base import Condition, ObjectMeta, parse_key
-from unmoor.model.node import Node, NodeSpec, NodeStatus
-from unmoor.model.pod import Pod, PodSpec, PodStatus
-from unmoor.model.taint import Taint
+from unmoor.model.core.meta import Condition, ObjectMeta, parse_key
+from unmoor.model.core.node import Node, NodeSpec, NodeStatus
+from unmoor.model.core.pod import Pod, PodSpec, PodStatus
+from unmoor.model.core.taint import Taint
 from unmoor.policy.shutdown import attach_detach, pod_gc
 from unmoor.policy.shutdown.attach_detach import (
     AttachableVolume,
@@ -20,7 +20,7 @@ from unmoor.policy.shutdown.attach_detach import (
     decide_detach,
 )
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
-from unmoor.sim.virtual import EPOCH
+from unmoor.sim.virtual_time import EPOCH
 
 VOLUME = AttachableVolume("v", "driver", "handle")
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sim.apiserver.cast import FakeWallClock
+from tests.support.sim.apiserver_objects import FakeWallClock
 from unmoor.sim.apiserver import ApiServer
 
 

@@ -6,8 +6,14 @@ from typing import Any
 
 import pytest
 
-from tests.sim.apiserver.cast import CONTAINER, FakeWallClock, add_node, add_pod, set_label
-from unmoor.model.base import JSON
+from tests.support.sim.apiserver_objects import (
+    CONTAINER,
+    FakeWallClock,
+    add_node,
+    add_pod,
+    set_label,
+)
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import CONFIG_MAPS, NAMESPACES, NODES, PODS, Resource
 from unmoor.runtime.ports import ApiError, DeleteOptions, Query
 from unmoor.sim.apiserver import ApiServer, ServerWatch, WriteRecord

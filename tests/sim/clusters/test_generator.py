@@ -12,22 +12,29 @@ from itertools import combinations
 import msgspec
 import pytest
 
-from tests.sim.clusters.worlds import decode_objects, generate, leaves, pods_by_node, raw_objects
-from unmoor.cloud.catalogue import ec2_types
-from unmoor.engine import judge, requests
-from unmoor.engine.places import NodeSources, build_state_node
-from unmoor.engine.sites import ExistingNode
-from unmoor.model import kinds, names, resources, selector
-from unmoor.model.base import JSON
-from unmoor.model.node import Node
-from unmoor.model.pod import Pod
-from unmoor.model.provisioner import node_requirements, validate
+from tests.support.sim.generated_clusters import (
+    decode_objects,
+    generate,
+    leaves,
+    pods_by_node,
+    raw_objects,
+)
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.engine.pods import requests
+from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.nodes import ExistingNode
+from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
+from unmoor.model import kinds, names, resources
+from unmoor.model.core import label_selector
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import PodAffinityTerm
+from unmoor.model.karpenter.provisioner import node_requirements, validate
 from unmoor.model.requirement import Requirements
-from unmoor.model.scheduling import PodAffinityTerm
-from unmoor.model.snapshot import View
-from unmoor.sim.clusters import bodies
-from unmoor.sim.clusters.census import count_features, representative_pods
-from unmoor.sim.clusters.mix import (
+from unmoor.model.state.snapshot import View
+from unmoor.sim.clusters.objects import as_list
+from unmoor.sim.clusters.profile import (
     NODE_FEATURES,
     PREREQUISITES,
     REALISTIC,
@@ -35,16 +42,17 @@ from unmoor.sim.clusters.mix import (
     ClusterProfile,
     hard_profile,
 )
-from unmoor.sim.manifests import Manifest
+from unmoor.sim.clusters.statistics import count_features, representative_pods
+from unmoor.sim.fixtures import Manifest
 
 OFFERED = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
 SHARE = 0.3
 SEEDS = range(30)
 HASH_SCRIPT = """
 import hashlib, msgspec
-from unmoor.cloud.catalogue import ec2_types
+from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.sim.clusters.generator import generate
-from unmoor.sim.clusters.mix import ClusterProfile, hard_profile
+from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
 for mix in (hard_profile(7), ClusterProfile(nodes=10, seed=3)):
     made = [body for _, body in generate(mix, ec2_types())]
     print(hashlib.sha256(msgspec.json.encode(made)).hexdigest())
@@ -183,7 +191,7 @@ def test_bound_pods_fit() -> None:
             node = nodes[name]
             assert not resources.shortfall({}, free_resources(node, pods))
             for pod in pods:
-                failures = judge.filter_daemon_pod(pod, node)
+                failures = filters.filter_daemon_pod(pod, node)
                 assert not [failure for failure in failures if not pod.is_daemon], (
                     pod.name,
                     failures,
@@ -241,7 +249,7 @@ def simple_anti_affinity_terms(pod: Pod) -> list[PodAffinityTerm]:
 
 
 def is_selected(other: Pod, term: PodAffinityTerm, namespace: str) -> bool:
-    return other.namespace == namespace and selector.matches(
+    return other.namespace == namespace and label_selector.matches(
         term.label_selector, other.metadata.labels
     )
 
@@ -408,4 +416,4 @@ def test_everything_decodes() -> None:
 def test_as_list_contains_every_object() -> None:
     objects = generate(hard_profile(1))
 
-    assert bodies.as_list(objects)["items"] == [body for _, body in objects]
+    assert as_list(objects)["items"] == [body for _, body in objects]

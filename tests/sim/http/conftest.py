@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.sim.http.client import HttpClient, serve
+from tests.support.sim.http_client import HttpClient, serve
 
 
 @pytest.fixture

@@ -6,24 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.sim.http.client import AGGREGATED, HttpClient
+from tests.support.sim.discovery import legacy_discovery
+from tests.support.sim.http_client import AGGREGATED, HttpClient
 from unmoor.model.kinds import KINDS
-
-
-async def legacy_discovery(client: HttpClient) -> dict[tuple[str, str], dict[str, Any]]:
-    """Return all resources from legacy discovery."""
-    discovered = {}
-    groups = (await client.get("/apis")).body["groups"]
-    versions = [("", "/api/v1")]
-    versions += [
-        (group["name"], f"/apis/{entry['groupVersion']}")
-        for group in groups
-        for entry in group["versions"]
-    ]
-    for group, path in versions:
-        for entry in (await client.get(path)).body["resources"]:
-            discovered[group, entry["name"]] = entry
-    return discovered
 
 
 async def aggregated_discovery(client: HttpClient) -> dict[tuple[str, str], dict[str, Any]]:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.sim.http.client import CONFIG_MAPS_PATH, HttpClient, serve
+from tests.support.sim.http_client import CONFIG_MAPS_PATH, HttpClient, serve
 
 MACHINES = "/apis/karpenter.sh/v1alpha5/machines"
 PODS = "/api/v1/namespaces/default/pods"

@@ -14,26 +14,25 @@ from prometheus_client import CollectorRegistry, Gauge, generate_latest
 
 from unmoor import __version__
 from unmoor.app.agent.options import AgentOptions
-from unmoor.app.cli.command import Failure
-from unmoor.app.cluster import connect
-from unmoor.app.logs import DEDUPE_HISTORY, ERROR_REPEAT_INTERVAL_S
-from unmoor.app.told import Deduplicator
-from unmoor.app.web import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.app.connect import connect
+from unmoor.app.errors import Failure
+from unmoor.app.observability.logging import DEDUPE_HISTORY, ERROR_REPEAT_INTERVAL_S, Deduplicator
+from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import INHIBITOR_NAME, DbusLogind
 from unmoor.host.state_file import StateFile
 from unmoor.host.systemd import SystemdNotifier
-from unmoor.kube import config as kubeconfig
-from unmoor.kube.access import ConfigError
 from unmoor.kube.client import ClientSettings, KubeApi
+from unmoor.kube.config import loader as config_loader
+from unmoor.kube.rest_config import ConfigError
 from unmoor.lifecycle.shutdown.graceful import WITHDRAW_S, ShutdownState
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S, Log
 from unmoor.policy.shutdown.config import Parsed
 from unmoor.runtime.clock import SystemClock, monotonic_s
 from unmoor.runtime.ports import PortError
-from unmoor.runtime.shutdown_api import ApiNode
-from unmoor.runtime.shutdown_driver import ShutdownDriver
-from unmoor.runtime.shutdown_ports import LogindError, ShutdownPorts
+from unmoor.runtime.shutdown.api_node import ApiNode
+from unmoor.runtime.shutdown.driver import ShutdownDriver
+from unmoor.runtime.shutdown.ports import LogindError, ShutdownPorts
 
 KUBELET = "kubelet"
 KUBELET_IS_ACTIVE = (
@@ -106,7 +105,7 @@ async def run(
         await _withdraw(options)
         raise Failure(KUBELET_IS_ACTIVE)
     clock, telemetry, notifier = SystemClock(), AgentTelemetry(), SystemdNotifier()
-    rest_config = kubeconfig.load(path=options.kubeconfig, context=options.context)
+    rest_config = config_loader.load(path=options.kubeconfig, context=options.context)
     api = KubeApi(rest_config, clock=clock, random=Random(), settings=CLIENT_SETTINGS)
     node = ApiNode(api, clock, options.node_name, log=telemetry.log, own_pod=options.own_pod)
     ports = ShutdownPorts(

@@ -14,17 +14,17 @@ import msgspec
 
 from unmoor.app.agent.options import AgentOptions
 from unmoor.app.agent.process import INACTIVE, KUBELET, KUBELET_IS_ACTIVE, connect_logind
-from unmoor.app.cli.command import Failure
-from unmoor.app.cluster import connect
+from unmoor.app.connect import connect
+from unmoor.app.errors import Failure
 from unmoor.host.drop_ins import DEFAULT_LIMIT_S, KEY, DropIns, LimitAssignment
-from unmoor.kube.access import ConfigError
-from unmoor.lifecycle.shutdown.marks import TAINT
+from unmoor.kube.rest_config import ConfigError
+from unmoor.lifecycle.shutdown.node_patches import TAINT
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S
-from unmoor.model.base import Ref
+from unmoor.model.core.meta import Ref
+from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import NODES, PODS
-from unmoor.model.pod import Pod
+from unmoor.policy.shutdown.agent_annotation import is_terminated_by_agent
 from unmoor.policy.shutdown.config import Parsed
-from unmoor.policy.shutdown.published import is_terminated_by_agent
 from unmoor.policy.shutdown.schedule import ShutdownSchedule, build_schedule
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, PortError, Query

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from unmoor import __version__
-from unmoor.app.cli.command import EXIT_CODES, handle_expected_errors
+from unmoor.app.cli.options import EXIT_CODES, handle_expected_errors
 
 __all__ = ["main"]
 

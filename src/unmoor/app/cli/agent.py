@@ -13,16 +13,11 @@ from typing import Any
 import click
 import msgspec
 
-from unmoor.app.cli.command import (
-    CliCommand,
-    Failure,
-    cluster_options,
-    log_options,
-    output_option,
-    print_json,
-)
+from unmoor.app.cli.options import CliCommand, cluster_options, log_options, output_option
 from unmoor.app.cli.run import PORT, print_ports, validate_object_name
 from unmoor.app.cli.shutdown_options import config_options
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
 
 
 def _validate_pod_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
@@ -91,12 +86,13 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) ->
     A shutdown that is under way is finished first.
     """
     with _without_rich():
-        from unmoor.app import logs, web  # noqa: PLC0415 - heavy
         from unmoor.app.agent import options, process, report  # noqa: PLC0415 - heavy
+        from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
+        from unmoor.app.operator import probes  # noqa: PLC0415 - heavy
 
     if check_config and uninstall:
         raise click.UsageError("give either --check-config or --uninstall")
-    logs.configure_logging(level=kwargs.pop("log_level"), log_format=kwargs.pop("log_format"))
+    configure_logging(level=kwargs.pop("log_level"), log_format=kwargs.pop("log_format"))
     agent_options = options.AgentOptions(**kwargs)
     parsed = options.load_config(agent_options)
     if uninstall:
@@ -113,7 +109,7 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) ->
             asyncio.run(
                 process.run(agent_options, parsed, lambda bound: print_ports(output, bound))
             )
-        except web.ListenError as error:
+        except probes.ListenError as error:
             raise Failure(str(error)) from None
 
 

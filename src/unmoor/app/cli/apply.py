@@ -10,17 +10,19 @@ from typing import IO, Any
 import click
 import msgspec
 
-from unmoor.app import stopping
-from unmoor.app.applying import plan_file
-from unmoor.app.applying.run import ApplyState, PlanRunner
-from unmoor.app.applying.target import TargetCluster
-from unmoor.app.cli.command import DURATION, CliCommand, Failure, output_option, print_json
-from unmoor.app.cli.source import live_options
-from unmoor.app.cluster import connect
-from unmoor.app.survey import SnapshotOptions
-from unmoor.lifecycle.planning.applying import ApplyMode
-from unmoor.lifecycle.planning.document import PlanDocument
-from unmoor.model.wording import pluralize
+from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app import signals
+from unmoor.app.apply import plan_file
+from unmoor.app.apply.cluster import TargetCluster
+from unmoor.app.apply.runner import ApplyState, PlanRunner
+from unmoor.app.cli.options import DURATION, CliCommand, output_option
+from unmoor.app.cli.source_options import live_options
+from unmoor.app.connect import connect
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.app.snapshot.loader import SnapshotOptions
+from unmoor.model.formatting import pluralize
 from unmoor.runtime.clock import SystemClock
 
 HEADINGS = {
@@ -107,7 +109,7 @@ class _ApplySession:
 
     def run(self, *, is_preview: bool) -> PlanRunner:
         """Return the runner, whether it finished or was interrupted."""
-        work = stopping.run_until_signal(
+        work = signals.run_until_signal(
             self._run(is_preview=is_preview), on_force_exit=self._print_partial_results
         )
         if runner := asyncio.run(work) or self._active_runner:

@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import CliCommand, Failure, output_option
+from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.shutdown_options import override_options
-from unmoor.app.cli.source import SourceOptions, read_snapshot, source_options, status_line
+from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options, status_line
+from unmoor.app.errors import Failure
 
 if TYPE_CHECKING:
-    from unmoor.lifecycle.shutdown.preview import ShutdownOverrides
+    from unmoor.analysis.shutdown_preview import ShutdownOverrides
 
 _LEVELS = ("never", "error", "warning", "info")
 
@@ -59,19 +60,18 @@ def check(
     Shutdowns are checked by what each node's agent reports, or on all nodes by --config and the
     shutdown flags.
     """
-    from unmoor.app import report_text  # noqa: PLC0415 - heavy
-    from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
-    from unmoor.lifecycle.checking import finding, rules  # noqa: PLC0415
-    from unmoor.lifecycle.explaining.vocabulary import translate_report  # noqa: PLC0415
+    from unmoor.analysis.check import finding  # noqa: PLC0415
+    from unmoor.analysis.check.runner import run_checks  # noqa: PLC0415
+    from unmoor.analysis.v1_terms import translate_report  # noqa: PLC0415
+    from unmoor.app.render import reports  # noqa: PLC0415 - heavy
+    from unmoor.app.snapshot.loader import without_gc  # noqa: PLC0415
 
     for rule in (pattern.partition(":")[0] for pattern in ignore):
         if rule not in finding.RULES:
             raise click.UsageError(f"--ignore: no rule {rule!r}; use {', '.join(finding.RULES)}")
     with without_gc(), status_line() as progress:
         snapshot = read_snapshot(source)
-        all_findings = rules.run_checks(
-            snapshot.store, snapshot.moment, ignore, progress, overrides
-        )
+        all_findings = run_checks(snapshot.store, snapshot.moment, ignore, progress, overrides)
     findings = [
         item
         for item in translate_report(snapshot.store, all_findings)
@@ -81,8 +81,8 @@ def check(
     is_incomplete = not snapshot.is_safe and fail_on != "never"
     counts = {level: sum(item.severity == level for item in findings) for level in _LEVELS[1:]}
     report = {"findings": findings, "counts": counts, "passed": not (is_failing or is_incomplete)}
-    report_text.print_report(
-        snapshot, output, report, report_text.format_findings(findings, show_all=shows_all)
+    reports.print_report(
+        snapshot, output, report, reports.format_findings(findings, show_all=shows_all)
     )
     if is_failing:
         raise click.exceptions.Exit(1)

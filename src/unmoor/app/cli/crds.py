@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import click
 
-from unmoor.app.cli.command import CliCommand, output_option, print_json, print_yaml
+from unmoor.app.cli.options import CliCommand, output_option, print_yaml
+from unmoor.app.render.json_output import print_json
 
 
 @click.command(
@@ -16,7 +17,7 @@ def crds(output: str) -> None:
 
     As text they are YAML documents, as JSON one List.
     """
-    from unmoor.model.crds import all_crds  # noqa: PLC0415  # keeps --help fast
+    from unmoor.model.crds.definitions import all_crds  # noqa: PLC0415  # keeps --help fast
 
     definitions = all_crds()
     if output == "json":

@@ -10,21 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from unmoor.app.cli.command import (
-    CliCommand,
-    Failure,
-    FiniteRange,
-    output_option,
-    price_options,
-    print_json,
-)
-from unmoor.model.wording import pluralize
+from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import pluralize
 
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from unmoor.app.rehearsal import DemoCheck, DemoResult
-    from unmoor.app.shutdown_demo import ShutdownDemoResult
+    from unmoor.app.demo.runner import DemoCheck, DemoResult
+    from unmoor.app.demo.shutdown import ShutdownDemoResult
 
 DEFAULT_PACE = 25.0
 """Simulated seconds per real second, on a terminal."""
@@ -109,16 +104,15 @@ def demo(
 def _run_deprovisioning_demo(
     console: Console, folder: Path | None, seed: int, pace: float, price_args: dict[str, Any]
 ) -> DemoResult:
-    from unmoor.app import manifests, price_books  # noqa: PLC0415 - heavy
-    from unmoor.app.cli import lines  # noqa: PLC0415
-    from unmoor.app.rehearsal import Demo  # noqa: PLC0415
-    from unmoor.sim import virtual  # noqa: PLC0415
+    from unmoor.app import pricing  # noqa: PLC0415 - heavy
+    from unmoor.app.cli import timeline_format  # noqa: PLC0415
+    from unmoor.app.demo.runner import Demo  # noqa: PLC0415
+    from unmoor.app.manifests.reader import ManifestReport, find_example, read_manifests  # noqa: PLC0415 - heavy
+    from unmoor.sim import virtual_time  # noqa: PLC0415
 
-    manifest_report = manifests.ManifestReport()
-    objects = manifests.read_manifests(
-        folder or manifests.find_example("shop"), report=manifest_report
-    )
-    catalog, price_warning = price_books.load_catalog(
+    manifest_report = ManifestReport()
+    objects = read_manifests(folder or find_example("shop"), report=manifest_report)
+    catalog, price_warning = pricing.load_catalog(
         price_args["prices"], keep_rest=price_args["keep_rest"]
     )
     for warning in filter(None, (manifest_report.warning, price_warning)):
@@ -130,25 +124,28 @@ def _run_deprovisioning_demo(
             catalog=catalog,
             seed=seed,
             manifest_report=manifest_report,
-            on_entry=lambda line: lines.print_entry(console, line),
+            on_entry=lambda line: timeline_format.print_entry(console, line),
             on_stage=partial(_print_title, console),
         ).run()
 
-    result = virtual.run(run_demo(), on_jump=_make_pacer(pace))
+    result = virtual_time.run(run_demo(), on_jump=_make_pacer(pace))
     _print_summary(console, result)
     return result
 
 
 def _run_shutdown_demo(console: Console, seed: int, pace: float) -> ShutdownDemoResult:
-    from unmoor.app.cli import lines  # noqa: PLC0415 - heavy
-    from unmoor.app.shutdown_demo import ShutdownDemo  # noqa: PLC0415
-    from unmoor.sim import virtual  # noqa: PLC0415
+    from unmoor.app.cli import timeline_format  # noqa: PLC0415 - heavy
+    from unmoor.app.demo.shutdown import ShutdownDemo  # noqa: PLC0415
+    from unmoor.sim import virtual_time  # noqa: PLC0415
 
     async def run_demo() -> ShutdownDemoResult:
-        echo, on_stage = partial(lines.print_entry, console), partial(_print_title, console)
+        echo, on_stage = (
+            partial(timeline_format.print_entry, console),
+            partial(_print_title, console),
+        )
         return await ShutdownDemo(seed, echo, on_stage).run()
 
-    result = virtual.run(run_demo(), on_jump=_make_pacer(pace))
+    result = virtual_time.run(run_demo(), on_jump=_make_pacer(pace))
     _print_checks(console, result.checks)
     return result
 

@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from unmoor.app.cli.command import (
+from unmoor.app.cli.options import (
     DURATION,
     CliCommand,
-    Failure,
     cluster_options,
     output_option,
     parse_node_name,
-    print_json,
 )
-from unmoor.model.wording import pluralize
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import pluralize
 
 if TYPE_CHECKING:
-    from unmoor.app.draining import DrainResult, NodeDrainer
-    from unmoor.app.forecast import NodeDryRun
-    from unmoor.app.progress import DrainPrinter
+    from unmoor.app.drain.dry_run import NodeDryRun
+    from unmoor.app.drain.progress import DrainPrinter
+    from unmoor.app.drain.runner import DrainResult, NodeDrainer
     from unmoor.kube.client import KubeApi
     from unmoor.runtime.ports import Clock
 
@@ -52,7 +52,7 @@ def _validate_timeout(
         return None
     if timeout_s == 0:
         raise click.BadParameter("0 leaves no time: leave --timeout out to wait for ever")
-    from unmoor.model.cadence import Timing  # noqa: PLC0415  # keeps --help fast
+    from unmoor.model.config.timing import Timing  # noqa: PLC0415  # keeps --help fast
 
     min_s = Timing().cordon_quiet_s
     if timeout_s <= min_s:
@@ -117,14 +117,15 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
     options = DrainCliOptions(
         nodes=tuple(dict.fromkeys(parse_node_name(node) for node in nodes)), **kwargs
     )
-    from unmoor.app import logs, stopping  # noqa: PLC0415 - heavy
+    from unmoor.app import signals  # noqa: PLC0415 - heavy
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
 
-    logs.configure_logging(level="error", log_format="text")
+    configure_logging(level="error", log_format="text")
     if dry_run:
-        asyncio.run(stopping.run_until_signal(_dry_run(options)))
+        asyncio.run(signals.run_until_signal(_dry_run(options)))
         return
     session = _DrainSession(options)
-    if asyncio.run(stopping.run_until_signal(session.run())) is None:
+    if asyncio.run(signals.run_until_signal(session.run())) is None:
         raise session.interrupted_error()
 
 
@@ -157,7 +158,7 @@ class _DrainSession:
         return True
 
     async def _drain(self) -> None:
-        from unmoor.app.cluster import connect  # noqa: PLC0415
+        from unmoor.app.connect import connect  # noqa: PLC0415
         from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
         clock, options = SystemClock(), self._options
@@ -172,7 +173,7 @@ class _DrainSession:
 
     async def _check_nodes_exist(self, api: KubeApi) -> None:
         """Check that all nodes exist before the first is modified."""
-        from unmoor.app.forecast import get_node  # noqa: PLC0415
+        from unmoor.app.drain.dry_run import get_node  # noqa: PLC0415
 
         for name in self._options.nodes:
             await get_node(api, name)
@@ -180,7 +181,7 @@ class _DrainSession:
     async def _drain_node(
         self, api: KubeApi, clock: Clock, name: str, printer: DrainPrinter
     ) -> DrainResult:
-        from unmoor.app.draining import DrainPorts, NodeDrainer  # noqa: PLC0415
+        from unmoor.app.drain.runner import DrainPorts, NodeDrainer  # noqa: PLC0415
         from unmoor.runtime.recorder import EventRecorder  # noqa: PLC0415
 
         recorder = EventRecorder(api, clock, component="unmoor-drain")
@@ -259,7 +260,7 @@ class _DrainSession:
 
 
 def _make_printer(output: str) -> DrainPrinter:
-    from unmoor.app.progress import JsonLinePrinter, LinePrinter, LiveTablePrinter  # noqa: PLC0415
+    from unmoor.app.drain.progress import JsonLinePrinter, LinePrinter, LiveTablePrinter  # noqa: PLC0415
 
     if output == "json":
         return JsonLinePrinter()
@@ -267,8 +268,8 @@ def _make_printer(output: str) -> DrainPrinter:
 
 
 async def _dry_run(options: DrainCliOptions) -> None:
-    from unmoor.app.cluster import connect  # noqa: PLC0415
-    from unmoor.app.forecast import dry_run_drain  # noqa: PLC0415
+    from unmoor.app.connect import connect  # noqa: PLC0415
+    from unmoor.app.drain.dry_run import dry_run_drain  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()

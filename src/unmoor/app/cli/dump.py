@@ -12,9 +12,11 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from unmoor.app.cli.command import CliCommand, Failure, output_option, print_json
-from unmoor.app.cli.source import SourceOptions, read_inventory, source_options, status_line
-from unmoor.model.wording import pluralize
+from unmoor.app.cli.options import CliCommand, output_option
+from unmoor.app.cli.source_options import SourceOptions, read_inventory, source_options, status_line
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import pluralize
 
 STDOUT = "-"
 
@@ -52,30 +54,29 @@ def dump(
     Only lists objects. Secrets are never requested; environment variables, commands and user data
     are not saved. Read the result with --from.
     """
-    from unmoor.app.survey import (  # noqa: PLC0415
-        assembly,
-        dumping,
-        gaps,
-        offerings,
-        verification,
-    )
+    from unmoor.app.dump import verify  # noqa: PLC0415
+    from unmoor.app.dump.writer import build_anonymizer, encode_dump  # noqa: PLC0415
+    from unmoor.app.snapshot import completeness, instance_types  # noqa: PLC0415
+    from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415
 
     if file == STDOUT and sys.stdout.isatty():
         raise click.UsageError("name a FILE, as in cluster.json.gz, or redirect the output")
-    prices = offerings.PriceSource(source.prices, keep_rest=source.keep_rest, cloud=source.cloud)
+    prices = instance_types.PriceSource(
+        source.prices, keep_rest=source.keep_rest, cloud=source.cloud
+    )
     with read_inventory(source, keeps_raw=True) as inventory:
-        snapshot = assembly.assemble(inventory, prices, source.cluster_name)
+        snapshot = snapshot_loader.assemble(inventory, prices, source.cluster_name)
         anonymizer = None
         if anonymise:
-            anonymizer = dumping.build_anonymizer(inventory, source.cluster_name, snapshot.types)
-        text = dumping.encode_dump(inventory, anonymizer)
+            anonymizer = build_anonymizer(inventory, source.cluster_name, snapshot.types)
+        text = encode_dump(inventory, anonymizer)
     verified = None
     if anonymizer is not None and verify_steps != 0:
         with status_line() as progress:
-            anonymized = verification.load_dump(
+            anonymized = verify.load_dump(
                 text, prices, anonymizer.anonymize_name(source.cluster_name), progress
             )
-            verified = verification.compare_plans(
+            verified = verify.compare_plans(
                 snapshot, anonymized, anonymizer.anonymize_name, verify_steps, progress
             )
     size = _write(file, text)
@@ -84,7 +85,7 @@ def dump(
         count, plan = verified or (None, None)
         print_json(snapshot.summary() | details | {"verifiedCommands": count, "verifiedPlan": plan})
         return
-    notes = (gaps.single_namespace_warning(inventory),) if snapshot.is_one_namespace else ()
+    notes = (completeness.single_namespace_warning(inventory),) if snapshot.is_one_namespace else ()
     for line in replace(snapshot, notes=notes).warnings():
         click.echo(f"warning: {line}", err=True)
     message = f"wrote {pluralize(len(inventory), 'object')} ({size:,} bytes)"

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import CliCommand, Failure, output_option
+from unmoor.app.cli.options import CliCommand, output_option
 from unmoor.app.cli.shutdown_options import override_options
-from unmoor.app.cli.source import SourceOptions, read_snapshot, set_option, source_options
+from unmoor.app.cli.source_options import SourceOptions, read_snapshot, set_option, source_options
+from unmoor.app.errors import Failure
 
 if TYPE_CHECKING:
-    from unmoor.lifecycle.shutdown.preview import ShutdownOverrides
-    from unmoor.model.snapshot import View
+    from unmoor.analysis.shutdown_preview import ShutdownOverrides
+    from unmoor.model.state.snapshot import View
 
 _KIND_ALIASES = {kind: kind for kind in ("node", "pod", "provisioner", "disruption")} | {
     "no": "node",
@@ -60,9 +61,9 @@ def explain(
     cut off, by what its agent reports or by --config and the shutdown flags. For a node that is
     down, it says what happens next to its pods and volumes.
     """
-    from unmoor.app import report_text  # noqa: PLC0415 - heavy
-    from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
-    from unmoor.lifecycle.explaining.vocabulary import translate_report  # noqa: PLC0415
+    from unmoor.analysis.v1_terms import translate_report  # noqa: PLC0415
+    from unmoor.app.render import reports  # noqa: PLC0415 - heavy
+    from unmoor.app.snapshot.loader import without_gc  # noqa: PLC0415
 
     if target == ("shutdown",):
         raise click.UsageError("write shutdown node/NAME; `unmoor check` finds nodes that are down")
@@ -79,14 +80,14 @@ def explain(
             "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
     topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
-    module = importlib.import_module(f"unmoor.lifecycle.explaining.{topic}")
+    module = importlib.import_module(f"unmoor.analysis.explain.{topic}")
     with without_gc():
         snapshot = read_snapshot(source, edits=edits)
         view, moment = snapshot.store, snapshot.moment
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
         explanation = translate_report(view, module.explain(view, moment, subject, *extra_args))
-        report_text.print_report(
-            snapshot, output, explanation, report_text.format_explanation(explanation, moment.wall)
+        reports.print_report(
+            snapshot, output, explanation, reports.format_explanation(explanation, moment.wall)
         )
         gc.freeze()  # avoids a full collection just before exit
 
@@ -94,8 +95,8 @@ def explain(
 def _resolve_object(
     view: View, kind: str, kind_arg: str, parts: list[str], warnings: list[str]
 ) -> object:
+    from unmoor.model.formatting import format_names  # noqa: PLC0415
     from unmoor.model.kinds import KINDS  # noqa: PLC0415 - heavy
-    from unmoor.model.wording import format_names  # noqa: PLC0415
 
     resource, full_name = KINDS[kind.capitalize()], "/".join(parts)
     namespace, _, name = full_name.rpartition("/")

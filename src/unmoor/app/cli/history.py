@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import click
 
-from unmoor.app.cli.command import DURATION, CliCommand, output_option
-from unmoor.app.cli.source import SourceOptions, read_snapshot, source_options
+from unmoor.app.cli.options import DURATION, CliCommand, output_option
+from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_options
 
 
 @click.command(
@@ -21,16 +21,14 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
 
     It reads the Disruption objects that the controller keeps, and changes nothing.
     """
-    from unmoor.app import report_text  # noqa: PLC0415 - heavy
-    from unmoor.lifecycle.explaining import history as ledger  # noqa: PLC0415
+    from unmoor.analysis.history import list_entries, sum_entries  # noqa: PLC0415
+    from unmoor.app.render import reports  # noqa: PLC0415 - heavy
 
     snapshot = read_snapshot(source)
     start = None if since is None else snapshot.moment.plus(-since)
     entries = [
-        entry
-        for entry in ledger.list_entries(snapshot.store, start)
-        if not node or node in entry.nodes
+        entry for entry in list_entries(snapshot.store, start) if not node or node in entry.nodes
     ]
-    totals = ledger.sum_entries(entries)
+    totals = sum_entries(entries)
     report = {"commands": entries, "totals": totals}
-    report_text.print_report(snapshot, output, report, report_text.format_history(entries, totals))
+    reports.print_report(snapshot, output, report, reports.format_history(entries, totals))

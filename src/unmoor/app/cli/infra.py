@@ -6,7 +6,8 @@ import re
 
 import click
 
-from unmoor.app.cli.command import EXIT_CODES, CliCommand, output_option, print_json, print_yaml
+from unmoor.app.cli.options import EXIT_CODES, CliCommand, output_option, print_yaml
+from unmoor.app.render.json_output import print_json
 from unmoor.cloud.aws.infra import CLUSTER_NAME_PATTERN, build_template
 
 

@@ -10,23 +10,25 @@ from typing import Any, NamedTuple
 import click
 import msgspec
 
-from unmoor.app.cli.command import DURATION, CliCommand, F
-from unmoor.app.cli.source import (
+from unmoor.analysis.plan import what_if
+from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.planner import DEFAULT_WAIT_S, PlanScope
+from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import PlanDocument, PlanIgnoredInput, with_digest
+from unmoor.app.cli.options import DURATION, CliCommand, F
+from unmoor.app.cli.source_options import (
     SourceOptions,
     read_snapshot,
     set_option,
     source_options,
     status_line,
 )
-from unmoor.app.survey import ClusterSnapshot, pool_edits
-from unmoor.app.survey.assembly import controller_note, with_rare_gc, without_gc
-from unmoor.lifecycle.planning import document, report, what_if
-from unmoor.lifecycle.planning.digest import with_digest
-from unmoor.lifecycle.planning.projection import Projection
-from unmoor.lifecycle.planning.sequence import DEFAULT_WAIT_S, PlanScope
+from unmoor.app.snapshot import overrides
+from unmoor.app.snapshot.loader import controller_note, with_rare_gc, without_gc
+from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
-from unmoor.policy.methods import METHODS
+from unmoor.policy.methods.registry import METHODS
 
 
 class _PlanOptions(NamedTuple):
@@ -124,13 +126,13 @@ def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) ->
     if output == "json":
         click.echo(msgspec.json.encode(with_digest(result)))
     elif output == "html":
-        from unmoor.app.plan_view import page  # noqa: PLC0415 - only for this output
+        from unmoor.app.render import page  # noqa: PLC0415 - only for this output
 
         click.echo(page.render_page(result).encode())
     else:
-        from unmoor.app.plan_view import terminal  # noqa: PLC0415 - rich is slow to import
+        from unmoor.app.render import plan_text  # noqa: PLC0415 - rich is slow to import
 
-        terminal.print_plan(result, is_verbose=verbose)
+        plan_text.print_plan(result, is_verbose=verbose)
 
 
 @contextmanager
@@ -141,10 +143,10 @@ def _as_bad_parameter(flag: str) -> Iterator[None]:
         raise click.BadParameter(str(error), param_hint=flag) from None
 
 
-def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> document.PlanDocument:
+def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocument:
     projection = Projection(snapshot.store, snapshot.moment)
     with _as_bad_parameter("--set"):
-        pool_edits.set_fields(projection, snapshot, options.edits)
+        overrides.set_fields(projection, snapshot, options.edits)
     with _as_bad_parameter("--image"):
         warnings = [
             line for image in options.images for line in what_if.set_image(projection, image)
@@ -154,10 +156,10 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> document.Pl
         with _as_bad_parameter("--at"):
             what_if.advance_to(projection, options.at)
     with status_line() as progress:
-        result = report.build_plan(
+        result = build_plan(
             projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
         )
-    notes = pool_edits.remaining_notes(snapshot, projection)
+    notes = overrides.remaining_notes(snapshot, projection)
     redundant_note = controller_note(snapshot.controller)  # the plan has its own field for this
     kept = tuple(line for line in notes if line != redundant_note)
     input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings()
@@ -179,9 +181,7 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> document.Pl
         is_safe=snapshot.is_safe,
         warnings=(*input_warnings, *warnings, *result.warnings),
         left_out=tuple(
-            document.PlanIgnoredInput(
-                skipped.file, skipped.position, skipped.object, skipped.problem
-            )
+            PlanIgnoredInput(skipped.file, skipped.position, skipped.object, skipped.problem)
             for skipped in snapshot.left_out
         ),
     )

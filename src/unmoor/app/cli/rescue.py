@@ -9,19 +9,19 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from unmoor.app.cli.command import (
+from unmoor.app.cli.options import (
     DURATION,
     CliCommand,
-    Failure,
     cluster_options,
     fencing_option,
     output_option,
     parse_node_name,
-    print_json,
 )
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
 
 if TYPE_CHECKING:
-    from unmoor.app.rescuing import RescueRunner
+    from unmoor.app.rescue import RescueRunner
     from unmoor.lifecycle.shutdown.rescue import RescueCheck
     from unmoor.runtime.ports import Fencing
 
@@ -105,9 +105,9 @@ def rescue(node: str, **kwargs: Any) -> None:
 
     Run it again at any time to go on. Once the node has recovered, it offers to remove the taint.
     """
-    from unmoor.app import logs  # noqa: PLC0415 - heavy
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
 
-    logs.configure_logging(level="error", log_format="text")
+    configure_logging(level="error", log_format="text")
     options = RescueOptions(node=parse_node_name(node), **kwargs)
     can_prompt = options.output == "text" and not options.dry_run and sys.stdin.isatty()
     if _run_once(options) == "recovered" and can_prompt and click.confirm("Remove it now?"):
@@ -115,9 +115,9 @@ def rescue(node: str, **kwargs: Any) -> None:
 
 
 def _run_once(options: RescueOptions) -> str:
-    from unmoor.app import stopping  # noqa: PLC0415
+    from unmoor.app import signals  # noqa: PLC0415
 
-    runner = asyncio.run(stopping.run_until_signal(_run(options)))
+    runner = asyncio.run(signals.run_until_signal(_run(options)))
     if runner is None:
         raise Failure("interrupted: a taint that was set stays; run the same command to go on")
     if runner.state == "refused":
@@ -129,9 +129,9 @@ def _run_once(options: RescueOptions) -> str:
 
 
 async def _run(options: RescueOptions) -> RescueRunner:
-    from unmoor.app.cluster import connect  # noqa: PLC0415
-    from unmoor.app.rescuing import RescuePorts, RescueRunner  # noqa: PLC0415
-    from unmoor.cloud.simulated import SimulatedCloud  # noqa: PLC0415
+    from unmoor.app.connect import connect  # noqa: PLC0415
+    from unmoor.app.rescue import RescuePorts, RescueRunner  # noqa: PLC0415
+    from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415
     from unmoor.lifecycle.shutdown.rescue import RescueRequest  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 

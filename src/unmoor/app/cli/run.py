@@ -11,23 +11,23 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from unmoor.app.cli.command import (
+from unmoor.app.cli.options import (
     CliCommand,
-    Failure,
     cluster_options,
     fencing_option,
     log_options,
     output_option,
     price_options,
-    print_json,
 )
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.names import MANAGED_BY
-from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
-    from unmoor.app.web import BoundPorts
+    from unmoor.app.operator.probes import BoundPorts
     from unmoor.cloud.plugins import CloudFactory
-    from unmoor.model.prices import PriceBook
+    from unmoor.model.cloudprovider.pricing import PriceBook
 
 PORT = click.IntRange(0, 65535)
 CLUSTER_NAME_PLACEHOLDER = "CHANGE-ME"
@@ -141,9 +141,11 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
 
     Prints the served ports on stdout and logs to stderr.
     """
-    from unmoor.app import logs, process, stopping, web  # noqa: PLC0415 - heavy
+    from unmoor.app import signals  # noqa: PLC0415 - heavy
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
+    from unmoor.app.operator import probes, process  # noqa: PLC0415 - heavy
 
-    logs.configure_logging(level=log_level, log_format=log_format)
+    configure_logging(level=log_level, log_format=log_format)
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
     price_book, price_warning = _load_price_book(kwargs["cloud"], prices, keep_rest=keep_rest)
@@ -156,8 +158,8 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
         **kwargs,
     )
     try:
-        asyncio.run(stopping.run_until_signal(process.run(options, partial(print_ports, output))))
-    except web.ListenError as error:
+        asyncio.run(signals.run_until_signal(process.run(options, partial(print_ports, output))))
+    except probes.ListenError as error:
         raise Failure(str(error)) from None
 
 
@@ -180,12 +182,12 @@ def _load_provider(cloud: str) -> CloudFactory | None:
 
 def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[PriceBook | None, str]:
     """Return the prices that replace the provider's, and a warning about unused entries."""
-    from unmoor.app import price_books  # noqa: PLC0415  # loads the catalog
-    from unmoor.model.prices import identity_book  # noqa: PLC0415
+    from unmoor.app import pricing  # noqa: PLC0415  # loads the catalog
+    from unmoor.model.cloudprovider.pricing import identity_book  # noqa: PLC0415
 
     if cloud == "simulated":
-        book = price_books.load_price_book(prices, keep_rest=keep_rest)
-        return book, price_books.describe_unused(book, prices)
+        book = pricing.load_price_book(prices, keep_rest=keep_rest)
+        return book, pricing.describe_unused(book, prices)
     if not (prices or keep_rest):
         return None, ""
     if cloud == "none":
@@ -193,7 +195,7 @@ def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[Price
             "--prices and --keep-rest are about a cloud, and there is none: add --cloud simulated, "
             "or leave them out"
         )
-    return price_books.load_price_book(
+    return pricing.load_price_book(
         prices, keep_rest=keep_rest, base=identity_book(f"{cloud} prices")
     ), ""
 

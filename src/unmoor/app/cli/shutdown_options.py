@@ -9,7 +9,8 @@ from typing import Any
 
 import click
 
-from unmoor.app.cli.command import DURATION, Failure
+from unmoor.app.cli.options import DURATION
+from unmoor.app.errors import Failure
 
 _OPTIONS = (
     click.option(
@@ -75,8 +76,8 @@ def override_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
     @functools.wraps(function)
     def command(*args: Any, limit_s: float | None, **kwargs: Any) -> Any:
+        from unmoor.analysis.shutdown_preview import ShutdownOverrides  # noqa: PLC0415
         from unmoor.app.agent.options import ConfigOptions, load_config  # noqa: PLC0415 - heavy
-        from unmoor.lifecycle.shutdown.preview import ShutdownOverrides  # noqa: PLC0415
 
         flags = {name: kwargs.pop(name) for name in ConfigOptions.__struct_fields__}
         parsed = load_config(ConfigOptions(**flags))

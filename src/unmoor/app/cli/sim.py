@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import (
+from unmoor.app.cli.options import (
     EXIT_CODES,
     CliCommand,
     FiniteRange,
     cluster_options,
     output_option,
-    print_json,
 )
 from unmoor.app.cli.sim_cluster import cluster
 from unmoor.app.cli.sim_replay import replay
 from unmoor.app.cli.sim_up import up
+from unmoor.app.render.json_output import print_json
 
 if TYPE_CHECKING:
-    from unmoor.app.playing import HollowNodeEvent
+    from unmoor.app.sandbox.hollow_nodes import HollowNodeEvent
 
 
 @click.group(epilog=EXIT_CODES)
@@ -61,10 +61,12 @@ def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -
     pods start, run and stop, without containers. Nodes labelled sim.unmoor.dev/hollow=true are
     played as well. Any scheduler and controllers are the cluster's own.
     """
-    from unmoor.app import logs, playing, stopping  # noqa: PLC0415 - heavy
+    from unmoor.app import signals  # noqa: PLC0415 - heavy
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
+    from unmoor.app.sandbox import hollow_nodes  # noqa: PLC0415 - heavy
 
-    logs.configure_logging(level="warning", log_format="text")
-    options = playing.HollowNodeOptions(
+    configure_logging(level="warning", log_format="text")
+    options = hollow_nodes.HollowNodeOptions(
         kubeconfig=kubeconfig, context=context, speed=speed, seed=seed
     )
 
@@ -82,4 +84,4 @@ def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -
             suffix = f"  ({event.detail})" if event.detail else ""
             click.echo(f"{event.at:%H:%M:%S} {event.subject} {event.state}{suffix}")
 
-    asyncio.run(stopping.run_until_signal(playing.run_hollow_nodes(options, print_event)))
+    asyncio.run(signals.run_until_signal(hollow_nodes.run_hollow_nodes(options, print_event)))

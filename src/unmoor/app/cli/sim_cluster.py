@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import CliCommand, Failure, output_option, print_json, print_yaml
-from unmoor.model.wording import pluralize
+from unmoor.app.cli.options import CliCommand, output_option, print_yaml
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import pluralize
 
 if TYPE_CHECKING:
-    from unmoor.sim.clusters.mix import ClusterFeature, ClusterProfile
-    from unmoor.sim.manifests import Manifest
+    from unmoor.sim.clusters.profile import ClusterFeature, ClusterProfile
+    from unmoor.sim.fixtures import Manifest
 
 HELP = "help"
 ONLY_KIND_SHARE = 0.3
@@ -61,8 +63,9 @@ def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, o
     sim up --load` takes it as it is. `kubectl apply -f` takes it too; but another server gives new
     uids, so the workloads there make their pods anew.
     """
-    from unmoor.cloud.catalogue import ec2_types  # noqa: PLC0415 - heavy
-    from unmoor.sim.clusters import bodies, generator  # noqa: PLC0415
+    from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415 - heavy
+    from unmoor.sim.clusters import generator  # noqa: PLC0415
+    from unmoor.sim.clusters.objects import as_list  # noqa: PLC0415
 
     if only == HELP:
         _print_kinds()
@@ -73,7 +76,7 @@ def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, o
     except ValueError as error:
         raise Failure(str(error)) from None
     click.echo(f"unmoor: {_summarize(objects)}", err=True)
-    object_list = bodies.as_list(objects)
+    object_list = as_list(objects)
     if output == "json":
         print_json(object_list)
     else:
@@ -96,7 +99,7 @@ def _summarize(objects: Sequence[Manifest]) -> str:
 
 
 def _build_profile(seed: int, only: tuple[ClusterFeature, ...], *, is_hard: bool) -> ClusterProfile:
-    from unmoor.sim.clusters.mix import REALISTIC, ClusterProfile, hard_profile  # noqa: PLC0415
+    from unmoor.sim.clusters.profile import REALISTIC, ClusterProfile, hard_profile  # noqa: PLC0415
 
     if is_hard:
         return hard_profile(seed, *only)
@@ -114,7 +117,7 @@ def _apply_size(profile: ClusterProfile, nodes: int, pods: int) -> ClusterProfil
 
 def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
     from unmoor.model import names  # noqa: PLC0415
-    from unmoor.sim.clusters.mix import ClusterFeature  # noqa: PLC0415
+    from unmoor.sim.clusters.profile import ClusterFeature  # noqa: PLC0415
 
     selected = []
     for item in (value or "").split(","):
@@ -133,7 +136,7 @@ def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
 
 
 def _print_kinds() -> None:
-    from unmoor.sim.clusters.mix import NODE_FEATURES, ClusterFeature  # noqa: PLC0415
+    from unmoor.sim.clusters.profile import NODE_FEATURES, ClusterFeature  # noqa: PLC0415
 
     for is_node_kind, title in ((False, "Of workloads"), (True, "Of nodes")):
         names = ", ".join(

@@ -9,17 +9,18 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from unmoor.app.cli.command import CliCommand, Failure, FiniteRange, output_option, print_json
-from unmoor.app.cli.source import (
+from unmoor.app.cli.options import CliCommand, FiniteRange, output_option
+from unmoor.app.cli.source_options import (
     SourceOptions,
     read_snapshot,
     set_option,
     source_options,
     status_line,
 )
-from unmoor.model import settings
-from unmoor.model.money import format_usd, format_usd_per_h
-from unmoor.model.wording import format_names, pluralize
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.config import settings
+from unmoor.model.formatting import format_names, format_usd, format_usd_per_h, pluralize
 
 if TYPE_CHECKING:
     from unmoor.app.replay.run import ReplayReport
@@ -81,14 +82,14 @@ def replay(
     The same dump, options and seed give the same report. A live cluster is only read.
     """
     from unmoor.app.replay import expectations, run  # noqa: PLC0415 - heavy
-    from unmoor.sim import virtual  # noqa: PLC0415
+    from unmoor.sim import virtual_time  # noqa: PLC0415
 
     expected = (
         expectations.read_expectations(expect) if expect else expectations.ReplayExpectations()
     )
     snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
     with status_line() as progress:
-        report = virtual.run(run.replay(snapshot, run.ReplayScenario(**scenario), progress))
+        report = virtual_time.run(run.replay(snapshot, run.ReplayScenario(**scenario), progress))
     unmet = list(expectations.find_unmet(expected, report, snapshot.store))
     if output == "json":
         print_json(msgspec.to_builtins(report) | {"input": snapshot.summary(), "unmet": unmet})

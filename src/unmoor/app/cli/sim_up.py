@@ -9,24 +9,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from unmoor.app.cli import controller_manager
-from unmoor.app.cli.command import (
-    CliCommand,
-    FiniteRange,
-    output_option,
-    price_options,
-    print_json,
-)
-from unmoor.model.wording import pluralize
+from unmoor.app.cli import controller_manager_options
+from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import pluralize
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from rich.console import Console
 
-    from unmoor.app.manifests import ManifestList, ManifestReport
-    from unmoor.app.narrator import TimelineEntry
-    from unmoor.app.sandbox import SandboxInfo, SandboxPrinter, SandboxSummary
+    from unmoor.app.demo.timeline import TimelineEntry
+    from unmoor.app.manifests.reader import ManifestList, ManifestReport
+    from unmoor.app.sandbox.cluster import SandboxInfo, SandboxPrinter, SandboxSummary
 
 DEFAULT_PORT = 17443
 DEFAULT_KUBECONFIG = "unmoor-sim.kubeconfig"
@@ -111,7 +106,7 @@ EXAMPLES = (
 @click.option(
     "--seed", type=int, default=1, show_default=True, help="Draws names, delays and faults."
 )
-@controller_manager.controller_manager_options
+@controller_manager_options.controller_manager_options
 @price_options
 @click.option("-q", "--quiet", is_flag=True, help="Print nothing but errors.")
 @output_option
@@ -137,18 +132,20 @@ def up(
     if faults == HELP:
         _print_faults()
         return
-    from unmoor.app import kubeconfig_file, logs, price_books, stopping  # noqa: PLC0415 - heavy
-    from unmoor.app.manifests import ManifestReport, infer_cluster_name  # noqa: PLC0415
-    from unmoor.app.sandbox import Sandbox, SandboxOptions  # noqa: PLC0415
-    from unmoor.sim import paced  # noqa: PLC0415
+    from unmoor.app import pricing, signals  # noqa: PLC0415 - heavy
+    from unmoor.app.manifests.reader import ManifestReport, infer_cluster_name  # noqa: PLC0415
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
+    from unmoor.app.sandbox.cluster import Sandbox, SandboxOptions  # noqa: PLC0415
+    from unmoor.app.sandbox.kubeconfig import KubeconfigFile, claim_kubeconfig  # noqa: PLC0415 - heavy
+    from unmoor.sim import paced_time  # noqa: PLC0415
 
-    logs.configure_logging(level="error", log_format="text")
+    configure_logging(level="error", log_format="text")
     kubeconfig: Path = kwargs.pop("kubeconfig")
     objects = _read_objects(
         load, (manifest_report := ManifestReport()), is_empty=kwargs.pop("empty")
     )
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
-    catalog, price_warning = price_books.load_catalog(prices, keep_rest=keep_rest)
+    catalog, price_warning = pricing.load_catalog(prices, keep_rest=keep_rest)
     _warn(price_warning)
     options = SandboxOptions(
         faults=_parse_faults(faults, has_controller=not kwargs["no_controller"]),
@@ -156,7 +153,7 @@ def up(
         objects=_add_instances(objects, cluster),
         manifest_report=manifest_report,
         catalog=catalog,
-        controller_manager=controller_manager.pop_controller_manager_options(kwargs),
+        controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
         has_controller=not kwargs.pop("no_controller"),
         **kwargs,
     )
@@ -168,31 +165,31 @@ def up(
     if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
         click.echo(f"unmoor: loading {len(objects):,} objects", err=True)
 
-    async def serve(file: kubeconfig_file.KubeconfigFile) -> None:
+    async def serve(file: KubeconfigFile) -> None:
         await Sandbox(options, printer).run(file)
 
-    async def serve_until_signal(file: kubeconfig_file.KubeconfigFile) -> None:
-        loop = paced.get_running_loop()
+    async def serve_until_signal(file: KubeconfigFile) -> None:
+        loop = paced_time.get_running_loop()
 
         def reset_speed() -> None:
             loop.speed = 1.0  # the shutdown timeout is in real time
 
-        await stopping.run_until_signal(serve(file), on_stop=reset_speed, on_force_exit=file.remove)
+        await signals.run_until_signal(serve(file), on_stop=reset_speed, on_force_exit=file.remove)
 
-    with kubeconfig_file.claim_kubeconfig(kubeconfig) as file:
-        paced.run(serve_until_signal(file))
+    with claim_kubeconfig(kubeconfig) as file:
+        paced_time.run(serve_until_signal(file))
 
 
 def _read_objects(
     load: tuple[Path, ...], manifest_report: ManifestReport, *, is_empty: bool
 ) -> ManifestList:
-    from unmoor.app import manifests  # noqa: PLC0415
+    from unmoor.app.manifests.reader import find_example, read_manifests  # noqa: PLC0415
 
     if load and is_empty:
         raise click.UsageError("--empty and --load exclude each other: leave one of them out")
     if not load:
-        return [] if is_empty else manifests.read_manifests(manifests.find_example(DEFAULT_EXAMPLE))
-    objects = manifests.read_manifests(*load, report=manifest_report)
+        return [] if is_empty else read_manifests(find_example(DEFAULT_EXAMPLE))
+    objects = read_manifests(*load, report=manifest_report)
     _warn(manifest_report.warning)
     return objects
 
@@ -203,7 +200,7 @@ def _warn(message: str) -> None:
 
 
 def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
-    from unmoor.app.simulated_instances import add_simulated_instances  # noqa: PLC0415
+    from unmoor.app.manifests.instances import add_simulated_instances  # noqa: PLC0415
     from unmoor.model import names  # noqa: PLC0415
 
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
@@ -222,7 +219,7 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
 
 def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]:
     from unmoor.model import names  # noqa: PLC0415
-    from unmoor.sim import trouble  # noqa: PLC0415
+    from unmoor.sim import fault_catalog  # noqa: PLC0415
 
     if value is None:
         return ()
@@ -233,10 +230,10 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
             "it out"
         )
     try:
-        faults = trouble.resolve_faults(requested)
+        faults = fault_catalog.resolve_faults(requested)
     except KeyError as error:
         unknown = str(error.args[0])
-        valid_names = (*trouble.FAULT_DESCRIPTIONS, *trouble.GROUPS, trouble.ALL)
+        valid_names = (*fault_catalog.FAULT_DESCRIPTIONS, *fault_catalog.GROUPS, fault_catalog.ALL)
         suggestion = (
             names.closest_match(unknown, valid_names) if len(unknown) >= MIN_HINT_CHARS else ""
         )
@@ -245,7 +242,7 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
             f"--faults: {unknown!r} is no fault: {hint} `unmoor sim up --faults {HELP}`"
         ) from None
     if not has_controller and (
-        controller_faults := [name for name in faults if trouble.targets_controller(name)]
+        controller_faults := [name for name in faults if fault_catalog.targets_controller(name)]
     ):
         raise click.UsageError(
             f"--faults: {controller_faults[0]} befalls unmoor, which --no-controller leaves out: "
@@ -255,13 +252,15 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
 
 
 def _print_faults() -> None:
-    from unmoor.sim import trouble  # noqa: PLC0415
+    from unmoor.sim import fault_catalog  # noqa: PLC0415
 
-    width = max(map(len, trouble.FAULT_DESCRIPTIONS))
-    for name, description in trouble.FAULT_DESCRIPTIONS.items():
+    width = max(map(len, fault_catalog.FAULT_DESCRIPTIONS))
+    for name, description in fault_catalog.FAULT_DESCRIPTIONS.items():
         click.echo(f"  {name:<{width}}  {description}")
-    groups = ", ".join(trouble.GROUPS)
-    click.echo(f"\nA first word stands for all that begin with it: {groups}; {trouble.ALL}: all.")
+    groups = ", ".join(fault_catalog.GROUPS)
+    click.echo(
+        f"\nA first word stands for all that begin with it: {groups}; {fault_catalog.ALL}: all."
+    )
 
 
 # Output formats.
@@ -353,10 +352,10 @@ class _TextPrinter:
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
         """Print one timeline entry."""
-        from unmoor.app.cli import lines  # noqa: PLC0415
+        from unmoor.app.cli import timeline_format  # noqa: PLC0415
 
         del at
-        lines.print_entry(self._console, entry)
+        timeline_format.print_entry(self._console, entry)
 
     def print_summary(self, summary: SandboxSummary) -> None:
         """Print the summary."""

@@ -21,11 +21,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from unmoor.app.cli.command import CliCommand, Failure, FiniteRange, output_option, print_json
-from unmoor.model.wording import pluralize
+from unmoor.app.cli.options import CliCommand, FiniteRange, output_option
+from unmoor.app.errors import Failure
+from unmoor.app.render.json_output import print_json
+from unmoor.model.formatting import pluralize
 
 if TYPE_CHECKING:
-    from unmoor.sim.swarm import SeedResult
+    from unmoor.sim.swarm.runner import SeedResult
 
 MAX_SEEDS = 1_000_000
 """A larger range is almost certainly a typo."""
@@ -137,16 +139,20 @@ def swarm(
 
 
 def _format_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> Iterator[str]:
-    from unmoor.sim import coverage  # noqa: PLC0415  # keeps --help fast
+    from unmoor.sim.swarm import coverage  # noqa: PLC0415  # keeps --help fast
 
     yield from coverage.format_coverage(covered, shutdowns=shutdowns)
 
 
 def _require_full_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> None:
-    from unmoor.sim import coverage  # noqa: PLC0415  # keeps --help fast
+    from unmoor.sim.swarm import coverage  # noqa: PLC0415  # keeps --help fast
 
     if missing := coverage.uncovered_points(covered, shutdowns=shutdowns):
-        source_files = "sim/shutdowns/draws.py" if shutdowns else "sim/draws.py, sim/terms.py"
+        source_files = (
+            "sim/swarm/shutdown/scenario.py"
+            if shutdowns
+            else "sim/swarm/scenario.py, sim/swarm/scenario.py"
+        )
         remedy = f"play more seeds, or draw it more often ({source_files})"
         raise Failure(f"no world has met {', '.join(missing)}: {remedy}")
 
@@ -168,14 +174,14 @@ def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Ite
 
 def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
     """Simulate one seed on the simulated cloud; runs in a worker process."""
-    from unmoor.app import logs  # noqa: PLC0415  # keeps --help fast
-    from unmoor.cloud.catalogue import ec2_types  # noqa: PLC0415
-    from unmoor.cloud.simulated import SimulatedCloud  # noqa: PLC0415
-    from unmoor.sim.shutdowns.run import run_shutdown_seed  # noqa: PLC0415
-    from unmoor.sim.swarm import SeedResult, run_seed  # noqa: PLC0415
+    from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415  # keeps --help fast
+    from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415
+    from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415
+    from unmoor.sim.swarm.runner import SeedResult, run_seed  # noqa: PLC0415
+    from unmoor.sim.swarm.shutdown.runner import run_shutdown_seed  # noqa: PLC0415
 
     # The controller's warnings are already in the trace.
-    logs.configure_logging(level="error", log_format="text")
+    configure_logging(level="error", log_format="text")
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
     try:
         with _without_gc():

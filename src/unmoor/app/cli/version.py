@@ -7,7 +7,8 @@ import platform
 import click
 
 import unmoor
-from unmoor.app.cli.command import CliCommand, output_option, print_json
+from unmoor.app.cli.options import CliCommand, output_option
+from unmoor.app.render.json_output import print_json
 
 
 @click.command(cls=CliCommand, examples=("unmoor version", "unmoor version -o json"))

@@ -9,10 +9,10 @@ from random import Random
 
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds
-from unmoor.model.base import Object
+from unmoor.model.core.meta import Object
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import HOUR
-from unmoor.model.pod import Pod
-from unmoor.sim.actors.restored import workload_uid
+from unmoor.sim.controllers.replay import workload_uid
 
 
 class Churn:

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.app.cli.command import Failure
+from unmoor.app.errors import Failure
 from unmoor.app.replay.run import ReplayReport, ReplayStats
-from unmoor.app.replay.wishes import ViolationKind
+from unmoor.app.replay.violations import ViolationKind
 from unmoor.model import kinds
-from unmoor.model.snapshot import View
-from unmoor.model.wording import format_names
+from unmoor.model.formatting import format_names
+from unmoor.model.state.snapshot import View
 
 STAT_NAMES = (*ReplayStats.__struct_encode_fields__, *ViolationKind)
 

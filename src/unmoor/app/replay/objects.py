@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from unmoor.app import loading
-from unmoor.app.manifests import ManifestList
-from unmoor.app.survey import ClusterSnapshot, export
+from unmoor.app.manifests import seed
+from unmoor.app.manifests.reader import ManifestList
+from unmoor.app.snapshot import export
+from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON, Ref
-from unmoor.model.drift_fields import DriftReason
-from unmoor.model.machine import MACHINE_DRIFTED
-from unmoor.model.snapshot import View
-from unmoor.sim.actors.kubelet import HOLLOW_LABEL, READY
-from unmoor.sim.manifests import settings_config_map
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.karpenter.drift_fields import DriftReason
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.state.snapshot import View
+from unmoor.sim.fixtures import settings_config_map
+from unmoor.sim.node.kubelet import HOLLOW_LABEL, READY
 
 PLACEHOLDER_LABEL = f"{names.SIM_GROUP}/stand-in"
 """Marks a generated owner that the dump lacks."""
@@ -53,7 +54,7 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
     data = {**(config.data if config else {}), **overrides, "aws.clusterName": identity.cluster}
     objects.update([settings_config_map(identity.settings_name, identity.namespace, data)])
-    return [*loading.missing_namespaces(list(objects.items())), *objects.items()]
+    return [*seed.missing_namespaces(list(objects.items())), *objects.items()]
 
 
 def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:

@@ -9,17 +9,17 @@ from typing import Any
 
 import msgspec
 
-from unmoor.app.bill import CostTracker
+from unmoor.app.demo.cost_report import CostTracker
 from unmoor.app.replay.churn import Churn
-from unmoor.app.replay.wishes import ReplayViolation, ViolationKind, ViolationWatcher
+from unmoor.app.replay.violations import ReplayViolation, ViolationKind, ViolationWatcher
 from unmoor.app.replay.world import Restored
-from unmoor.app.survey import ClusterSnapshot
+from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import HOUR
-from unmoor.runtime.story import StepRecord
+from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.gate import ApiGate
+from unmoor.sim.faults.crash_points import ApiGate
 
 STEP_S = 10.0
 

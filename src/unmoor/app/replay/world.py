@@ -12,25 +12,24 @@ from typing import Self
 from msgspec.structs import replace
 
 from unmoor.app.replay.objects import PLACEHOLDER_LABEL, prepare_objects
-from unmoor.app.survey import ClusterSnapshot
-from unmoor.app.survey.inventory import make_uid
-from unmoor.cloud.simulated import SimulatedCloud
+from unmoor.app.snapshot.types import ClusterSnapshot, make_uid
+from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
-from unmoor.model.base import JSON, Ref
-from unmoor.model.node_template import ID_FILTERS
-from unmoor.model.selection import Selection, SelectorTerms
-from unmoor.model.wording import pluralize
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms
+from unmoor.model.karpenter.node_template import ID_FILTERS
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
-from unmoor.runtime.controller import OperatorOptions
+from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Api, ApiError
-from unmoor.runtime.story import Observer
-from unmoor.sim.actors import restored
-from unmoor.sim.actors.actor import SimController
-from unmoor.sim.actors.nodelife import NodeLifecycleController
-from unmoor.sim.actors.pod_gc import PodGCController
-from unmoor.sim.actors.scheduler import SimScheduler
-from unmoor.sim.actors.volumes import VolumeProvisioner
-from unmoor.sim.world import ControllerProcess, Environment, SimDelays
+from unmoor.runtime.trace import Observer
+from unmoor.sim.controller import SimController
+from unmoor.sim.controllers import replay
+from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
+from unmoor.sim.controllers.pod_gc import PodGCController
+from unmoor.sim.controllers.scheduler import SimScheduler
+from unmoor.sim.controllers.volume_provisioner import VolumeProvisioner
+from unmoor.sim.environment import ControllerProcess, Environment, SimDelays
 
 FOREVER_S = 1e9
 SYNC_S = 1e-3
@@ -74,7 +73,7 @@ class Restored(Environment):
         )
         self.survey = survey
         self.scheduler: SimController = SimScheduler(self.stage)
-        self.successors = restored.PodReplacer(self.stage, self.server.get)
+        self.successors = replay.PodReplacer(self.stage, self.server.get)
         self.notes: list[str] = []
         self.rejected: list[str] = []
         objects = prepare_objects(survey, settings)
@@ -114,10 +113,10 @@ class Restored(Environment):
             PodGCController(self.stage),
             self.scheduler,
             self.successors,
-            restored.ReplayDaemonSetController(self.stage),
-            restored.ReplayPdbController(self.successors),
-            restored.StartingNodeController(self.stage),
-            restored.NodeAgentController(self.stage),
+            replay.ReplayDaemonSetController(self.stage),
+            replay.ReplayPdbController(self.successors),
+            replay.StartingNodeController(self.stage),
+            replay.NodeAgentController(self.stage),
             VolumeProvisioner(self.stage),
         )
 

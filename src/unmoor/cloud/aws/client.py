@@ -19,10 +19,10 @@ from botocore import exceptions, loaders, utils, xform_name
 
 from unmoor import __version__
 from unmoor.cloud.aws import errors
-from unmoor.model.aws_settings import AWSSettings
-from unmoor.model.base import JSON
-from unmoor.runtime.bucket import TokenBucket
+from unmoor.model.config.settings import AWSSettings
+from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import Clock, CloudError, PortError, Unreachable
+from unmoor.runtime.rate_limit import TokenBucket
 
 MAX_ATTEMPTS = 3
 MAX_CONNECTIONS = 50

@@ -12,10 +12,10 @@ from typing import Any, TypeAlias
 from unmoor.cloud.aws import filters, images
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo
+from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms
+from unmoor.model.karpenter.node_template import AMI, SecurityGroup, Subnet
 from unmoor.model.moment import HOUR
-from unmoor.model.node_template import AMI, SecurityGroup, Subnet
-from unmoor.model.selection import Selection, SelectorTerms
-from unmoor.model.settings import Settings
 from unmoor.runtime.ports import Clock, PortError, Unreachable
 
 UNUSED_ENTRY_TTL_S = 24 * HOUR

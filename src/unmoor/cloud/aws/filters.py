@@ -8,8 +8,8 @@ from typing import Any
 
 from unmoor.cloud.aws import tags
 from unmoor.cloud.aws.client import AwsClient
-from unmoor.model.base import JSON
-from unmoor.model.node_template import ID_FILTERS
+from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter.node_template import ID_FILTERS
 
 WILDCARD = "*"
 PAGE_SIZE = 1000

@@ -8,18 +8,22 @@ from math import inf
 
 import msgspec
 
-from unmoor.cloud import choice
+from unmoor.cloud import offering_selection
 from unmoor.cloud.aws import launch_templates, tags, user_data
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.launch_templates import LaunchTemplate, SharedSettings
-from unmoor.engine.pricing import MAX_INSTANCE_TYPES, OfferingChoice, is_exotic
+from unmoor.engine.scheduling.instance_selection import (
+    MAX_INSTANCE_TYPES,
+    OfferingChoice,
+    is_exotic,
+)
 from unmoor.model import names, resources
-from unmoor.model.aws_settings import AWSSettings
-from unmoor.model.base import JSON
-from unmoor.model.instance import InstanceType, LaunchRequest, OfferingName
-from unmoor.model.node_template import Subnet
+from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, OfferingName
+from unmoor.model.config.settings import AWSSettings
+from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.model.selection import Selection
 from unmoor.runtime.ports import CloudError
 
 MAX_TEMPLATE_CONFIGS = 50
@@ -72,7 +76,7 @@ def _select(inputs: LaunchInputs) -> list[OfferingChoice]:
     try:
         choices = [
             option
-            for option in choice.find_matching_offerings(inputs.types, request)
+            for option in offering_selection.find_matching_offerings(inputs.types, request)
             if option.offering.is_available and option.offering.zone in inputs.subnets
         ]
     except RequirementError as error:

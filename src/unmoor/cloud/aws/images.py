@@ -8,10 +8,10 @@ from datetime import datetime
 from unmoor.cloud.aws import filters, tags
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
-from unmoor.cloud.ec2_specs import ARCHITECTURES
+from unmoor.cloud.catalog.ec2_specs import ARCHITECTURES
 from unmoor.model import names
-from unmoor.model.base import JSON
-from unmoor.model.node_template import AMI
+from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter.node_template import AMI
 from unmoor.model.requirement import DOES_NOT_EXIST, EXISTS, IN, NodeSelectorRequirement
 from unmoor.runtime.ports import CloudError
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from unmoor.cloud.aws import infra_policy, tags
 from unmoor.cloud.aws.infra_policy import make_document, make_text_document
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 
 CLUSTER_NAME_PATTERN = "[0-9A-Za-z][0-9A-Za-z_-]{0,99}"
 """The names that EKS accepts."""

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from unmoor.cloud.aws import tags
 from unmoor.model import names
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 
 _CLUSTER = {"Ref": "ClusterName"}
 _LAUNCH = ("ec2:CreateFleet", "ec2:RunInstances")

@@ -12,13 +12,13 @@ from typing import Any, Generic, TypeVar
 
 import structlog
 
-from unmoor.cloud import catalogue
 from unmoor.cloud.aws import pricing
 from unmoor.cloud.aws.client import AwsClient
-from unmoor.cloud.ec2_specs import ARCHITECTURES, InstanceTypeSpec, parse_description
-from unmoor.model.instance import InstanceType
+from unmoor.cloud.catalog import instance_types
+from unmoor.cloud.catalog.ec2_specs import ARCHITECTURES, InstanceTypeSpec, parse_description
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config.settings import Settings
 from unmoor.model.moment import HOUR, MINUTE
-from unmoor.model.settings import Settings
 from unmoor.runtime.ports import Clock, CloudError, PortError
 
 DESCRIBE_TYPES = "ec2:DescribeInstanceTypes"
@@ -145,7 +145,7 @@ class InstanceTypeProvider:
             elif table is self._spot:
                 consequence = "assuming spot prices from on-demand prices"
             else:
-                consequence = f"using the on-demand prices of {catalogue.list_name()}"
+                consequence = f"using the on-demand prices of {instance_types.list_name()}"
             if table is self._on_demand and not isinstance(table.error, CloudError):
                 message += "; set aws.isolatedVPC if the Price List API cannot be reached"
             message += f"; {consequence}"
@@ -181,7 +181,7 @@ class InstanceTypeProvider:
                 {"Name": "processor-info.supported-architecture", "Values": [*ARCHITECTURES]},
             ],
         )
-        branch_interfaces = catalogue.branch_interfaces()
+        branch_interfaces = instance_types.branch_interfaces()
         return {
             spec.name: spec
             for info in descriptions

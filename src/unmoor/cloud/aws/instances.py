@@ -7,15 +7,20 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from unmoor.cloud import choice
+from unmoor.cloud import offering_selection
 from unmoor.cloud.aws import errors, filters, tags
 from unmoor.cloud.aws.batcher import Batcher
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names
-from unmoor.model.base import JSON
+from unmoor.model.cloudprovider.types import (
+    CloudInstance,
+    InstanceState,
+    InstanceType,
+    price_for_labels,
+)
 from unmoor.model.cluster import AWS_SCHEME
-from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, price_for_labels
+from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import CloudError, PortError
 
 MAX_FILTER_VALUES = 200
@@ -169,7 +174,7 @@ def with_type_details(
     """Add the labels, capacity and price that follow from the instance's type."""
     if instance_type is None:
         return instance
-    labels = choice.build_labels(
+    labels = offering_selection.build_labels(
         instance_type, zone=instance.zone, capacity_type=instance.capacity_type, extra=labels
     )
     return msgspec.structs.replace(

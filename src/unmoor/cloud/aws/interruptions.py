@@ -11,8 +11,8 @@ import msgspec
 
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
-from unmoor.model.base import JSON
-from unmoor.model.interruption import Interruption, InterruptionKind
+from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
+from unmoor.model.core.meta import JSON
 from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import CloudError
 

@@ -28,8 +28,13 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.cloud.aws.fleet import FleetRequest
 from unmoor.cloud.aws.instances import Instances, provider_id
 from unmoor.cloud.aws.launch_templates import LaunchTemplates
-from unmoor.model.base import JSON
-from unmoor.model.instance import CloudInstance, InstanceState, LaunchRequest, OfferingName
+from unmoor.model.cloudprovider.types import (
+    CloudInstance,
+    InstanceState,
+    LaunchRequest,
+    OfferingName,
+)
+from unmoor.model.core.meta import JSON
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.resources import PODS
 from unmoor.runtime.ports import Clock, CloudError, Unreachable

@@ -14,11 +14,11 @@ from unmoor.cloud.aws import errors, filters, tags
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names, quantity
-from unmoor.model.base import JSON, without_nulls
-from unmoor.model.ec2_capacity import GIB, get_family
+from unmoor.model.cloudprovider.ec2_capacity import GIB, get_family
+from unmoor.model.core.meta import JSON, without_nulls
+from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.model.moment import MINUTE
-from unmoor.model.node_class import NodeClass
-from unmoor.model.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.runtime.ports import Clock
 
 NAME_PREFIX = "unmoor.dev/"

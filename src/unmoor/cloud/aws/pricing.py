@@ -8,10 +8,10 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.cloud import catalogue
 from unmoor.cloud.aws.client import AwsClient
+from unmoor.cloud.catalog import instance_types
 from unmoor.model import names
-from unmoor.model.instance import Offering
+from unmoor.model.cloudprovider.types import Offering
 
 GET_PRODUCTS = "pricing:GetProducts"
 SPOT_PRICE_HISTORY = "ec2:DescribeSpotPriceHistory"
@@ -71,26 +71,26 @@ class RegionPrices(msgspec.Struct, frozen=True):
     @property
     def price_book(self) -> str:
         """Where the on-demand prices come from."""
-        return f"AWS {self.region}" if self.on_demand else catalogue.list_name()
+        return f"AWS {self.region}" if self.on_demand else instance_types.list_name()
 
     @property
     def spot_book(self) -> str:
         """Where the spot prices come from."""
         if not self.spot:
-            return f"{self.price_book}, {catalogue.SPOT_NOTE}"
+            return f"{self.price_book}, {instance_types.SPOT_NOTE}"
         source = "spot market" if self.on_demand else f"spot market {self.region}"
         return f"{self.price_book}, {source}"
 
     def offering(self, instance_type: str, zone: str, capacity_type: str) -> Offering:
         """Price an offering. A spot pool that the market does not list is unavailable."""
-        price = (self.on_demand or catalogue.on_demand_prices()).get(instance_type)
+        price = (self.on_demand or instance_types.on_demand_prices()).get(instance_type)
         is_available = True
         if capacity_type == names.SPOT and self.spot:
             price = self.spot.get((instance_type, zone))
             is_available = price is not None
         elif capacity_type == names.SPOT and price:
             # The same share in every zone: an assumed difference must not move nodes.
-            price = round(price * max(catalogue.load().spot_share.values()), 5)
+            price = round(price * max(instance_types.load().spot_share.values()), 5)
         return Offering(
             zone=zone, capacity_type=capacity_type, price_usd_per_h=price, is_available=is_available
         )

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 import structlog
 
-from unmoor.cloud import choice
+from unmoor.cloud import offering_selection
 from unmoor.cloud.aws import fleet, instances, launch_templates
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo, ClusterInfoProvider
@@ -17,10 +17,10 @@ from unmoor.cloud.aws.instance_types import InstanceTypeProvider
 from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.aws.launch import Launcher
 from unmoor.cloud.plugins import CloudContext
+from unmoor.model.cloudprovider.node_model import resolve_types
+from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.cluster import AWS_SCHEME
-from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
-from unmoor.model.node_model import resolve_types
-from unmoor.model.selection import Selection, SelectorTerms, find_empty_selectors
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms, find_empty_selectors
 from unmoor.runtime.ports import Clock, CloudError, PortError
 
 log = structlog.get_logger()
@@ -156,7 +156,10 @@ class AwsCloud:
         inputs = fleet.LaunchInputs(
             request=request,
             types=resolve_types(
-                choice.filter_requested_types(types, request), node_class, selection, settings
+                offering_selection.filter_requested_types(types, request),
+                node_class,
+                selection,
+                settings,
             ),
             selection=selection,
             subnets=self._discovery.pick_subnets(selection),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from unmoor.model import names
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 
 MANAGED_BY = names.MANAGED_BY
 """The cluster name. Garbage collection and the IAM policy select by this tag, which no other

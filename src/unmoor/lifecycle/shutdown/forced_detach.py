@@ -11,12 +11,16 @@ import msgspec
 
 from unmoor.lifecycle.effects import MetricSample, publish_all
 from unmoor.lifecycle.step import Step
+from unmoor.model.core.node import Node
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
-from unmoor.model.node import Node
-from unmoor.model.snapshot import View
-from unmoor.policy.shutdown.situation import format_rescue_command, get_lost_node_status, is_mounted
-from unmoor.policy.shutdown.taint_record import get_out_of_service_taints
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown.non_graceful import (
+    format_rescue_command,
+    get_lost_node_status,
+    is_mounted,
+)
+from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMOUNT_S = 30.0

@@ -19,19 +19,19 @@ from __future__ import annotations
 
 import msgspec
 
-from unmoor.lifecycle import telling
+from unmoor.lifecycle import event_dedupe
 from unmoor.lifecycle.effects import Publish, patch_if_unchanged
-from unmoor.lifecycle.shutdown import marks, tainting
+from unmoor.lifecycle.shutdown import node_patches, tainting
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import Taint
 from unmoor.model.fencing import PowerState
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
-from unmoor.model.node import Node
-from unmoor.model.snapshot import View
-from unmoor.model.taint import Taint
-from unmoor.policy.shutdown import power, taint_record
-from unmoor.policy.shutdown.situation import (
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown import out_of_service_taint, power_state
+from unmoor.policy.shutdown.non_graceful import (
     LostNodeStatus,
     describe_next_steps,
     get_lost_node_status,
@@ -52,7 +52,7 @@ class Memory(msgspec.Struct, frozen=True):
     """
 
     uid: str
-    heartbeat: power.LeaseHeartbeat | None = None
+    heartbeat: power_state.LeaseHeartbeat | None = None
     ready_at: float | None = None
     removal_reason: str = ""
     published: dict[Publish, float] = {}
@@ -62,10 +62,12 @@ def is_relevant(view: View, node: Node) -> bool:
     """Check whether this node may need a patch or an event."""
     if (
         names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
-        or taint_record.get_out_of_service_taints(node)
+        or out_of_service_taint.get_out_of_service_taints(node)
     ):
         return True
-    return marks.is_cordon_lifted(node) or (view.settings.out_of_service and not node.is_ready)
+    return node_patches.is_cordon_lifted(node) or (
+        view.settings.out_of_service and not node.is_ready
+    )
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -78,11 +80,13 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         ready_at = moment.mono if previous.ready_at is None else previous.ready_at
         state = Memory(node.uid, ready_at=ready_at)
     else:
-        state = Memory(node.uid, power.update_heartbeat(view, node, previous.heartbeat, moment))
+        state = Memory(
+            node.uid, power_state.update_heartbeat(view, node, previous.heartbeat, moment)
+        )
     step = _decide(view, node, state, moment)
-    if previous.removal_reason and taint_record.get_managed_taint(view, node) is None:
+    if previous.removal_reason and out_of_service_taint.get_managed_taint(view, node) is None:
         step = join(step, report_step(_removed_verdict(node, previous.removal_reason)))
-    effects, published = telling.deduplicate(view, step.effects, previous.published, moment)
+    effects, published = event_dedupe.deduplicate(view, step.effects, previous.published, moment)
     new_memory = msgspec.structs.replace(step.memory or state, published=published)
     return msgspec.structs.replace(
         step, effects=effects, memory=new_memory if is_relevant(view, node) else None
@@ -90,16 +94,16 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 
 
 def _decide(view: View, node: Node, state: Memory, moment: Moment) -> Step[Memory]:
-    is_managed = taint_record.is_taint_managed(view, node)
-    if is_managed and marks.is_cordon_lifted(node) and not view.identity.is_observing:
+    is_managed = out_of_service_taint.is_taint_managed(view, node)
+    if is_managed and node_patches.is_cordon_lifted(node) and not view.identity.is_observing:
         # After its next boot the agent would mistake a user's later cordon for its own.
         body = {"metadata": {"annotations": {names.CORDONED: None}}}
         return Step(
             effects=(patch_if_unchanged(node, body, cause="the agent's cordon was lifted"),)
         )
-    if (own_taint := taint_record.get_managed_taint(view, node)) is not None:
+    if (own_taint := out_of_service_taint.get_managed_taint(view, node)) is not None:
         return _reconcile_own_taint(view, node, own_taint, state, moment)
-    if taint_record.get_out_of_service_taints(node):
+    if out_of_service_taint.get_out_of_service_taints(node):
         return _report(view, node, get_lost_node_status(view, node, moment), moment)
     if state.heartbeat is None:
         is_left_over = is_managed and names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
@@ -113,7 +117,7 @@ def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Mome
     if moment.mono < silent_at:
         return Step(wake_at=min(silent_at, moment.after(view.settings.cadence.power_poll_s)))
     query_step = tainting.query_power_state(view, node, silent_at, moment)
-    reading = power.read_power_state(view, node, silent_at, moment)
+    reading = power_state.read_power_state(view, node, silent_at, moment)
     if reading is None:
         return query_step
     if reading.state is not PowerState.OFF:
@@ -122,7 +126,7 @@ def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Mome
             if query_step.effects
             else join(query_step, report_step(_unproven_verdict(node, reading)))
         )
-    if blocker := taint_record.check_taint_blocked(view, node, moment):
+    if blocker := out_of_service_taint.check_taint_blocked(view, node, moment):
         return join(query_step, report_step(_blocked_verdict(node, reading, blocker)))
     # Taint even if the next query is due: behind a long work queue, it always would be.
     return Step(effects=(tainting.add(view, node, reading, moment, by="controller"),))
@@ -143,7 +147,7 @@ def _reconcile_own_taint(
         reason = "recovered" if is_clean else "powered-on"
     elif moment.mono >= heartbeat.silent_at and not is_clean:
         waiting = tainting.query_power_state(view, node, heartbeat.silent_at, moment)
-        reading = power.read_power_state(view, node, heartbeat.silent_at, moment)
+        reading = power_state.read_power_state(view, node, heartbeat.silent_at, moment)
         reason = "powered-on" if reading is not None and reading.is_running else ""
     if not reason or view.identity.is_observing:
         return join(waiting, _report(view, node, situation, moment))
@@ -154,11 +158,13 @@ def _reconcile_own_taint(
 def _report(view: View, node: Node, situation: LostNodeStatus, moment: Moment) -> Step[Memory]:
     """Report a tainted node. For our own taint, the message omits the pods that are left."""
     record = (
-        taint_record.read_taint_record(node) if taint_record.get_controller_taint(node) else None
+        out_of_service_taint.read_taint_record(node)
+        if out_of_service_taint.get_controller_taint(node)
+        else None
     )
     requeue_at = moment.after(view.settings.cadence.event_dedupe_s)
     if node.is_ready:
-        is_own_taint = taint_record.get_managed_taint(view, node) is not None
+        is_own_taint = out_of_service_taint.get_managed_taint(view, node) is not None
         return report_step(
             _ready_but_tainted_verdict(node, is_own_taint=is_own_taint), wake_at=requeue_at
         )
@@ -201,7 +207,7 @@ def _ready_but_tainted_verdict(node: Node, *, is_own_taint: bool) -> Verdict:
     )
 
 
-def _unproven_verdict(node: Node, reading: power.PowerReading) -> Verdict:
+def _unproven_verdict(node: Node, reading: power_state.PowerReading) -> Verdict:
     return Verdict(
         subject=object_ref(node),
         method=Method.SHUTDOWN,
@@ -216,7 +222,7 @@ def _unproven_verdict(node: Node, reading: power.PowerReading) -> Verdict:
     )
 
 
-def _blocked_verdict(node: Node, reading: power.PowerReading, blocker: str) -> Verdict:
+def _blocked_verdict(node: Node, reading: power_state.PowerReading, blocker: str) -> Verdict:
     return Verdict(
         subject=object_ref(node),
         method=Method.SHUTDOWN,

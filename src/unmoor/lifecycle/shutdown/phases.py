@@ -17,7 +17,7 @@ from typing import TypeAlias, assert_never
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.shutdown import marks
+from unmoor.lifecycle.shutdown import node_patches
 from unmoor.lifecycle.shutdown.protocol import (
     CALL_LIMIT_S,
     RETRY_S,
@@ -35,8 +35,8 @@ from unmoor.lifecycle.shutdown.protocol import (
     SaveRecord,
     SetGauges,
 )
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import Moment, earliest
-from unmoor.model.pod import Pod
 from unmoor.policy.shutdown import schedule
 from unmoor.policy.shutdown.config import Bucket
 
@@ -236,7 +236,7 @@ def add_late(run: ShutdownRun, pod: Pod, moment: Moment, out: list[Effect]) -> S
         or run.late_pods >= MAX_LATE_PODS
     ):
         return run
-    if owner is not None and owner.uid in run.owners and not marks.is_repelled_by_taint(pod):
+    if owner is not None and owner.uid in run.owners and not node_patches.is_repelled_by_taint(pod):
         return run  # A replacement pod, whose own replacement would be bound here too.
     run = replace(run, late_pods=run.late_pods + 1)
     (pod_group,) = (group for group in schedule.group_by_priority(run.buckets, [pod]) if group.pods)

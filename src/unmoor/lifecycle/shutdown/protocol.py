@@ -12,7 +12,7 @@ from typing import Literal, TypeAlias, dataclass_transform
 
 import msgspec
 
-from unmoor.model.pod import Pod
+from unmoor.model.core.pod import Pod
 from unmoor.policy.shutdown import schedule
 
 CALL_LIMIT_S = 5.0

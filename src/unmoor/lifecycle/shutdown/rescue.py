@@ -17,14 +17,14 @@ import msgspec
 
 from unmoor.lifecycle.effects import AnyEffect
 from unmoor.lifecycle.shutdown import tainting
-from unmoor.model.base import Ref
+from unmoor.model.core.meta import Ref
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import NO_EXECUTE
 from unmoor.model.fencing import PowerState
 from unmoor.model.moment import Moment
-from unmoor.model.node import Node
-from unmoor.model.snapshot import View
-from unmoor.model.taint import NO_EXECUTE
-from unmoor.policy.shutdown import power, taint_record
-from unmoor.policy.shutdown.situation import (
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown import out_of_service_taint, power_state
+from unmoor.policy.shutdown.non_graceful import (
     LostNodeStatus,
     describe_next_steps,
     format_items,
@@ -32,7 +32,7 @@ from unmoor.policy.shutdown.situation import (
 )
 
 _LEASE_RENEWING = "the kubelet renews its Lease, so the machine is running"
-_LEASE_RECENT = f"its Lease was renewed less than {power.LEASE_DURATION_S:g} s ago"
+_LEASE_RECENT = f"its Lease was renewed less than {power_state.LEASE_DURATION_S:g} s ago"
 
 
 class RescueState(StrEnum):
@@ -75,10 +75,14 @@ class RescueProgress(msgspec.Struct, frozen=True):
 
 
 def assess(
-    view: View, node: Node, request: RescueRequest, heartbeat: power.LeaseHeartbeat, moment: Moment
+    view: View,
+    node: Node,
+    request: RescueRequest,
+    heartbeat: power_state.LeaseHeartbeat,
+    moment: Moment,
 ) -> RescueProgress:
     """Run the checks that are due. ``heartbeat``: the observed renewals of the node's Lease."""
-    effects = {taint.effect for taint in taint_record.get_out_of_service_taints(node)}
+    effects = {taint.effect for taint in out_of_service_taint.get_out_of_service_taints(node)}
     if request.removes_taint and not effects:
         check = RescueCheck("taint-removed", "ok", "the node has no out-of-service taint")
         return RescueProgress(RescueState.UNTAINTED, (check,))
@@ -89,7 +93,11 @@ def assess(
 
 
 def _before_taint(
-    view: View, node: Node, request: RescueRequest, heartbeat: power.LeaseHeartbeat, moment: Moment
+    view: View,
+    node: Node,
+    request: RescueRequest,
+    heartbeat: power_state.LeaseHeartbeat,
+    moment: Moment,
 ) -> RescueProgress:
     if node.is_ready:
         detail = (
@@ -109,7 +117,7 @@ def _before_taint(
             RescueState.CHECKING, (*checks, RescueCheck("kubelet-silent", "waiting", _LEASE_RECENT))
         )
     checks.append(RescueCheck("kubelet-silent", "ok", "its Lease is not being renewed"))
-    reading = power.read_power_state(view, node, heartbeat.silent_at, moment)
+    reading = power_state.read_power_state(view, node, heartbeat.silent_at, moment)
     queries = tainting.query_power_state(view, node, heartbeat.silent_at, moment).effects
     if reading is None or queries:
         return RescueProgress(RescueState.CHECKING, tuple(checks), queries)
@@ -120,7 +128,7 @@ def _before_taint(
         )
     checks.append(RescueCheck("powered-off", "ok", reading.detail))
     patch = tainting.add(view, node, reading, moment, by="rescue", effect=request.effect)
-    taint = msgspec.structs.replace(taint_record.TAINT, effect=request.effect)
+    taint = msgspec.structs.replace(out_of_service_taint.TAINT, effect=request.effect)
     spec = msgspec.structs.replace(node.spec, taints=(*node.spec.taints, taint))
     tainted_situation = get_lost_node_status(view, msgspec.structs.replace(node, spec=spec), moment)
     return RescueProgress(
@@ -129,10 +137,14 @@ def _before_taint(
 
 
 def _after_taint(
-    view: View, node: Node, request: RescueRequest, heartbeat: power.LeaseHeartbeat, moment: Moment
+    view: View,
+    node: Node,
+    request: RescueRequest,
+    heartbeat: power_state.LeaseHeartbeat,
+    moment: Moment,
 ) -> RescueProgress:
     taints, situation = (
-        taint_record.get_out_of_service_taints(node),
+        out_of_service_taint.get_out_of_service_taints(node),
         get_lost_node_status(view, node, moment),
     )
     is_back = node.is_ready or heartbeat.is_renewing(moment)
@@ -166,14 +178,18 @@ def _after_taint(
 
 
 def _check_still_off(
-    view: View, node: Node, moving: RescueProgress, heartbeat: power.LeaseHeartbeat, moment: Moment
+    view: View,
+    node: Node,
+    moving: RescueProgress,
+    heartbeat: power_state.LeaseHeartbeat,
+    moment: Moment,
 ) -> RescueProgress:
     """Continue unless the instance is running. That counts even before the Lease is stale."""
     evidence = _LEASE_RENEWING
     if not heartbeat.is_renewing(moment):
-        since = heartbeat.silent_at - power.LEASE_DURATION_S
+        since = heartbeat.silent_at - power_state.LEASE_DURATION_S
         queries = tainting.query_power_state(view, node, since, moment).effects
-        reading = power.read_power_state(view, node, since, moment)
+        reading = power_state.read_power_state(view, node, since, moment)
         if reading is None:
             return RescueProgress(RescueState.CHECKING, moving.checks, queries)
         if not reading.is_running:
@@ -181,7 +197,7 @@ def _check_still_off(
         evidence = reading.detail
     detail = (
         f"{evidence} while the node is tainted, which can corrupt data: power it off, or run "
-        f"`kubectl taint node {node.name} {taint_record.TAINT.key}-`"
+        f"`kubectl taint node {node.name} {out_of_service_taint.TAINT.key}-`"
     )
     return RescueProgress(
         RescueState.REFUSED, (*moving.checks, RescueCheck("powered-off", "failed", detail))
@@ -192,7 +208,7 @@ def _check_pods_moved(
     view: View, node: Node, situation: LostNodeStatus, *, is_back: bool
 ) -> list[RescueCheck]:
     """Check that the pods have moved, up to the first check that does not pass."""
-    record = taint_record.read_taint_record(node)
+    record = out_of_service_taint.read_taint_record(node)
     workloads = [
         view.get_by_ref(Ref(kind=kind, name=name, namespace=namespace))
         for kind, namespace, name in (record.workloads if record else ())

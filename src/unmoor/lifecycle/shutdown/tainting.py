@@ -14,14 +14,14 @@ import msgspec
 from unmoor.lifecycle.effects import MetricSample, Observe, Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import NO_EXECUTE, Taint
 from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS, object_ref
 from unmoor.model.moment import Moment
-from unmoor.model.node import Node
-from unmoor.model.snapshot import View
-from unmoor.model.taint import NO_EXECUTE, Taint
-from unmoor.policy.shutdown import power
-from unmoor.policy.shutdown.situation import get_lost_node_status
-from unmoor.policy.shutdown.taint_record import TAINT, TaintRecord
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown import power_state
+from unmoor.policy.shutdown.non_graceful import get_lost_node_status
+from unmoor.policy.shutdown.out_of_service_taint import TAINT, TaintRecord
 
 WORKLOAD_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind)
 BACKOFF_RATIO = 0.02
@@ -34,7 +34,7 @@ def query_power_state(view: View, node: Node, since: float, moment: Moment) -> S
     poll_s = view.settings.cadence.power_poll_s
     interval_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_BACKOFF_POLLS * poll_s)
     effects, wake_at = [], moment.after(interval_s)
-    for kind, subject in power.list_power_queries(view, node):
+    for kind, subject in power_state.list_power_queries(view, node):
         observation = view.observation(kind, subject)
         due = (
             since
@@ -52,7 +52,7 @@ def query_power_state(view: View, node: Node, since: float, moment: Moment) -> S
 def add(
     view: View,
     node: Node,
-    proof: power.PowerReading,
+    proof: power_state.PowerReading,
     moment: Moment,
     *,
     by: Literal["controller", "rescue"],

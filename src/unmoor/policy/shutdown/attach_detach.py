@@ -13,14 +13,14 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.volumes import get_claim_names
+from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import names
-from unmoor.model.base import Key
+from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.storage import PersistentVolume
 from unmoor.model.kinds import CLAIMS, VOLUMES
-from unmoor.model.node import Node
-from unmoor.model.pod import Pod
-from unmoor.model.snapshot import View
-from unmoor.model.storage import PersistentVolume
+from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions, is_out_of_service
 
 FORCED_DETACHES_METRIC = "attach_detach_controller_attachdetach_controller_forced_detaches"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.node import Node
+from unmoor.model.core.node import Node
 
 OUT_OF_SERVICE_GATE = "NodeOutOfServiceVolumeDetach"
 

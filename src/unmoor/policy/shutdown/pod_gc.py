@@ -10,10 +10,10 @@ from collections.abc import Collection
 from datetime import datetime
 from enum import StrEnum
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import rfc3339
-from unmoor.model.node import Node
-from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions, is_out_of_service
 
 DELETIONS_METRIC = "pod_gc_collector_force_delete_pods_total"

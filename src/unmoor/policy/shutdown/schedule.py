@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.pod import Pod
+from unmoor.model.core.pod import Pod
 from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Bucket, Config
 
 MIN_KILL_TIMEOUT_S = 10

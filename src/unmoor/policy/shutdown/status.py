@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from unmoor.model.base import JSON, find_condition
+from unmoor.model.core.meta import JSON, find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
 from unmoor.model.moment import rfc3339
-from unmoor.model.node import Node
-from unmoor.model.pod import Pod
 
 NOT_READY_REASON = "KubeletNotReady"
 NOT_READY_MESSAGE = "node is shutting down"

@@ -9,9 +9,7 @@ Not implemented: authorization, quotas, limit ranges, service accounts, and PV a
 finalizers. Terminating namespaces are finalized by a simulated controller.
 """
 
-from unmoor.sim.apiserver.server import ApiServer, ListResult
-from unmoor.sim.apiserver.storage import Observer, WriteRecord
-from unmoor.sim.apiserver.terms import (
+from unmoor.sim.apiserver.options import (
     CONFORMANT,
     CONFORMANT_NO_CRDS,
     LENIENT,
@@ -19,6 +17,8 @@ from unmoor.sim.apiserver.terms import (
     RequestOptions,
     ServerFeatures,
 )
+from unmoor.sim.apiserver.server import ApiServer, ListResult
+from unmoor.sim.apiserver.storage import Observer, WriteRecord
 from unmoor.sim.apiserver.watch import ServerWatch
 
 __all__ = [

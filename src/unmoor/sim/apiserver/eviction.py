@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import msgspec
 
-from unmoor.model.base import JSON, Key
-from unmoor.model.selector import LabelSelector, SelectorError
+from unmoor.model.core.label_selector import LabelSelector, SelectorError
+from unmoor.model.core.meta import JSON, Key
 from unmoor.runtime.ports import ApiError, DeleteOptions
-from unmoor.sim.apiserver import deletion, status
-from unmoor.sim.apiserver.conditions import set_pod_condition
-from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver import delete, errors
+from unmoor.sim.apiserver.errors import StatusCause
+from unmoor.sim.apiserver.pod_conditions import set_pod_condition
 from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
 RETRY_AFTER_S = 10
@@ -32,22 +32,22 @@ _MULTIPLE_PDBS_MESSAGE = (
 def evict(store: ApiStorage, key: Key, body: JSON, *, dry_run: bool = False) -> JSON:
     """POST pods/eviction."""
     if (body.get("metadata") or {}).get("name") != key[1]:
-        raise status.bad_request("name in URL does not match name in Eviction object")
+        raise errors.bad_request("name in URL does not match name in Eviction object")
     pods = store.tables["Pod"]
     pod = pods.objects.get(key)
     if pod is None:
-        raise status.not_found(pods.resource, key[1])
-    options = deletion.parse_delete_options(body.get("deleteOptions"))
+        raise errors.not_found(pods.resource, key[1])
+    options = delete.parse_delete_options(body.get("deleteOptions"))
     if dry_run and not options.dry_run:
         options = msgspec.structs.replace(options, dry_run=True)
     if not _can_ignore_pdbs(pod):
         pdbs = find_matching_pdbs(store.tables["PodDisruptionBudget"], pod)
         if len(pdbs) > 1:
-            raise status.new_error(500, "", _MULTIPLE_PDBS_MESSAGE)
+            raise errors.new_error(500, "", _MULTIPLE_PDBS_MESSAGE)
         if pdbs and not _can_evict_unhealthy(pod, pdbs[0]):
             _check_and_decrement(store, pdbs[0], pod, options)
     _delete_pod(store, key, options)
-    return status.success(201)
+    return errors.success(201)
 
 
 def find_matching_pdbs(table: ResourceTable, pod: JSON) -> list[JSON]:
@@ -76,7 +76,7 @@ def _selector_matches(selector: JSON, labels: dict[str, str]) -> bool:
 def _can_ignore_pdbs(pod: JSON) -> bool:
     """Check whether the pod is in a state that no PDB counts as healthy."""
     phase = (pod.get("status") or {}).get("phase")
-    return phase in {"Pending", *deletion.TERMINAL_PHASES} or "deletionTimestamp" in pod["metadata"]
+    return phase in {"Pending", *delete.TERMINAL_PHASES} or "deletionTimestamp" in pod["metadata"]
 
 
 def _is_ready(pod: JSON) -> bool:
@@ -99,7 +99,7 @@ def _can_evict_unhealthy(pod: JSON, pdb: JSON) -> bool:
 
 
 def _pdb_violation_error(message: str, retry_after_s: int = 0) -> ApiError:
-    return status.too_many_requests(
+    return errors.too_many_requests(
         _PDB_VIOLATION_MESSAGE, StatusCause("DisruptionBudget", message), retry_after_s
     )
 
@@ -114,10 +114,10 @@ def _check_and_decrement(store: ApiStorage, pdb: JSON, pod: JSON, options: Delet
     table = store.tables["PodDisruptionBudget"]
     allowed = pdb_status.get("disruptionsAllowed", 0)
     if allowed < 0:
-        raise status.forbidden(table.resource, name, "pdb disruptions allowed is negative")
+        raise errors.forbidden(table.resource, name, "pdb disruptions allowed is negative")
     if len(pdb_status.get("disruptedPods") or ()) > MAX_DISRUPTED_PODS:
         text = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
-        raise status.forbidden(table.resource, name, text)
+        raise errors.forbidden(table.resource, name, text)
     if allowed == 0:
         raise _pdb_violation_error(_format_exhausted_message(name, pdb_status))
     if options.dry_run:
@@ -168,11 +168,11 @@ def _delete_pod(store: ApiStorage, key: Key, options: DeleteOptions) -> None:
     """Add the DisruptionTarget condition, then delete the pod."""
     pods = store.tables["Pod"]
     pod = pods.objects[key]
-    deletion.check_preconditions(pods, pod, options)
+    delete.check_preconditions(pods, pod, options)
     if not options.dry_run:
         _add_disruption_target_condition(store, pods, key, pod)
         options = msgspec.structs.replace(options, resource_version="")
-    deletion.delete(store, pods, key, options)
+    delete.delete(store, pods, key, options)
 
 
 def _add_disruption_target_condition(

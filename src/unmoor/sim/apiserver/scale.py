@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from unmoor.model.base import JSON
-from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.rules import SCALE_VERSION, ResourceStrategy, ScalePaths
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.storage import ResourceTable
+from unmoor.sim.apiserver.strategies import SCALE_VERSION, ResourceStrategy, ScalePaths
 from unmoor.sim.apiserver.update import UpdateRequest
 
 _BUILTIN_SCALE_PATHS = ScalePaths(
@@ -35,7 +35,7 @@ def build_scale(table: ResourceTable, obj: JSON) -> JSON:
             text = f'the spec replicas field ".{".".join(paths.replicas)}" does not exist'
             details = {"causes": [{"message": text}]}
             text = f"Internal error occurred: {text}"
-            raise status.new_error(500, "InternalError", text, details)
+            raise errors.new_error(500, "InternalError", text, details)
     scale_status: JSON = {"replicas": _get_nested(obj, paths.status_replicas) or 0}
     if selector:
         scale_status["selector"] = selector
@@ -60,7 +60,7 @@ def update_scale(update: UpdateRequest, desired: JSON) -> JSON:
     table, old = update.table, update.old
     version = (desired.get("metadata") or {}).get("resourceVersion")
     if version and version != old["metadata"]["resourceVersion"]:
-        raise status.conflict(table.resource, update.key[1])
+        raise errors.conflict(table.resource, update.key[1])
     replicas: Any = (desired.get("spec") or {}).get("replicas", 0)
     validate_replicas(update, replicas)
     old_replicas = _get_nested(old, get_scale_paths(table.strategy).replicas)
@@ -72,10 +72,10 @@ def update_scale(update: UpdateRequest, desired: JSON) -> JSON:
 def validate_replicas(update: UpdateRequest, replicas: Any) -> None:
     """Raise 422 unless ``replicas`` is a non-negative integer."""
     if not isinstance(replicas, int) or replicas < 0:
-        cause = status.invalid_value(
+        cause = errors.invalid_value(
             "spec.replicas", replicas, "must be greater than or equal to 0"
         )
-        raise status.invalid(update.table.resource, update.key[1], cause)
+        raise errors.invalid(update.table.resource, update.key[1], cause)
 
 
 def with_replicas(table: ResourceTable, replicas: int, obj: JSON | None = None) -> JSON:

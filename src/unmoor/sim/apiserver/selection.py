@@ -1,14 +1,33 @@
-"""Namespace, label and field selection."""
+"""List support: continue tokens, and namespace, label and field selection."""
 
 from __future__ import annotations
 
+import base64
+import json
 from typing import Any
 
-from unmoor.model.base import JSON
-from unmoor.model.selector import LabelSelector, SelectorError, parse, parse_fields
+from unmoor.model.core.label_selector import LabelSelector, SelectorError, parse, parse_fields
+from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import Query
-from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.rules import META_FIELDS, NAMESPACED_FIELDS, ResourceStrategy
+from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.strategies import META_FIELDS, NAMESPACED_FIELDS, ResourceStrategy
+
+
+def encode_continue_token(snapshot_id: str, version: str, start: int) -> str:
+    """Encode the token for the page that begins at index ``start``."""
+    body = json.dumps({"list": snapshot_id, "rv": version, "start": start})
+    return base64.urlsafe_b64encode(body.encode()).decode()
+
+
+def decode_continue_token(token: str) -> tuple[str, str, int]:
+    """Return the snapshot ID, resourceVersion and start index. Raises 400."""
+    try:
+        body = json.loads(base64.urlsafe_b64decode(token))
+        return str(body["list"]), str(body["rv"]), int(body["start"])
+    except (ValueError, KeyError, TypeError) as error:
+        text = f"invalid continue token: continue key is not valid: {error}"
+        raise errors.bad_request(text) from error
+
 
 _NO_LABELS: dict[str, str] = {}
 
@@ -54,7 +73,7 @@ def _compile_label_selector(text: str) -> LabelSelector | None:
         selector = parse(text)
         selector.matches(_NO_LABELS)
     except SelectorError as error:
-        raise status.bad_request(f"unable to parse requirement: {error}") from error
+        raise errors.bad_request(f"unable to parse requirement: {error}") from error
     return None if selector.is_empty else selector
 
 
@@ -66,12 +85,12 @@ def _compile_field_selector(
     try:
         requirements = parse_fields(text)
     except SelectorError as error:
-        raise status.bad_request(f"invalid field selector: {error}") from error
+        raise errors.bad_request(f"invalid field selector: {error}") from error
     compiled = []
     for requirement in requirements:
         steps = strategy.fields.get(requirement.path)
         if steps is None:
-            raise status.bad_request(_format_unknown_field(strategy, requirement.path))
+            raise errors.bad_request(_format_unknown_field(strategy, requirement.path))
         compiled.append((requirement.path, steps, requirement.value, requirement.is_equal))
     return tuple(compiled)
 

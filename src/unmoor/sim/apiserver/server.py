@@ -14,30 +14,30 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from unmoor.model import crds
-from unmoor.model.base import JSON, Key, Ref
+from unmoor.model.core.meta import JSON, Key, Ref
+from unmoor.model.crds import definitions
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.runtime.ports import ALL, ApiError, DeleteOptions, PatchType, Query
 from unmoor.sim.apiserver import (
-    applying,
-    creation,
-    definitions,
-    deletion,
+    apply,
+    create,
+    delete,
+    errors,
     eviction,
-    ownership,
-    paging,
-    patching,
+    field_tracking,
+    patch_handler,
     scale,
-    status,
+    selection,
     subresources,
 )
-from unmoor.sim.apiserver.forms import FieldValidator, enable_defaulting
+from unmoor.sim.apiserver.crd.controller import CrdController, configure_table, default_crd
+from unmoor.sim.apiserver.field_validation import FieldValidator, enable_defaulting
+from unmoor.sim.apiserver.options import DEFAULT_OPTIONS, LENIENT, RequestOptions, ServerFeatures
+from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 from unmoor.sim.apiserver.selection import SelectionPredicate
 from unmoor.sim.apiserver.storage import ApiStorage, Observer, ResourceTable
-from unmoor.sim.apiserver.terms import DEFAULT_OPTIONS, LENIENT, RequestOptions, ServerFeatures
 from unmoor.sim.apiserver.update import UpdateRequest
 from unmoor.sim.apiserver.watch import ServerWatch
-from unmoor.sim.stored import SERVED_KINDS
 
 MAX_LIST_SNAPSHOTS = 64
 """Paginated lists in progress. Continuing an older one returns 410."""
@@ -83,23 +83,23 @@ class ApiServer:
         self._snapshots: dict[str, Objects] = {}
         self._snapshot_count = 0
         self._watches: tuple[ServerWatch, ...] = ()
-        bundled_crds = crds.all_crds()
+        bundled_crds = definitions.all_crds()
         for crd in bundled_crds:
-            spec = definitions.default_crd(crd, True)["spec"]
+            spec = default_crd(crd, True)["spec"]
             table = self.store.tables.get(spec["names"]["kind"])
             if table is not None and features.requires_crds:
                 self.store.drop_table(table.resource.kind)
             elif table is not None:
-                definitions.configure_table(table, spec, evaluates_cel=features.evaluates_cel)
+                configure_table(table, spec, evaluates_cel=features.evaluates_cel)
         for table in self.store.tables.values() if features.checks_types else ():
             if not table.strategy.is_custom:
                 enable_defaulting(table)
-        self._crd_controller = definitions.CrdController(
+        self._crd_controller = CrdController(
             self.store, self.close_watches, evaluates_cel=features.evaluates_cel
         )
         for name in SYSTEM_NAMESPACES:
             body = {"metadata": {"name": name}}
-            creation.create(self.store, self.store.tables["Namespace"], "", body)
+            create.create(self.store, self.store.tables["Namespace"], "", body)
         if features.installs_crds:
             self._crd_controller.create(bundled_crds)
 
@@ -124,11 +124,11 @@ class ApiServer:
         table = self._get_table(ref.kind)
         obj = table.objects.get(_storage_key(table, ref))
         if obj is None:
-            raise status.not_found(table.resource, ref.name)
+            raise errors.not_found(table.resource, ref.name)
         if subresource == "scale" and table.strategy.has_scale:
             return scale.build_scale(table, obj)
         if subresource and not (subresource == "status" and table.strategy.has_status):
-            raise status.path_not_found()
+            raise errors.path_not_found()
         return obj
 
     def has(self, ref: Ref) -> bool:
@@ -147,10 +147,10 @@ class ApiServer:
         """GET a collection, whole or as one page of a consistent snapshot."""
         table = self._get_table(resource.kind)
         if continue_token:
-            snapshot_id, version, start = paging.decode_continue_token(continue_token)
+            snapshot_id, version, start = selection.decode_continue_token(continue_token)
             items = self._snapshots.get(snapshot_id)
             if items is None:
-                raise status.expired(_CONTINUE_EXPIRED_MESSAGE)
+                raise errors.expired(_CONTINUE_EXPIRED_MESSAGE)
         else:
             items, version, start = self._select(table, query), self.version, 0
             snapshot_id = ""
@@ -164,7 +164,7 @@ class ApiServer:
         return ListResult(
             items[start:stop],
             version,
-            paging.encode_continue_token(snapshot_id, version, stop),
+            selection.encode_continue_token(snapshot_id, version, stop),
             len(items) - stop,
         )
 
@@ -190,8 +190,8 @@ class ApiServer:
             watch = ServerWatch(table, predicate, self.store.version, self._select(table, query))
         elif not since.isdigit():
             text = f'strconv.ParseUint: parsing "{since}": invalid syntax'
-            cause = status.invalid_value("resourceVersion", since, text)
-            raise status.new_error(500, "InternalError", str(cause))
+            cause = errors.invalid_value("resourceVersion", since, text)
+            raise errors.new_error(500, "InternalError", str(cause))
         else:
             watch = ServerWatch(table, predicate, int(since))
         self._watches = (*self._prune_watches(), watch)
@@ -217,7 +217,7 @@ class ApiServer:
             return eviction.evict(self.store, key, body, dry_run=dry_run)
         if table.resource.kind == "Pod" and subresource == "binding":
             return subresources.bind(self.store, key, body, dry_run=dry_run)
-        raise status.method_not_allowed()
+        raise errors.method_not_allowed()
 
     def _create(
         self,
@@ -231,15 +231,15 @@ class ApiServer:
         if table.on_empty is not None:
             text = "create not allowed while custom resource definition is terminating"
             name = (body.get("metadata") or {}).get("name", "")
-            raise status.forbidden(table.resource, name, text)
+            raise errors.forbidden(table.resource, name, text)
         validator = FieldValidator(table, options, self.features)
         if validator.is_enabled:
-            creation.check_kind(table.resource, body)
+            create.check_kind(table.resource, body)
             body = validator.validate(body)
         track_fields = None
         if self.features.tracks_fields(table.resource.kind):
-            track_fields = partial(ownership.track_create, self.store, table, options)
-        return creation.create(
+            track_fields = partial(field_tracking.track_create, self.store, table, options)
+        return create.create(
             self.store, table, namespace, body, dry_run=dry_run, track_fields=track_fields
         )
 
@@ -247,7 +247,7 @@ class ApiServer:
         """Store an object from another cluster, as if restoring an etcd backup."""
         table = self._get_table(ref.kind)
         validator = FieldValidator(table, DEFAULT_OPTIONS, self.features)
-        return creation.restore(
+        return create.restore(
             self.store, table, validator.validate(body) if validator.is_enabled else body
         )
 
@@ -271,7 +271,7 @@ class ApiServer:
         update.dry_run, update.options = dry_run, options
         if subresource == "scale":
             return scale.update_scale(update, body)
-        creation.check_kind(table.resource, body)
+        create.check_kind(table.resource, body)
         validator = FieldValidator(table, options, self.features)
         if validator.is_enabled:
             body = validator.validate(body)
@@ -297,11 +297,11 @@ class ApiServer:
         """PATCH an object, its status or its scale. An apply creates a missing object."""
         table = self._get_table(ref.kind)
         if patch_type == "strategic" and table.strategy.is_custom:
-            raise status.unsupported_patch_type()
+            raise errors.unsupported_patch_type()
         if options is not DEFAULT_OPTIONS or patch_type == "apply":
-            applying.validate_patch_options(options, patch_type)
+            apply.validate_patch_options(options, patch_type)
         if patch_type == "apply":
-            request = applying.ApplyRequest(
+            request = apply.ApplyRequest(
                 self.store, table, _storage_key(table, ref), options, dry_run
             )
             return request.run(self._begin_update, body, subresource)
@@ -311,9 +311,9 @@ class ApiServer:
         if subresource == "scale":
             current_scale = scale.build_patch_base(table, update.old)
             return scale.update_scale(
-                update, patching.apply_patch(ref.kind, current_scale, body, patch_type)
+                update, patch_handler.apply_patch(ref.kind, current_scale, body, patch_type)
             )
-        desired = patching.apply_patch(ref.kind, update.old, body, patch_type)
+        desired = patch_handler.apply_patch(ref.kind, update.old, body, patch_type)
         validator = FieldValidator(table, options, self.features)
         if validator.is_enabled and desired is not update.old:
             desired = validator.validate_patched(desired, body, patch_type)
@@ -326,7 +326,7 @@ class ApiServer:
             "scale": table.strategy.has_scale,
         }
         if not is_served.get(subresource, False):
-            raise status.path_not_found()
+            raise errors.path_not_found()
         update = UpdateRequest(self.store, table, key)
         update.subresource = "" if subresource == "scale" else subresource
         update.manager_subresource = subresource
@@ -335,7 +335,7 @@ class ApiServer:
     def delete(self, ref: Ref, options: DeleteOptions = _NO_OPTIONS) -> JSON:
         """DELETE one object."""
         table = self._get_table(ref.kind)
-        return deletion.delete(self.store, table, _storage_key(table, ref), options)
+        return delete.delete(self.store, table, _storage_key(table, ref), options)
 
     def delete_collection(
         self, resource: Resource[Any], query: Query = ALL, options: DeleteOptions = _NO_OPTIONS
@@ -345,7 +345,7 @@ class ApiServer:
         items = self._select(table, query)
         for obj in items:
             meta = obj["metadata"]
-            deletion.delete(self.store, table, (meta.get("namespace", ""), meta["name"]), options)
+            delete.delete(self.store, table, (meta.get("namespace", ""), meta["name"]), options)
         return items
 
     # Watch and history maintenance
@@ -377,16 +377,16 @@ class ApiServer:
     def _get_table(self, kind: str) -> ResourceTable:
         table = self.store.tables.get(kind)
         if table is None:
-            raise status.path_not_found()
+            raise errors.path_not_found()
         return table
 
 
 def _missing_version_error(resource: Resource[Any], name: str) -> ApiError:
     """422. kube-apiserver names the resource here instead of the kind."""
-    cause = status.invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
-    details = {**status.build_details(resource, name), "causes": [cause.to_json()]}
-    text = f'{status.qualified_resource(resource)} "{name}" is invalid: {cause}'
-    return status.new_error(422, "Invalid", text, details)
+    cause = errors.invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
+    details = {**errors.build_details(resource, name), "causes": [cause.to_json()]}
+    text = f'{errors.qualified_resource(resource)} "{name}" is invalid: {cause}'
+    return errors.new_error(422, "Invalid", text, details)
 
 
 def _storage_key(table: ResourceTable, ref: Ref) -> Key:

@@ -12,12 +12,12 @@ from datetime import datetime
 from random import Random
 from typing import Any, Literal, TypeAlias
 
-from unmoor.model.base import JSON, Key
+from unmoor.model.core.meta import JSON, Key
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
-from unmoor.sim.apiserver.fields.shape import Schema
-from unmoor.sim.apiserver.rules import ResourceStrategy, get_strategy
-from unmoor.sim.apiserver.schema import StructuralSchema
+from unmoor.sim.apiserver.crd.schema import StructuralSchema
+from unmoor.sim.apiserver.managed_fields.schema import Schema
+from unmoor.sim.apiserver.strategies import ResourceStrategy, get_strategy
 
 MIN_HISTORY_ENTRIES = 4096
 """Writes per kind that can always be replayed; up to twice as many are kept."""

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from unmoor.model.base import JSON, Key
-from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.conditions import set_pod_condition
+from unmoor.model.core.meta import JSON, Key
+from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.pod_conditions import set_pod_condition
 from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 from unmoor.sim.apiserver.update import UpdateRequest
 
@@ -13,16 +13,16 @@ def bind(store: ApiStorage, key: Key, body: JSON, *, dry_run: bool = False) -> J
     """POST pods/binding. The target node need not exist."""
     meta, target = body.get("metadata") or {}, body.get("target") or {}
     if meta.get("name") != key[1]:
-        raise status.bad_request("name in URL does not match name in Binding object")
+        raise errors.bad_request("name in URL does not match name in Binding object")
     if target.get("kind", "") not in {"", "Node"}:
-        cause = status.unsupported_value("target.kind", target["kind"], ("Node", "<empty>"))
-        raise status.new_error(500, "", str(cause))
+        cause = errors.unsupported_value("target.kind", target["kind"], ("Node", "<empty>"))
+        raise errors.new_error(500, "", str(cause))
     if not target.get("name"):
-        raise status.new_error(500, "", str(status.required("target.name")))
+        raise errors.new_error(500, "", str(errors.required("target.name")))
     table = store.tables["Pod"]
     pod = table.objects.get(key)
     if pod is None:
-        raise status.not_found(table.resource, key[1])
+        raise errors.not_found(table.resource, key[1])
     _check_bindable(table, key, pod, meta)
     pod_status = pod.get("status") or {}
     conditions = set_pod_condition(pod_status.get("conditions") or [], "PodScheduled", store.now())
@@ -37,7 +37,7 @@ def bind(store: ApiStorage, key: Key, body: JSON, *, dry_run: bool = False) -> J
     }
     if not dry_run:
         store.put(table, key, new)
-    return status.success(201)
+    return errors.success(201)
 
 
 def _check_bindable(table: ResourceTable, key: Key, pod: JSON, meta: JSON) -> None:
@@ -47,15 +47,15 @@ def _check_bindable(table: ResourceTable, key: Key, pod: JSON, meta: JSON) -> No
             f"Precondition failed: UID in precondition: {meta['uid']}, UID in object meta: "
             f"{pod['metadata']['uid']}"
         )
-        raise status.conflict(table.resource, name, text)
+        raise errors.conflict(table.resource, name, text)
     if "deletionTimestamp" in pod["metadata"]:
         text = f"pod {name} is being deleted, cannot be assigned to a host"
-        raise status.binding_conflict(name, text)
+        raise errors.binding_conflict(name, text)
     if pod["spec"].get("nodeName"):
         text = f'pod {name} is already assigned to node "{pod["spec"]["nodeName"]}"'
-        raise status.binding_conflict(name, text)
+        raise errors.binding_conflict(name, text)
     if pod["spec"].get("schedulingGates"):
-        raise status.binding_conflict(name, f"pod {name} has non-empty .spec.schedulingGates")
+        raise errors.binding_conflict(name, f"pod {name} has non-empty .spec.schedulingGates")
 
 
 def finalize(store: ApiStorage, key: Key, body: JSON) -> JSON:

@@ -9,17 +9,25 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal, TypeAlias
 
-from unmoor.model.base import JSON, Key
+from unmoor.model.core.meta import JSON, Key
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver import checks, definition_checks, services, status
-from unmoor.sim.apiserver.defaults import default_allocatable
-from unmoor.sim.apiserver.fields.managers import UPDATE
-from unmoor.sim.apiserver.filling import TEMPLATE_GENERATION
-from unmoor.sim.apiserver.ownership import new_field_manager, track_update
-from unmoor.sim.apiserver.patch import is_json_equal
-from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver import errors, service_allocator
+from unmoor.sim.apiserver.crd.validation import validate_crd_update
+from unmoor.sim.apiserver.create_defaults import default_allocatable
+from unmoor.sim.apiserver.defaulting import TEMPLATE_GENERATION
+from unmoor.sim.apiserver.errors import StatusCause
+from unmoor.sim.apiserver.field_tracking import new_field_manager, track_update
+from unmoor.sim.apiserver.json_patch import is_json_equal
+from unmoor.sim.apiserver.managed_fields.managers import UPDATE
+from unmoor.sim.apiserver.options import DEFAULT_OPTIONS
 from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
-from unmoor.sim.apiserver.terms import DEFAULT_OPTIONS
+from unmoor.sim.apiserver.validation import (
+    find_metadata_type_error,
+    find_quantity_error,
+    nulls_to_empty_strings,
+    validate_metadata,
+    validate_spec,
+)
 
 UpdateVerb: TypeAlias = Literal["update", "patch"]
 
@@ -69,7 +77,7 @@ class UpdateRequest:
         self.dry_run = False
         old = table.objects.get(key)
         if old is None:
-            raise status.not_found(table.resource, key[1])
+            raise errors.not_found(table.resource, key[1])
         self.old: JSON = old
 
     def apply(self, desired: JSON) -> JSON:
@@ -90,17 +98,17 @@ class UpdateRequest:
         causes = [] if new["metadata"] is old["metadata"] else self._validate_metadata(meta)
         if self._is_noop(new):
             if causes:
-                raise status.invalid(table.resource, self.key[1], *causes)
+                raise errors.invalid(table.resource, self.key[1], *causes)
             return old
-        problem = checks.find_quantity_error(table.resource, new)
+        problem = find_quantity_error(table.resource, new)
         if problem:
             raise self._decode_error(problem)
-        causes += checks.validate_spec(table.resource, new)
+        causes += validate_spec(table.resource, new)
         if table.crd_schema is not None:
             causes += table.crd_schema.validate(new, old)
         causes += self._validate_immutable_fields(new)
         if causes:
-            raise status.invalid(table.resource, self.key[1], *causes)
+            raise errors.invalid(table.resource, self.key[1], *causes)
         return self._commit(new)
 
     # Metadata
@@ -112,7 +120,7 @@ class UpdateRequest:
             return old
         desired = desired or {}
         self._check_identity(desired, old)
-        problem = checks.find_metadata_type_error(desired)
+        problem = find_metadata_type_error(desired)
         if problem:
             raise self._decode_error(f"json: cannot unmarshal value into Go struct field {problem}")
         has_other_uid = self._has_other_uid(desired, old)
@@ -134,20 +142,20 @@ class UpdateRequest:
         name = self.key[1]
         if desired.get("name", name) != name:
             text = f"the name of the object ({desired['name']}) does not match the name on the URL"
-            raise status.bad_request(f"{text} ({name})")
+            raise errors.bad_request(f"{text} ({name})")
         if desired.get("namespace", self.key[0]) != self.key[0]:
             text = "the namespace of the provided object does not match the namespace sent on the"
-            raise status.bad_request(f"{text} request")
+            raise errors.bad_request(f"{text} request")
         version = desired.get("resourceVersion") or ""
         if version and version != old["resourceVersion"]:
-            raise status.conflict(self.table.resource, name)
+            raise errors.conflict(self.table.resource, name)
 
     def _decode_error(self, problem: str) -> ApiError:
         if self.verb == "patch":
-            return status.invalid_patch_result(problem)
+            return errors.invalid_patch_result(problem)
         kind, version = self.table.resource.kind, self.table.resource.version
         text = f'{kind} in version "{version}" cannot be handled as a {kind}: {problem}'
-        return status.bad_request(text)
+        return errors.bad_request(text)
 
     def _has_other_uid(self, meta: JSON, old: JSON) -> bool:
         if not meta.get("uid") or meta["uid"] == old["uid"]:
@@ -158,18 +166,18 @@ class UpdateRequest:
             f"Precondition failed: UID in precondition: {meta['uid']}, UID in object meta: "
             f"{old['uid']}"
         )
-        raise status.conflict(self.table.resource, self.key[1], text)
+        raise errors.conflict(self.table.resource, self.key[1], text)
 
     def _validate_metadata(self, meta: JSON) -> list[StatusCause]:
         old = self.old["metadata"]
         causes = self._validate_no_new_finalizers(meta)
         causes += [
-            status.invalid_value(f"metadata.{field}", meta[field], "field is immutable")
+            errors.invalid_value(f"metadata.{field}", meta[field], "field is immutable")
             for field in ("uid", "deletionTimestamp", "deletionGracePeriodSeconds")
             if field in meta and meta[field] != old.get(field)
         ]
         strategy = self.table.strategy
-        causes += checks.validate_metadata(self.table.resource, meta, strategy.is_custom)
+        causes += validate_metadata(self.table.resource, meta, strategy.is_custom)
         return causes
 
     def _validate_no_new_finalizers(self, meta: JSON) -> list[StatusCause]:
@@ -185,7 +193,7 @@ class UpdateRequest:
             "no new finalizers can be added if the object is being deleted, found new finalizers "
             f"[]string{{{listed}}}"
         )
-        return [status.forbidden_field("metadata.finalizers", text)]
+        return [errors.forbidden_field("metadata.finalizers", text)]
 
     def _with_managed_fields(self, new: JSON, requested: object) -> JSON:
         old: JSON = self.old["metadata"]
@@ -238,7 +246,7 @@ class UpdateRequest:
             case "DaemonSet":
                 return {**new, "metadata": _with_template_generation(old, new)}
             case "Service":
-                return services.allocate(self.table, new, old)
+                return service_allocator.allocate(self.table, new, old)
             case "Pod" if new.get("spec") is not old.get("spec"):
                 return {**new, "spec": self._restore_default_tolerations(spec)}
             case _:
@@ -252,7 +260,7 @@ class UpdateRequest:
             toleration
             for toleration in previous
             if toleration not in current and toleration.get("tolerationSeconds") == 300
-        ]  # noqa: PLR2004
+        ]
         return {**spec, "tolerations": [*current, *lost]} if lost else spec
 
     def _is_noop(self, new: JSON) -> bool:
@@ -266,18 +274,18 @@ class UpdateRequest:
 
     def _validate_immutable_fields(self, new: JSON) -> list[StatusCause]:
         if self.table.resource.kind == "CustomResourceDefinition":
-            return list(definition_checks.validate_crd_update(self.old, new))
+            return list(validate_crd_update(self.old, new))
         if self.table.resource.kind == "Node":
             previous = (self.old.get("spec") or {}).get("providerID")
             if previous and previous != (new.get("spec") or {}).get("providerID"):
-                return [status.forbidden_field("spec.providerID", _PROVIDER_ID_MESSAGE)]
+                return [errors.forbidden_field("spec.providerID", _PROVIDER_ID_MESSAGE)]
         if self.table.resource.kind != "Pod" or new["spec"] is self.old["spec"]:
             return []
         if _strip_mutable_fields(self.old["spec"]) != _strip_mutable_fields(new["spec"]):
-            return [status.forbidden_field("spec", _POD_UPDATE_MESSAGE)]
+            return [errors.forbidden_field("spec", _POD_UPDATE_MESSAGE)]
         previous = self.old["spec"].get("tolerations") or []
         if any(toleration not in (new["spec"].get("tolerations") or []) for toleration in previous):
-            return [status.forbidden_field("spec", _POD_UPDATE_MESSAGE)]
+            return [errors.forbidden_field("spec", _POD_UPDATE_MESSAGE)]
         return list(_validate_gates(self.old["spec"], new["spec"]))
 
     def _has_spec_changed(self, new: JSON) -> bool:
@@ -327,7 +335,7 @@ def _normalize_metadata(desired: JSON) -> JSON:
             del meta[field]
     for field in ("labels", "annotations"):
         if field in meta and None in meta[field].values():
-            meta[field] = checks.nulls_to_empty_strings(meta[field])
+            meta[field] = nulls_to_empty_strings(meta[field])
     return meta
 
 
@@ -367,7 +375,7 @@ def _validate_gates(old: JSON, new: JSON) -> Iterable[StatusCause]:
         name = gate.get("name")
         if name not in previous:
             message = f"only deletion is allowed, but found new scheduling gate '{name}'"
-            yield status.forbidden_field(f"spec.{_GATES}", message)
+            yield errors.forbidden_field(f"spec.{_GATES}", message)
 
 
 def _strip_mutable_fields(spec: JSON) -> JSON:

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver import status
+from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.selection import SelectionPredicate
 from unmoor.sim.apiserver.storage import ChangeType, ResourceTable, WriteRecord
 
@@ -41,7 +41,7 @@ class ServerWatch:
     ) -> None:
         """Start after ``since``. ``initial`` objects are delivered first, as ADDED."""
         if since < table.compacted_version:
-            raise status.expired(f"too old resource version: {since} ({table.compacted_version})")
+            raise errors.expired(f"too old resource version: {since} ({table.compacted_version})")
         self._table = table
         self._predicate = predicate
         self._position = table.position_after(since)

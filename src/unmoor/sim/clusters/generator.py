@@ -12,32 +12,20 @@ from collections.abc import Iterable, Iterator
 from typing import TypeAlias
 
 from unmoor.model import kinds
-from unmoor.model.base import JSON
-from unmoor.model.instance import InstanceType
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import JSON
 from unmoor.model.resources import CPU, MEMORY
-from unmoor.sim.clusters import (
-    apps,
-    bodies,
-    daemons,
-    filling,
-    nodes,
-    of_itself,
-    of_neighbours,
-    of_nodes,
-    sizes,
-    volumes,
-)
-from unmoor.sim.clusters.apps import GeneratedApp, GenerationContext
-from unmoor.sim.clusters.filling import GeneratedPlacement
-from unmoor.sim.clusters.mix import DEFAULT_NODE_COUNT, ClusterFeature, ClusterProfile
-from unmoor.sim.clusters.placing import PodPlacer
+from unmoor.sim.clusters import constraints, daemonsets, nodes, objects, sizes, volumes, workloads
+from unmoor.sim.clusters.placement import GeneratedPlacement, PodPlacer, place_pods
+from unmoor.sim.clusters.profile import DEFAULT_NODE_COUNT, ClusterFeature, ClusterProfile
 from unmoor.sim.clusters.sizes import MIB, PodSize
-from unmoor.sim.manifests import Manifest
+from unmoor.sim.clusters.workloads import GeneratedApp, GenerationContext
+from unmoor.sim.fixtures import Manifest
 
 MUTATORS = {
-    **of_nodes.NODE_MUTATORS,
-    **of_neighbours.INTER_POD_MUTATORS,
-    **of_itself.POD_MUTATORS,
+    **constraints.NODE_MUTATORS,
+    **constraints.INTER_POD_MUTATORS,
+    **constraints.POD_MUTATORS,
     **volumes.VOLUME_MUTATORS,
 }
 """The function that applies each workload feature. Node features are in ``nodes``."""
@@ -64,35 +52,35 @@ def generate(profile: ClusterProfile, types: Iterable[InstanceType]) -> tuple[Ma
         apps=all_apps,
         nodes=cluster_nodes,
         zones=node_generator.zones,
-        namespaces=apps.namespace_names(profile, len(all_apps)),
+        namespaces=workloads.namespace_names(profile, len(all_apps)),
     )
-    apps.assign_features(ctx, MUTATORS)
+    workloads.assign_features(ctx, MUTATORS)
     placer = PodPlacer(all_apps, cluster_nodes, node_generator.zones, profile.rng("places"))
-    daemon_sets = daemons.build_daemon_sets(profile)
+    daemon_sets = daemonsets.build_daemon_sets(profile)
     daemon_nodes = {
         ref.name: [
             capacity.node.name
             for capacity in placer.capacities
             if placer.place_daemon_pod(
-                capacity, daemons.pod_spec_for_node(body, capacity.node.name)
+                capacity, daemonsets.pod_spec_for_node(body, capacity.node.name)
             )
         ]
         for ref, body in daemon_sets
     }
-    placements = filling.place_pods(profile, placer)
+    placements = place_pods(profile, placer)
     generated = [*_build_cluster_objects(ctx), *nodes.build_provisioners(profile)]
     for node in cluster_nodes:
         generated += nodes.build_node_objects(node, profile, node_generator.instance_types)
     generated += nodes.build_in_flight_machines(profile, len(cluster_nodes), node_generator)
     for ref, body in daemon_sets:
-        generated += (daemons.build_pod(body, name) for name in daemon_nodes[ref.name])
-        generated.append((ref, daemons.with_status(body, len(daemon_nodes[ref.name]))))
+        generated += (daemonsets.build_pod(body, name) for name in daemon_nodes[ref.name])
+        generated.append((ref, daemonsets.with_status(body, len(daemon_nodes[ref.name]))))
     pdb_variant = profile.rng("budgets").randrange(10)
     for app, app_placements in zip(all_apps, placements, strict=True):
         generated += _build_app_objects(app, app_placements, ctx)
         if ClusterFeature.PDB in app.features:
             running = sum(bool(placement.node) for placement in app_placements)
-            generated.append(of_itself.build_pdb(app, pdb_variant, running))
+            generated.append(constraints.build_pdb(app, pdb_variant, running))
             pdb_variant += 1
     return tuple(generated)
 
@@ -125,9 +113,9 @@ def _size_cluster(
         < 1
     ):
         app_sizes = [(size.scaled(factor), pods) for size, pods in app_sizes]
-    namespaces = apps.namespace_names(profile, len(app_sizes))
+    namespaces = workloads.namespace_names(profile, len(app_sizes))
     all_apps = [
-        apps.generate_app(profile, index, namespaces, size, pods)
+        workloads.generate_app(profile, index, namespaces, size, pods)
         for index, (size, pods) in enumerate(app_sizes)
     ]
     peak_factor = min(
@@ -180,8 +168,8 @@ def _utilisation(app_sizes: WorkloadSizes, allocatable: PodSize) -> float:
 def _build_cluster_objects(ctx: GenerationContext) -> Iterator[Manifest]:
     """Yield the objects that others refer to."""
     for name in ctx.namespaces:
-        yield bodies.stored_object(kinds.NAMESPACES, name, labels=apps.namespace_labels(name))
-    yield from of_itself.build_priority_and_runtime_classes()
+        yield objects.stored_object(kinds.NAMESPACES, name, labels=workloads.namespace_labels(name))
+    yield from constraints.build_priority_and_runtime_classes()
     yield from volumes.build_storage_classes(ctx.zones)
 
 
@@ -198,7 +186,7 @@ def _build_app_objects(
     zones = {node.name: node.zone for node in ctx.nodes} if app.volumes else {}
     rng = ctx.profile.rng(f"pod names/{app.index}")
     for placement in placements:
-        random_suffix = "".join(rng.choices(apps.HASH_ALPHABET, k=SUFFIX_CHARS))
+        random_suffix = "".join(rng.choices(workloads.HASH_ALPHABET, k=SUFFIX_CHARS))
         ref, pod = _build_pod(app, placement, owner, random_suffix)
         if app.volumes:
             home_zone = volumes.bound_volume_zone(app, placement.ordinal, ctx.zones)
@@ -221,14 +209,14 @@ def _build_pod(
         spec = {**spec, "volumes": volumes.pod_volumes(app, name)}
     if owner is not None and owner["kind"] == "StatefulSet":
         labels = {**labels, "statefulset.kubernetes.io/pod-name": name}
-    return bodies.pod(
+    return objects.pod(
         name,
         app.namespace,
         spec,
         node=placement.node,
         labels=labels,
         annotations=app.annotations,
-        ownerReferences=[bodies.owner_reference(owner)] if owner is not None else [],
+        ownerReferences=[objects.owner_reference(owner)] if owner is not None else [],
     )
 
 
@@ -239,13 +227,13 @@ def _build_owner(app: GeneratedApp, running: int) -> Manifest:
     if app.annotations:
         meta["annotations"] = app.annotations
     match_labels = (
-        {apps.APP: app.name}
+        {workloads.APP: app.name}
         if is_ordered
-        else {key: app.labels[key] for key in (apps.APP, "pod-template-hash")}
+        else {key: app.labels[key] for key in (workloads.APP, "pod-template-hash")}
     )
     spec: JSON = {
         "replicas": app.pods,
-        "selector": bodies.selector(match_labels),
+        "selector": objects.selector(match_labels),
         "template": {"metadata": meta, "spec": _template_spec(app)},
     }
     name = app.name
@@ -254,7 +242,7 @@ def _build_owner(app: GeneratedApp, running: int) -> Manifest:
         spec["volumeClaimTemplates"] = volumes.claim_templates(app)
     else:
         name = f"{app.name}-{app.hash}"
-    ref, body = bodies.stored_object(resource, name, spec, app.namespace, labels=app.labels)
+    ref, body = objects.stored_object(resource, name, spec, app.namespace, labels=app.labels)
     status = {
         "replicas": app.pods,
         "readyReplicas": running,

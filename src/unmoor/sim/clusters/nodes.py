@@ -13,13 +13,13 @@ from typing import Any
 import msgspec
 
 from unmoor.model import kinds, names, resources
-from unmoor.model.base import JSON
+from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import SIMULATED_SCHEME
-from unmoor.model.instance import InstanceType
-from unmoor.model.taint import NO_EXECUTE, NO_SCHEDULE, PREFER_NO_SCHEDULE
-from unmoor.sim.clusters import bodies, sizes
-from unmoor.sim.clusters.mix import ClusterFeature, ClusterProfile
-from unmoor.sim.manifests import Manifest
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.taint import NO_EXECUTE, NO_SCHEDULE, PREFER_NO_SCHEDULE
+from unmoor.sim.clusters import objects, sizes
+from unmoor.sim.clusters.profile import ClusterFeature, ClusterProfile
+from unmoor.sim.fixtures import Manifest
 
 GENERAL = "general"
 DEDICATED = "dedicated"
@@ -201,19 +201,19 @@ def _set_labels(node: GeneratedNode) -> None:
 
 def build_provisioners(profile: ClusterProfile) -> Iterator[Manifest]:
     """Yield the general Provisioner and, if taints occur, the dedicated one."""
-    capacity = bodies.expression(names.CAPACITY_TYPE, "In", names.SPOT, names.ON_DEMAND)
-    arch = bodies.expression(names.ARCH, "In", "amd64", "arm64")
-    category = bodies.expression(names.INSTANCE_CATEGORY, "In", "c", "m", "r")
+    capacity = objects.expression(names.CAPACITY_TYPE, "In", names.SPOT, names.ON_DEMAND)
+    arch = objects.expression(names.ARCH, "In", "amd64", "arm64")
+    category = objects.expression(names.INSTANCE_CATEGORY, "In", "c", "m", "r")
     general: JSON = {
         "providerRef": {"name": "default"},
         "weight": 10,
-        "requirements": [capacity, arch, category, bodies.expression(POOL, "In", *POOLS)],
+        "requirements": [capacity, arch, category, objects.expression(POOL, "In", *POOLS)],
         "consolidation": {"enabled": True},
         "limits": {"resources": {"cpu": "100000"}},
     }
     if profile.has(ClusterFeature.STARTUP_TAINT):
         general["startupTaints"] = [STARTUP_TAINT]
-    yield bodies.stored_object(kinds.PROVISIONERS, GENERAL, general)
+    yield objects.stored_object(kinds.PROVISIONERS, GENERAL, general)
     if profile.has(ClusterFeature.TAINT):
         dedicated = {
             "providerRef": {"name": "default"},
@@ -222,7 +222,7 @@ def build_provisioners(profile: ClusterProfile) -> Iterator[Manifest]:
             "requirements": [capacity, arch, category],
             "ttlSecondsAfterEmpty": 300,
         }
-        yield bodies.stored_object(kinds.PROVISIONERS, DEDICATED, dedicated)
+        yield objects.stored_object(kinds.PROVISIONERS, DEDICATED, dedicated)
 
 
 def build_node_objects(
@@ -241,11 +241,11 @@ def build_node_objects(
         "topologyKeys": [names.ZONE],
         "allocatable": {"count": node.volume_limit},
     }
-    yield bodies.stored_object(
+    yield objects.stored_object(
         kinds.CSI_NODES,
         node.name,
         {"drivers": [driver]},
-        ownerReferences=[bodies.owner_reference(node_body, is_controller=False)],
+        ownerReferences=[objects.owner_reference(node_body, is_controller=False)],
     )
 
 
@@ -269,18 +269,18 @@ def _build_node(node: GeneratedNode, machine: JSON | None) -> Manifest:
     meta: dict[str, Any] = {"labels": node.labels}
     spec: JSON = {}
     if machine is not None:
-        meta["ownerReferences"] = [bodies.owner_reference(machine, is_controller=False)]
+        meta["ownerReferences"] = [objects.owner_reference(machine, is_controller=False)]
         meta["finalizers"] = [names.TERMINATION_FINALIZER]
         spec["providerID"] = _provider_id(node)
     if node.taints:
         spec["taints"] = node.taints
     if ClusterFeature.CORDON in node.features:
         spec["unschedulable"] = True
-    ref, body = bodies.stored_object(kinds.NODES, node.name, spec, **meta)
+    ref, body = objects.stored_object(kinds.NODES, node.name, spec, **meta)
     is_ready = ClusterFeature.EPHEMERAL_TAINT not in node.features
-    ready = {**_condition("Ready", str(is_ready)), "lastHeartbeatTime": bodies.STARTED_AT}
+    ready = {**_condition("Ready", str(is_ready)), "lastHeartbeatTime": objects.STARTED_AT}
     pressures = [
-        {**_condition(kind, "False"), "lastHeartbeatTime": bodies.STARTED_AT}
+        {**_condition(kind, "False"), "lastHeartbeatTime": objects.STARTED_AT}
         for kind in ("MemoryPressure", "DiskPressure", "PIDPressure")
     ]
     status = {
@@ -314,10 +314,10 @@ def _build_machine(
     has_node: bool = True,
 ) -> Manifest:
     requirements = [
-        bodies.expression(
+        objects.expression(
             names.INSTANCE_TYPE, "In", *(instance_type.name for instance_type in instance_types)
         ),
-        bodies.expression(names.CAPACITY_TYPE, "In", node.capacity_type),
+        objects.expression(names.CAPACITY_TYPE, "In", node.capacity_type),
     ]
     spec: JSON = {
         "requirements": requirements,
@@ -335,7 +335,7 @@ def _build_machine(
         for key, value in node.labels.items()
         if key not in {names.HOSTNAME, names.REGISTERED, names.INITIALIZED}
     }
-    ref, body = bodies.stored_object(
+    ref, body = objects.stored_object(
         kinds.MACHINES,
         name,
         spec,
@@ -348,8 +348,8 @@ def _build_machine(
 
 
 def _provisioner_reference(name: str) -> JSON:
-    _, body = bodies.stored_object(kinds.PROVISIONERS, name)
-    return bodies.owner_reference(body, is_controller=False)
+    _, body = objects.stored_object(kinds.PROVISIONERS, name)
+    return objects.owner_reference(body, is_controller=False)
 
 
 def _machine_status(node: GeneratedNode, *, has_node: bool) -> JSON:
@@ -370,4 +370,4 @@ def _machine_status(node: GeneratedNode, *, has_node: bool) -> JSON:
 
 
 def _condition(kind: str, status: str) -> JSON:
-    return {"type": kind, "status": status, "lastTransitionTime": bodies.STARTED_AT}
+    return {"type": kind, "status": status, "lastTransitionTime": objects.STARTED_AT}

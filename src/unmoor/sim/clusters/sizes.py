@@ -14,9 +14,9 @@ from typing import NamedTuple
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.instance import InstanceType
+from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.resources import CPU, MEMORY
-from unmoor.sim.clusters.mix import ClusterProfile
+from unmoor.sim.clusters.profile import ClusterProfile
 
 MIB = 2**20
 CPU_STEP_MILLI, MEMORY_STEP_MIB = 10, 8

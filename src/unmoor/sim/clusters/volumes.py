@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON
-from unmoor.sim.clusters import bodies
-from unmoor.sim.clusters.apps import AppVolume, GeneratedApp, GenerationContext, Mutator
-from unmoor.sim.clusters.mix import ClusterFeature
+from unmoor.model.core.meta import JSON
+from unmoor.sim.clusters import objects
 from unmoor.sim.clusters.nodes import DRIVER
-from unmoor.sim.manifests import Manifest
+from unmoor.sim.clusters.profile import ClusterFeature
+from unmoor.sim.clusters.workloads import AppVolume, GeneratedApp, GenerationContext, Mutator
+from unmoor.sim.fixtures import Manifest
 
 STANDARD = "standard"
 IMMEDIATE = "immediate"
@@ -97,7 +97,7 @@ def build_storage_classes(zones: tuple[str, ...]) -> Iterator[Manifest]:
         (ZONAL, "WaitForFirstConsumer"),
     ):
         is_default = {names.DEFAULT_STORAGE_CLASS: names.TRUE} if name == STANDARD else {}
-        ref, body = bodies.stored_object(kinds.STORAGE_CLASSES, name, annotations=is_default)
+        ref, body = objects.stored_object(kinds.STORAGE_CLASSES, name, annotations=is_default)
         body |= {"provisioner": DRIVER, "volumeBindingMode": mode, "reclaimPolicy": "Delete"}
         if name == ZONAL:
             term = {"key": names.ZONE, "values": list(_zonal_class_zones(zones))}
@@ -152,16 +152,16 @@ def build_claims(app: GeneratedApp, pod: JSON, zone: str, home_zone: str) -> Ite
         name = claim_name(volume, pod["metadata"]["name"])
         meta: JSON = {"labels": {"app": app.name}}
         if volume.feature is ClusterFeature.VOLUME_EPHEMERAL:
-            meta |= {"ownerReferences": [bodies.owner_reference(pod)]}
+            meta |= {"ownerReferences": [objects.owner_reference(pod)]}
         spec = _claim_spec(volume)
         if not volume_zone:
-            ref, body = bodies.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
+            ref, body = objects.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
             yield ref, {**body, "status": {"phase": "Pending"}}
             continue
-        volume_name = f"pv-{bodies.stable_uid(kinds.CLAIMS, name, app.namespace)}"
+        volume_name = f"pv-{objects.stable_uid(kinds.CLAIMS, name, app.namespace)}"
         spec["volumeName"] = volume_name
         meta |= {"annotations": {names.BIND_COMPLETED: "yes"}}
-        ref, body = bodies.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
+        ref, body = objects.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
         capacity = {"storage": f"{VOLUME_SIZE_GIB}Gi"}
         yield _build_volume(volume_name, body, volume_zone)
         status = {"phase": "Bound", "accessModes": ["ReadWriteOnce"], "capacity": capacity}
@@ -169,7 +169,7 @@ def build_claims(app: GeneratedApp, pod: JSON, zone: str, home_zone: str) -> Ite
 
 
 def _build_volume(name: str, claim: JSON, zone: str) -> Manifest:
-    term = {"matchExpressions": [bodies.expression(names.ZONE, "In", zone)]}
+    term = {"matchExpressions": [objects.expression(names.ZONE, "In", zone)]}
     meta = claim["metadata"]
     spec = {
         "accessModes": ["ReadWriteOnce"],
@@ -186,5 +186,5 @@ def _build_volume(name: str, claim: JSON, zone: str) -> Manifest:
         "persistentVolumeReclaimPolicy": "Delete",
         "storageClassName": claim["spec"]["storageClassName"],
     }
-    ref, body = bodies.stored_object(kinds.VOLUMES, name, spec)
+    ref, body = objects.stored_object(kinds.VOLUMES, name, spec)
     return ref, {**body, "status": {"phase": "Bound"}}

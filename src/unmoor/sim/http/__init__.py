@@ -7,7 +7,7 @@ Not supported: CBOR, protobuf responses (protobuf requests are accepted), and an
 running container (logs, exec, attach, port-forward, metrics). These get an explanatory error.
 """
 
-from unmoor.sim.http.face import HttpApiServer
-from unmoor.sim.http.target import RequestInfo
+from unmoor.sim.http.request_info import RequestInfo
+from unmoor.sim.http.server import HttpApiServer
 
 __all__ = ["HttpApiServer", "RequestInfo"]

@@ -13,10 +13,10 @@ import msgspec
 import yaml
 from aiohttp import web
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import ApiError, PatchType
-from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.fields import problems
+from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.managed_fields import type_errors
 from unmoor.sim.http import protobuf
 
 MAX_BODY_BYTES = 3 * 2**20
@@ -48,7 +48,7 @@ async def read(request: web.Request) -> bytes:
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() not in {"", "identity"}:
         text = f"the body of the request was packed as {encoding}; only identity is served"
-        raise status.new_error(415, "UnsupportedMediaType", text)
+        raise errors.new_error(415, "UnsupportedMediaType", text)
     if request.content_length is not None and request.content_length > MAX_BODY_BYTES:
         raise _too_large_error()
     body = bytearray()
@@ -61,7 +61,7 @@ async def read(request: web.Request) -> bytes:
 
 def _too_large_error() -> ApiError:
     text = f"Request entity too large: limit is {MAX_BODY_BYTES}"
-    return status.new_error(413, "RequestEntityTooLarge", text, {})
+    return errors.new_error(413, "RequestEntityTooLarge", text, {})
 
 
 def media_type(request: web.Request, default: str = "application/json") -> str:
@@ -79,7 +79,7 @@ def patch_type(request: web.Request) -> PatchType:
 
 def _unsupported_media_error(accepted: Any) -> ApiError:
     text = "the body of the request was in an unknown format - accepted media types include: "
-    return status.new_error(415, "UnsupportedMediaType", text + ", ".join(accepted))
+    return errors.new_error(415, "UnsupportedMediaType", text + ", ".join(accepted))
 
 
 class BodyDecodeError(ValueError):
@@ -91,7 +91,7 @@ def decode(body: bytes, media: str) -> Any:
     try:
         return _decode(body, media)
     except BodyDecodeError as error:
-        raise status.bad_request(f"couldn't get version/kind; {error}") from None
+        raise errors.bad_request(f"couldn't get version/kind; {error}") from None
 
 
 def decode_patch(body: bytes, media: str) -> Any:
@@ -100,7 +100,7 @@ def decode_patch(body: bytes, media: str) -> Any:
         return _decode(body, media)
     except BodyDecodeError as error:
         detail = str(error).removeprefix("json parse error: ")
-        raise status.bad_request(f"error decoding patch: {detail}") from None
+        raise errors.bad_request(f"error decoding patch: {detail}") from None
 
 
 def decode_object(body: bytes, media: str, kind: str) -> JSON:
@@ -110,7 +110,7 @@ def decode_object(body: bytes, media: str, kind: str) -> JSON:
         value = _decode(body, media)
         _check_type_meta(value)
     except BodyDecodeError as error:
-        raise status.bad_request(f"{unrecognized}couldn't get version/kind; {error}") from None
+        raise errors.bad_request(f"{unrecognized}couldn't get version/kind; {error}") from None
     assert isinstance(value, dict)
     meta = value.get("metadata")
     if meta is not None and not isinstance(meta, dict):
@@ -118,7 +118,7 @@ def decode_object(body: bytes, media: str, kind: str) -> JSON:
             f"json: cannot unmarshal {_json_type_name(meta)} into Go struct field {kind}.metadata "
             "of type"
         )
-        raise status.bad_request(f"{kind} cannot be handled as a {kind}: {text} v1.ObjectMeta")
+        raise errors.bad_request(f"{kind} cannot be handled as a {kind}: {text} v1.ObjectMeta")
     return value
 
 
@@ -191,7 +191,7 @@ def find_duplicate_fields(body: bytes, media: str) -> tuple[str, ...]:
         value = msgspec.json.decode(body)
         if len(msgspec.json.encode(value)) == len(body.strip()):
             return ()  # A duplicate would make the body longer than its re-encoding.
-        return problems.parse_with_duplicates(body)[1]
+        return type_errors.parse_with_duplicates(body)[1]
     except (ValueError, RecursionError):
         return ()
 

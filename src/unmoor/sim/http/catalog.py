@@ -10,10 +10,10 @@ from typing import Any
 
 import msgspec
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource
-from unmoor.sim.apiserver.rules import SCALE_VERSION, ResourceStrategy
 from unmoor.sim.apiserver.server import ApiServer
+from unmoor.sim.apiserver.strategies import SCALE_VERSION, ResourceStrategy
 
 _SHORT_NAMES: dict[str, tuple[str, ...]] = {
     "Pod": ("po",),

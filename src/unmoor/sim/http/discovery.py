@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from unmoor.model.base import JSON
-from unmoor.sim.apiserver import status
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver import errors
 from unmoor.sim.http import negotiation, reviews
 from unmoor.sim.http.catalog import ResourceCatalog, ServedResource
 
@@ -77,12 +77,12 @@ class DiscoveryHandler:
     def _build_group(self, name: str) -> JSON:
         versions = self.group_versions().get(name) if name else None
         if versions is None:
-            raise status.path_not_found()
+            raise errors.path_not_found()
         return {"kind": "APIGroup", "apiVersion": "v1", **_group_entry(name, versions)}
 
     def _build_resource_list(self, group: str, version: str) -> JSON:
         if version not in self.group_versions().get(group, ()):
-            raise status.path_not_found()
+            raise errors.path_not_found()
         entries: list[JSON] = []
         for served in self._catalog.list_resources(group, version):
             entries += _legacy_entries(served)

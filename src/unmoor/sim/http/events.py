@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from unmoor.model.base import JSON
-from unmoor.model.selector import parse_fields
+from unmoor.model.core.label_selector import parse_fields
+from unmoor.model.core.meta import JSON
 from unmoor.sim.http.catalog import EVENTS_GROUP
 
 API_VERSION = f"{EVENTS_GROUP}/v1"

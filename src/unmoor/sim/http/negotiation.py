@@ -7,7 +7,7 @@ from typing import Any, Literal
 import msgspec
 
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver import status
+from unmoor.sim.apiserver import errors
 
 Conversion = Literal["", "Table", "PartialObjectMetadata", "PartialObjectMetadataList"]
 
@@ -91,8 +91,8 @@ def negotiate(header: str, query: Any) -> ResponseFormat:
 def _parse_include_object(query: Any) -> str:
     policy = query.get("includeObject", "") or "Metadata"
     if policy not in INCLUDE_OBJECT_POLICIES:
-        cause = status.unsupported_value("includeObject", policy, INCLUDE_OBJECT_POLICIES)
-        raise status.bad_request(str(cause))
+        cause = errors.unsupported_value("includeObject", policy, INCLUDE_OBJECT_POLICIES)
+        raise errors.bad_request(str(cause))
     return str(policy)
 
 
@@ -100,4 +100,4 @@ def not_acceptable() -> ApiError:
     """406: none of the accepted media types is supported."""
     listed = ", ".join((*MEDIA_TYPES, "application/vnd.kubernetes.protobuf"))
     text = f"only the following media types are accepted: {listed}"
-    return status.new_error(406, "NotAcceptable", text)
+    return errors.new_error(406, "NotAcceptable", text)

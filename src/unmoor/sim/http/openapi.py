@@ -14,9 +14,9 @@ from typing import Any
 
 import msgspec
 
-from unmoor.model.base import JSON
-from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.rules import SCALE_VERSION
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.strategies import SCALE_VERSION
 from unmoor.sim.http.catalog import ResourceCatalog, ServedResource
 
 REF_PREFIX = "#/components/schemas/"
@@ -68,7 +68,7 @@ class OpenApiDocuments:
         """Return one document, such as ``api/v1`` or ``apis/apps/v1``. Raises 404."""
         encoded = self._refresh().get(name)
         if encoded is None:
-            raise status.path_not_found()
+            raise errors.path_not_found()
         return encoded
 
     def _refresh(self) -> dict[str, bytes]:

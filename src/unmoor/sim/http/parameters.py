@@ -8,11 +8,11 @@ from typing import Any
 
 import msgspec
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import ApiError, DeleteOptions, Query
-from unmoor.sim.apiserver import deletion, status
-from unmoor.sim.apiserver.status import StatusCause
-from unmoor.sim.apiserver.terms import FieldValidation
+from unmoor.sim.apiserver import delete, errors
+from unmoor.sim.apiserver.errors import StatusCause
+from unmoor.sim.apiserver.options import FieldValidation
 
 MAX_MANAGER_CHARS = 128
 MAX_INT64 = 2**63 - 1
@@ -33,10 +33,10 @@ def parse_int(query: Mapping[str, str], name: str) -> int | None:
     if not text:
         return None
     if not _NUMBER.fullmatch(text):
-        raise status.bad_request(f'strconv.ParseInt: parsing "{text}": invalid syntax')
+        raise errors.bad_request(f'strconv.ParseInt: parsing "{text}": invalid syntax')
     value = int(text) if len(text) < 32 else MAX_INT64 + 1  # noqa: PLR2004
     if abs(value) > MAX_INT64:
-        raise status.bad_request(f'strconv.ParseInt: parsing "{text}": value out of range')
+        raise errors.bad_request(f'strconv.ParseInt: parsing "{text}": value out of range')
     return value
 
 
@@ -82,30 +82,30 @@ def _validate_list_options(options: ListOptions, *, has_initial: bool) -> list[S
     causes = []
     if options.match not in VERSION_MATCHES:
         causes.append(
-            status.unsupported_value("resourceVersionMatch", options.match, VERSION_MATCHES)
+            errors.unsupported_value("resourceVersionMatch", options.match, VERSION_MATCHES)
         )
     if has_initial:
         if not options.is_watch:
             text = "sendInitialEvents is forbidden for list"
-            causes.append(status.forbidden_field("sendInitialEvents", text))
+            causes.append(errors.forbidden_field("sendInitialEvents", text))
         elif options.match != "NotOlderThan":
             text = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
-            causes.append(status.forbidden_field("resourceVersionMatch", text))
+            causes.append(errors.forbidden_field("resourceVersionMatch", text))
     elif options.match:
         if options.is_watch:
             text = (
                 "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
             )
-            causes.append(status.forbidden_field("resourceVersionMatch", text))
+            causes.append(errors.forbidden_field("resourceVersionMatch", text))
         elif options.continue_token:
             text = "resourceVersionMatch is forbidden when continue is provided"
-            causes.append(status.forbidden_field("resourceVersionMatch", text))
+            causes.append(errors.forbidden_field("resourceVersionMatch", text))
         elif not options.version:
             text = "resourceVersionMatch is forbidden unless resourceVersion is provided"
-            causes.append(status.forbidden_field("resourceVersionMatch", text))
+            causes.append(errors.forbidden_field("resourceVersionMatch", text))
         elif options.match == "Exact" and options.version == "0":
             text = 'resourceVersionMatch "exact" is forbidden for resourceVersion "0"'
-            causes.append(status.forbidden_field("resourceVersionMatch", text))
+            causes.append(errors.forbidden_field("resourceVersionMatch", text))
     return causes
 
 
@@ -116,18 +116,18 @@ def check_resource_version(options: ListOptions, current: str) -> None:
         return
     if not (version.isascii() and version.isdigit()) or int(version) > MAX_INT64:
         text = f'strconv.ParseUint: parsing "{version}": invalid syntax'
-        raise status.bad_request(str(status.invalid_value("resourceVersion", version, text)))
+        raise errors.bad_request(str(errors.invalid_value("resourceVersion", version, text)))
     if int(version) > int(current):
         raise too_large_version_error(version, current)
     if options.match == "Exact" and version != current:
-        raise status.expired("The provided resource version is too old.")
+        raise errors.expired("The provided resource version is too old.")
 
 
 def too_large_version_error(version: str, current: str) -> ApiError:
     """504: the resourceVersion is in the future."""
     cause = StatusCause("ResourceVersionTooLarge", "Too large resource version")
     text = f"Too large resource version: {version}, current: {current}"
-    return status.new_error(504, "Timeout", text, {"causes": [cause.to_json()]}, RETRY_AFTER_S)
+    return errors.new_error(504, "Timeout", text, {"causes": [cause.to_json()]}, RETRY_AFTER_S)
 
 
 class WriteOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -143,7 +143,7 @@ def parse_write_options(query: Any, options_kind: str) -> WriteOptions:
     """Parse write options. ``options_kind``, such as CreateOptions, is used in errors."""
     dry_run = query.getall("dryRun", [])
     causes = [
-        status.unsupported_value("dryRun", dry_run, ("All",))
+        errors.unsupported_value("dryRun", dry_run, ("All",))
         for directive in dry_run
         if directive != "All"
     ]
@@ -153,10 +153,10 @@ def parse_write_options(query: Any, options_kind: str) -> WriteOptions:
         causes.append(StatusCause("FieldValueTooLong", f"Too long: {text}", "fieldManager"))
     elif not manager.isprintable():
         text = "should only contain printable characters"
-        causes.append(status.invalid_value("fieldManager", manager, text))
+        causes.append(errors.invalid_value("fieldManager", manager, text))
     validation = query.get("fieldValidation", "")
     if validation not in FIELD_VALIDATIONS:
-        causes.append(status.unsupported_value("fieldValidation", validation, FIELD_VALIDATIONS))
+        causes.append(errors.unsupported_value("fieldValidation", validation, FIELD_VALIDATIONS))
     if causes:
         raise _invalid_options_error(options_kind, causes)
     return WriteOptions(
@@ -172,26 +172,26 @@ def parse_delete_options(query: Any, body: Any) -> DeleteOptions:
     if not body:
         body = _delete_options_from_query(query)
     if not isinstance(body, dict):
-        raise status.bad_request("the body of a DELETE is an object: DeleteOptions")
+        raise errors.bad_request("the body of a DELETE is an object: DeleteOptions")
     kind = body.get("kind") or "DeleteOptions"
     if kind != "DeleteOptions":
         text = "cannot be handled as a DeleteOptions"
-        raise status.bad_request(f"converting (v1.{kind}) to (v1.DeleteOptions): {text}")
+        raise errors.bad_request(f"converting (v1.{kind}) to (v1.DeleteOptions): {text}")
     _check_delete_option_types(body)
     dry_run = body.get("dryRun") or ()
     if any(directive != "All" for directive in dry_run):
         raise _invalid_options_error(
-            "DeleteOptions", [status.unsupported_value("dryRun", dry_run, ("All",))]
+            "DeleteOptions", [errors.unsupported_value("dryRun", dry_run, ("All",))]
         )
     orphan = body.get("orphanDependents")
     if orphan is not None:
         if body.get("propagationPolicy"):
             text = "orphanDependents and deletionPropagation cannot be both set"
             raise _invalid_options_error(
-                "DeleteOptions", [status.invalid_value("propagationPolicy", "", text)]
+                "DeleteOptions", [errors.invalid_value("propagationPolicy", "", text)]
             )
         body = {**body, "propagationPolicy": "Orphan" if orphan else "Background"}
-    return deletion.parse_delete_options(body)
+    return delete.parse_delete_options(body)
 
 
 def _delete_options_from_query(query: Any) -> JSON:
@@ -225,11 +225,11 @@ def _check_delete_option_types(body: JSON) -> None:
         )
         if value is not None and not is_valid:
             text = f"json: cannot unmarshal into Go struct field DeleteOptions.{name}"
-            raise status.bad_request(text)
+            raise errors.bad_request(text)
     for name, value in (body.get("preconditions") or {}).items():
         if value is not None and not isinstance(value, str):
             text = f"json: cannot unmarshal into Go struct field Preconditions.preconditions.{name}"
-            raise status.bad_request(text)
+            raise errors.bad_request(text)
 
 
 def _invalid_options_error(options_kind: str, causes: list[StatusCause]) -> ApiError:
@@ -240,6 +240,6 @@ def _invalid_options_error(options_kind: str, causes: list[StatusCause]) -> ApiE
         "kind": options_kind,
         "causes": [cause.to_json() for cause in causes],
     }
-    return status.new_error(
+    return errors.new_error(
         422, "Invalid", f'{options_kind}.meta.k8s.io "" is invalid: {text}', details
     )

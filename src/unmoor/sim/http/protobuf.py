@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from unmoor.model.base import JSON
+from unmoor.model.core.meta import JSON
 
 MAGIC = b"k8s\x00"
 MAX_DEPTH = 100

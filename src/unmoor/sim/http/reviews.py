@@ -6,9 +6,9 @@ from typing import Any
 
 import msgspec
 
-from unmoor.model.base import JSON
-from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.status import StatusCause
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.errors import StatusCause
 
 ADMIN_GROUPS = ("system:masters", "system:authenticated")
 AUTHORIZATION_GROUP = "authorization.k8s.io"
@@ -68,11 +68,11 @@ def evaluate(review: ReviewResource, body: JSON, user: UserInfo, now: str) -> JS
     kind = body.get("kind") or review.kind
     if kind != review.kind:
         text = f'{kind} in version "{review.version}" cannot be handled as a {review.kind}'
-        raise status.bad_request(text)
+        raise errors.bad_request(text)
     spec = body.get("spec") or {}
     if not isinstance(spec, dict):
         text = f"json: cannot unmarshal into Go struct field {review.kind}.spec"
-        raise status.bad_request(text)
+        raise errors.bad_request(text)
     response: JSON = {
         "kind": review.kind,
         "apiVersion": f"{review.group}/{review.version}",
@@ -102,4 +102,4 @@ def _validate_attributes(spec: JSON) -> None:
     cause = StatusCause("FieldValueInvalid", f"Invalid value: null: {text}", field_path)
     details = {"group": AUTHORIZATION_GROUP, "causes": [cause.to_json()]}
     message = f'.{AUTHORIZATION_GROUP} "" is invalid: {cause}'
-    raise status.new_error(422, "Invalid", message, details)
+    raise errors.new_error(422, "Invalid", message, details)

@@ -11,10 +11,10 @@ from collections.abc import Callable, Mapping, Sequence
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.user_data import al2, al2023, bottlerocket, windows
 from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, build_config
-from unmoor.model.node_class import NodeClass
-from unmoor.model.node_template import CUSTOM_AMI_FAMILY
-from unmoor.model.taint import Taint
-from unmoor.model.user_data import MAX_BYTES, SIZE_REMEDY
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
+from unmoor.model.karpenter.user_data import MAX_BYTES, SIZE_REMEDY
 from unmoor.runtime.ports import CloudError
 
 _RENDERERS: Mapping[str, Callable[[JoinConfig, str], str]] = {

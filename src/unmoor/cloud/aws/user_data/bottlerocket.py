@@ -8,7 +8,7 @@ from typing import Any
 import tomli_w
 
 from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, as_strings, drop_unset
-from unmoor.model.user_data import TOML_REMEDY, describe_toml_error
+from unmoor.model.karpenter.user_data import TOML_REMEDY, describe_toml_error
 
 _BOUND_DIRECTORIES = ("/var/lib/containerd", "/var/lib/kubelet", "/var/log/pods")
 _RAID0_COMMAND = {

@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from unmoor.cloud.aws.cluster import ClusterInfo
-from unmoor.model.kubelet import KubeletConfiguration
-from unmoor.model.node_class import RAID0, NodeClass
-from unmoor.model.taint import Taint, merge
+from unmoor.model.core.taint import Taint, merge
+from unmoor.model.karpenter.kubelet import KubeletConfiguration
+from unmoor.model.karpenter.node_class import RAID0, NodeClass
 
 _RESERVED_DOMAINS = (".kubernetes.io", ".k8s.io")
 _DNS_ADDRESS_OFFSET = 10

@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 
 from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, as_strings, drop_unset
-from unmoor.model.taint import Taint
+from unmoor.model.core.taint import Taint
 
 _PLAIN_TEXT = re.compile(r"[\w./+-]*%?")
 _KUBELET = "kubeletConfiguration"

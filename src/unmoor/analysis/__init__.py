@@ -1,0 +1,1 @@
+"""Read-only reports about a cluster: plans, explanations, checks and history."""

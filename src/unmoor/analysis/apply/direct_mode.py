@@ -1,0 +1,140 @@
+"""Rules for ``unmoor apply`` in direct mode, without a running controller.
+
+There is no Disruption in this mode. Two Node annotations record who owns the cordon and which
+workloads must recover, so that a later run can resume (docs/state.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+import msgspec
+
+from unmoor.analysis.apply.preconditions import PreconditionError
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import NODES
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import do_not_disrupt, workload_recovery
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.rescheduling import order_search
+
+CORDON_OWNER = "apply"
+"""The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""
+
+
+def is_cordoned_by_apply(node: Node) -> bool:
+    """True when ``unmoor apply`` has cordoned the node and not deleted it."""
+    return node.metadata.annotations.get(names.CORDONED) == CORDON_OWNER and not node.is_deleting
+
+
+def has_workload(pods: Sequence[Pod]) -> bool:
+    """Return whether deleting the Node would kill any of these pods."""
+    return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
+
+
+def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
+    """Return a node whose pods fit elsewhere while the other nodes stay cordoned.
+
+    A command is simulated with all its nodes removed, but direct mode drains them one at a time,
+    and a pod cannot follow an affinity peer that has not moved. A drain in progress comes first.
+    Raises PreconditionError if no node qualifies.
+    """
+    ordered = sorted(nodes, key=lambda node: names.MOVED not in node.metadata.annotations)
+    if len(nodes) == 1 or not has_workload(ctx.view.pods_on(ordered[0].name)):
+        return ordered[0]
+    assert ctx.simulation is not None, "a survey knows the instance types"
+    simulation = ctx.simulation.with_cordoned({node.name for node in nodes})
+    for node in ordered:
+        outcome = simulation.simulate_removal([node.name])
+        if outcome.is_feasible and not outcome.machines:
+            return node
+    raise PreconditionError(
+        "its pods fit elsewhere only if its nodes are drained together, which takes a running "
+        "unmoor; or plan fewer nodes with --node"
+    )
+
+
+def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
+    """Raise PreconditionError if an eviction order is needed; only the controller keeps one."""
+    for owner in order_search.find_eviction_priorities(
+        ctx, [owner.name for owner in nodes], largest_first=False
+    )[:1]:
+        raise PreconditionError(
+            f"the pods of {owner.kind} {owner.namespace}/{owner.name} must be evicted first, or "
+            "others could take their only room; that takes a running unmoor, or evict them and "
+            "plan again"
+        )
+
+
+def find_concurrent_drain(view: View, node: Node) -> Node | None:
+    """Return another node that a concurrent run may be draining, whoever cordoned it.
+
+    Call this after annotating ``node``, so that at least one of two runs sees the other.
+    """
+    others = (
+        other for other in view.sorted(NODES) if other.uid != node.uid and not other.is_deleting
+    )
+    return next(
+        (
+            other
+            for other in others
+            if other.is_cordoned and names.MOVED in other.metadata.annotations
+        ),
+        None,
+    )
+
+
+def read_moved_owners(node: Node) -> tuple[MovedOwner, ...]:
+    """Return the owners recorded before the drain. Raises PreconditionError if malformed."""
+    text = node.metadata.annotations.get(names.MOVED, "[]")
+    try:
+        return msgspec.json.decode(text, type=tuple[MovedOwner, ...])
+    except (msgspec.DecodeError, RecursionError) as error:
+        message = f"node {node.name}: annotation {names.MOVED} is {text[:40]!r}: {error}"
+        raise PreconditionError(message, describe_skip_remedy(node)) from None
+
+
+def describe_skip_remedy(node: Node) -> str:
+    """Return the command that skips the wait for pods moved from this node."""
+    return f"to go on without waiting: kubectl annotate node {node.name} {names.MOVED}-"
+
+
+def build_moved_patch(node: Node, moved: Sequence[MovedOwner]) -> JSON:
+    """Return the merge patch that records exactly these owners, or {} if it is a no-op."""
+    text = msgspec.json.encode(moved).decode() if moved else None
+    if node.metadata.annotations.get(names.MOVED) == text:
+        return {}
+    return {"metadata": {"annotations": {names.MOVED: text}}}
+
+
+def build_cleanup_patch(view: View, node: Node) -> JSON:
+    """Return the merge patch that removes stale annotations of earlier runs, or {}.
+
+    ``kubectl uncordon`` leaves the annotation, so a later manual cordon would look like unmoor's.
+    """
+    if node.is_cordoned or node.is_deleting:
+        return {}
+    stale = [names.CORDONED] if is_cordoned_by_apply(node) else []
+    with suppress(PreconditionError):  # reported when a command includes this node
+        if (moved := read_moved_owners(node)) and not workload_recovery.find_unrecovered(
+            view, moved
+        ):
+            stale.append(names.MOVED)
+    return {"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {}
+
+
+def check_deletion_blocked(node: Node, machine: Machine, pods: Sequence[Pod] | None) -> str:
+    """Return why a drained node must not be deleted, or "". ``pods`` is None if unreadable."""
+    if not node.is_cordoned:
+        return f"somebody has uncordoned node {node.name}"
+    if annotation := do_not_disrupt.get_node_protection(node, machine):
+        return f"node {node.name} is now protected by {annotation}"
+    if pods is None or has_workload(pods):
+        return f"node {node.name} is not deleted: a pod came after the drain"
+    return ""

@@ -1,0 +1,226 @@
+"""Decides the next step of ``unmoor apply`` for a command of a saved plan (docs/apply.md).
+
+Progress is derived from the cluster, so a second run resumes where the first one stopped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from math import inf
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.analysis.apply import direct_mode, preconditions
+from unmoor.analysis.apply.preconditions import PreconditionError
+from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.lifecycle.disruption import record
+from unmoor.lifecycle.effects import Create
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, MovedOwner
+from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.context import DisruptionContext
+
+TRANSIENT_TIMEOUT_S = 90.0
+"""How long PDBs, conditions and nominations may take to catch up after a node is removed."""
+NEEDS_CONTROLLER = "it launches a replacement, which takes a running unmoor"
+
+
+class ApplyMode(StrEnum):
+    """Whether the controller or the CLI executes the commands."""
+
+    CONTROLLER = "controller"
+    DIRECT = "direct"
+
+
+class ApplyProgress(msgspec.Struct, frozen=True, kw_only=True):
+    """In-memory state of one run. Losing it only costs time.
+
+    ``command_index`` counts from 0. ``is_managed``: unmoor manages the nodes. ``has_acted``: this
+    run has moved or waited for pods. ``has_cordoned``: it has cordoned this command's nodes.
+    """
+
+    mode: ApplyMode
+    command_index: int = 0
+    is_managed: bool = True
+    has_acted: bool = False
+    has_cordoned: bool = False
+
+
+class WaitAction(msgspec.Struct, frozen=True):
+    """Retry later. After ``limit_s`` the command fails with these ``reasons``."""
+
+    reasons: tuple[str, ...]
+    limit_s: float = inf
+
+
+class AwaitRecoveryAction(msgspec.Struct, frozen=True):
+    """Wait for pods moved by an earlier run, and adopt its ``cordoned_nodes`` (R3)."""
+
+    moved: tuple[MovedOwner, ...]
+    remedy: str
+    cordoned_nodes: tuple[Node, ...] = ()
+
+
+class FollowAction(msgspec.Struct, frozen=True):
+    """Watch a Disruption until it finishes, creating it first if ``commit`` is set."""
+
+    disruption: str
+    commit: Create | None = None
+
+
+class CordonAction(msgspec.Struct, frozen=True):
+    """Cordon all nodes first so that no pod moves twice, and clean up the ``stale`` nodes."""
+
+    nodes: tuple[Node, ...]
+    stale: tuple[Node, ...]
+
+
+class RemoveAction(msgspec.Struct, frozen=True):
+    """Drain one node, wait for the ``moved`` workloads to recover, and delete the node."""
+
+    node: Node
+    machine: Machine
+    moved: tuple[MovedOwner, ...]
+
+
+class DoneAction(msgspec.Struct, frozen=True):
+    """The command is complete. ``disruption`` names the Disruption that ran it, if any."""
+
+    disruption: str
+
+
+ApplyAction: TypeAlias = (
+    WaitAction | AwaitRecoveryAction | FollowAction | CordonAction | RemoveAction | DoneAction
+)
+
+
+def get_idle_s(plan: PlanDocument, index: int) -> float:
+    """Return how long the plan waits before a command, as for the TTL of an empty node."""
+    ends = [command.start_seconds + command.duration_seconds for command in plan.commands[:index]]
+    return max(plan.commands[index].start_seconds - max(ends, default=0), 0)
+
+
+def decide_next_action(
+    view: View, plan: PlanDocument, progress: ApplyProgress, moment: Moment
+) -> ApplyAction:
+    """Return the next action, given a view of the whole cluster. Raises PreconditionError."""
+    disruption = preconditions.find_matching_disruption(view, plan, progress.command_index)
+    if disruption and disruption.is_running and progress.mode is ApplyMode.CONTROLLER:
+        return FollowAction(disruption.name)
+    remaining = preconditions.get_remaining_nodes(view, plan, progress.command_index)
+    disruptions = preconditions.find_overlapping_disruptions(view, plan, progress.command_index)
+    if progress.mode is ApplyMode.CONTROLLER and (
+        running := [other for other in disruptions if other.is_running]
+    ):
+        return WaitAction((f"disruption/{running[0].name} is running",))
+    if blocker := _find_blocking_operation(view, remaining, progress.mode):
+        return WaitAction((blocker,))
+    nodes = [node for node in remaining if not node.is_deleting]
+    cordoned = (
+        _find_cordoned_by_apply(view, nodes) if nodes and progress.mode is ApplyMode.DIRECT else ()
+    )
+    if recovery := _check_workload_recovery(view, disruptions, nodes, cordoned):
+        return recovery
+    if not nodes:
+        return DoneAction(disruption.name if disruption else "")
+    start = _start_via_controller if progress.mode is ApplyMode.CONTROLLER else _start_directly
+    try:
+        return start(view, plan, progress, nodes, moment)
+    except PreconditionError as error:
+        reasons, planned_s = error.reasons, get_idle_s(plan, progress.command_index)
+        if cordoned and not progress.has_acted:
+            node_names = " ".join(node.name for node in cordoned)
+            reasons += (f"an earlier run has left its cordons: kubectl uncordon {node_names}",)
+        if error.is_transient and (planned_s or progress.has_acted):
+            return WaitAction(reasons, planned_s + TRANSIENT_TIMEOUT_S)
+        raise PreconditionError(*reasons) from None
+
+
+def _find_blocking_operation(view: View, nodes: Sequence[Node], mode: ApplyMode) -> str:
+    """Return what must finish before the command is validated, or ""."""
+    running = [disruption.name for disruption in view.sorted(DISRUPTIONS) if disruption.is_running]
+    if nodes and running:
+        if mode is ApplyMode.DIRECT:
+            raise PreconditionError(
+                f"disruption/{running[0]} is unfinished: start unmoor to finish it"
+            )
+        return f"disruption/{running[0]} is running"
+    for node in nodes:
+        # Without the controller, the finalizer keeps a drained Node.
+        is_busy = mode is ApplyMode.CONTROLLER or direct_mode.has_workload(view.pods_on(node.name))
+        if node.is_deleting and is_busy:
+            return f"node {node.name} is not gone yet"
+    return ""
+
+
+def _find_cordoned_by_apply(view: View, nodes: Sequence[Node]) -> tuple[Node, ...]:
+    """Return the nodes cordoned by any apply run. Raise if one is outside this command."""
+    cordoned = tuple(
+        node
+        for node in view.sorted(NODES)
+        if node.is_cordoned and direct_mode.is_cordoned_by_apply(node)
+    )
+    for node in cordoned:
+        if node not in nodes:
+            raise PreconditionError(
+                f"another `unmoor apply` has cordoned node {node.name}: let it finish, or "
+                f"kubectl uncordon {node.name}"
+            )
+    return cordoned
+
+
+def _check_workload_recovery(
+    view: View, disruptions: Sequence[Disruption], nodes: Sequence[Node], cordoned: tuple[Node, ...]
+) -> AwaitRecoveryAction | None:
+    # A succeeded Disruption has a message only if its wait for recovery timed out.
+    for disruption in disruptions:
+        if disruption.status.message and workload_recovery.find_unrecovered(view, disruption.moved):
+            return AwaitRecoveryAction(
+                disruption.moved, "to go on without waiting, make a new plan"
+            )
+    for node in nodes:
+        if workload_recovery.find_unrecovered(view, moved := direct_mode.read_moved_owners(node)):
+            return AwaitRecoveryAction(moved, direct_mode.describe_skip_remedy(node), cordoned)
+    return None
+
+
+def _start_via_controller(
+    view: View, plan: PlanDocument, progress: ApplyProgress, nodes: Sequence[Node], moment: Moment
+) -> ApplyAction:
+    if not progress.is_managed:
+        raise PreconditionError("unmoor manages none of these nodes; --mode direct can delete them")
+    command = preconditions.validate_command(view, plan, progress.command_index, nodes, moment)
+    commit = record.commit(view, command, moment)
+    return FollowAction(commit.ref.name, commit)
+
+
+def _start_directly(
+    view: View, plan: PlanDocument, progress: ApplyProgress, nodes: Sequence[Node], moment: Moment
+) -> ApplyAction:
+    if plan.commands[progress.command_index].replacements:
+        raise PreconditionError(NEEDS_CONTROLLER)
+    projection = Projection(view, moment)  # no controller writes the Machine conditions
+    command = preconditions.validate_command(
+        projection, plan, progress.command_index, nodes, moment
+    )
+    ctx = DisruptionContext(projection, moment)
+    node = direct_mode.select_first_node(ctx, nodes)
+    first = command.nodes[nodes.index(node)]
+    if not progress.has_cordoned:
+        direct_mode.check_eviction_order(ctx, nodes)
+        stale = tuple(
+            node for node in view.sorted(NODES) if direct_mode.build_cleanup_patch(view, node)
+        )
+        return CordonAction(tuple(nodes), stale)
+    if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
+        raise PreconditionError(f"somebody has uncordoned {format_names(uncordoned)}")
+    machine = view.all(MACHINES)["", first.machine]
+    return RemoveAction(node, machine, workload_recovery.record_baseline(view, [first], moment))

@@ -1,0 +1,327 @@
+"""Revalidates a command of a saved plan against the controller's gates and the plan.
+
+Validation never selects nodes or instance types that the plan does not name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.analysis.plan.schema import PlanDocument, PlanReplacement
+from unmoor.engine.results import SchedulingResult as Placement
+from unmoor.engine.scheduling.nodes import filter_available
+from unmoor.lifecycle.disruption import record
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.model import resources
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, DisruptionSpec
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import Moment
+from unmoor.model.requirement import Requirements
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.disruption import backoff, circuit_breakers, do_not_disrupt
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods.registry import (
+    MethodSpec,
+    get_method_spec,
+    revalidate_budgets,
+    revalidate_node,
+)
+from unmoor.policy.orchestration import validation
+from unmoor.policy.rescheduling import unschedulable_check
+from unmoor.policy.verdict import Reason, Verdict
+
+GENERATE_NAME_CHARS = 58
+"""The API server truncates ``generateName`` to this length."""
+_SUFFIXES = {"StatefulSet": "[0-9]+", "Job": "([0-9]+-)?[a-z0-9]+"}
+TRANSIENT_REASONS = frozenset(
+    {
+        Reason.NOMINATED,
+        Reason.TTL_RUNNING,
+        Reason.NOT_EMPTY,
+        Reason.NOT_EXPIRED,
+        Reason.NOT_WORTH_IT,
+        Reason.PDB_BLOCKED,
+        Reason.BUDGET_EXHAUSTED,
+        Reason.AT_LIMIT,
+    }
+)
+
+
+class PreconditionError(Exception):
+    """A precondition of the plan is not met. ``is_transient``: waiting may fix it."""
+
+    def __init__(self, *reasons: str, is_transient: bool = False) -> None:
+        """Each reason is a sentence."""
+        super().__init__("; ".join(reasons))
+        self.reasons, self.is_transient = reasons, is_transient
+
+
+def check_cluster(view: View, plan: PlanDocument) -> None:
+    """Raise PreconditionError unless the cluster has or had the plan's nodes, or its result."""
+    refs = [ref for command in plan.commands for ref in command.node_refs]
+    disrupted_uids = {
+        node.uid for disruption in view.sorted(DISRUPTIONS) for node in disruption.spec.nodes
+    }
+    same_name_uids = {node.uid for ref in refs if (node := view.node(ref.name))}
+    if any(ref.uid in disrupted_uids or ref.uid in same_name_uids for ref in refs):
+        return
+    kept = (node for node in plan.nodes if node.removed_by is None and not node.is_new)
+    if same_name_uids or not any(view.node(node.name) for node in kept):
+        raise PreconditionError(
+            "no node of the plan is here by name and uid: it was made for another cluster, or "
+            "from an anonymised dump; check --context"
+        )
+
+
+def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node]:
+    """Return the command's nodes that still exist. Raise if one was recreated."""
+    nodes = []
+    removed = {
+        node.uid
+        for disruption in find_overlapping_disruptions(view, plan, index)
+        for node in disruption.nodes
+    }
+    for ref in _resolve_node_refs(view, plan, index):
+        if (node := view.node(ref.name)) is None:
+            continue
+        if node.uid == ref.uid:
+            nodes.append(node)
+        elif ref.uid not in removed:  # address-based node names are reused
+            raise PreconditionError(
+                f"node {ref.name} was recreated: its uid is {node.uid}, not {ref.uid}"
+            )
+    return nodes
+
+
+def find_overlapping_disruptions(view: View, plan: PlanDocument, index: int) -> list[Disruption]:
+    """Return running or succeeded Disruptions that include any of the command's nodes."""
+    machine_uids = {ref.machine_uid for ref in _resolve_node_refs(view, plan, index)}
+    return [
+        disruption
+        for disruption in view.sorted(DISRUPTIONS)
+        if disruption.is_running or disruption.phase is DisruptionPhase.SUCCEEDED
+        if any(node.machine_uid in machine_uids for node in disruption.spec.nodes)
+    ]
+
+
+def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disruption | None:
+    """Return the latest running or succeeded Disruption with exactly the command's nodes."""
+    machine_uids = {ref.machine_uid for ref in _resolve_node_refs(view, plan, index)}
+    matching = (
+        disruption
+        for disruption in view.sorted(DISRUPTIONS)
+        if disruption.is_running or disruption.phase is DisruptionPhase.SUCCEEDED
+        if {node.machine_uid for node in disruption.spec.nodes} == machine_uids
+        and len(disruption.spec.replacements) == len(plan.commands[index].replacements)
+    )
+    return max(matching, key=lambda disruption: disruption.sort_key, default=None)
+
+
+def _resolve_node_refs(
+    view: View, plan: PlanDocument, command_index: int
+) -> Iterator[DisruptedNode]:
+    """Resolve each ``replacement-N`` from the Disruption history, so no other state is needed."""
+    launched = {
+        replacement.name: (earlier, index)
+        for earlier, command in enumerate(plan.commands[:command_index])
+        for index, replacement in enumerate(command.replacements)
+    }
+    for ref in plan.commands[command_index].node_refs:
+        if any(ref.name == new.name for arrival in plan.arrivals for new in arrival.launched):
+            raise PreconditionError(
+                f"{ref.name} was not a node yet when the plan was made; plan again"
+            )
+        if ref.name not in launched:
+            yield ref
+            continue
+        earlier, index = launched[ref.name]
+        disruption = find_matching_disruption(view, plan, earlier)
+        name = disruption.spec.replacements[index].name if disruption else ""
+        if disruption is None or not (uid := disruption.status.launched.get(name)):
+            raise PreconditionError(f"no Disruption tells which machine was launched as {ref.name}")
+        machine = view.machine(name)
+        nodes = (
+            view.nodes_by_provider_id(machine.provider_id) if machine and machine.uid == uid else ()
+        )
+        identity = (nodes[0].name, nodes[0].uid) if nodes else ("", "")
+        yield DisruptedNode(*identity, name, uid)
+
+
+def validate_command(
+    view: View, plan: PlanDocument, index: int, nodes: Sequence[Node], moment: Moment
+) -> Command:
+    """Return the command for these nodes with fresh placements. Raises PreconditionError."""
+    planned = plan.commands[index]
+    is_whole = len(nodes) == len(planned.nodes)
+    if planned.replacements and not is_whole:
+        raise PreconditionError(
+            f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace are left"
+        )
+    if open_breakers := circuit_breakers.list_open_breakers(view, -inf, moment):
+        raise PreconditionError(*open_breakers)
+    draft = Disruption(spec=DisruptionSpec(method=planned.method))
+    results = [revalidate_node(view, draft, node, moment) for node in nodes]
+    _raise_if_blocked(
+        [verdict for result in results if result.candidate is None for verdict in result.verdicts]
+    )
+    candidates = tuple(result.candidate for result in results if result.candidate is not None)
+    _raise_if_blocked(
+        revalidate_budgets(view, draft, candidates, moment)
+        or validation.find_deadlocked_nodes(view, draft, candidates)
+    )
+    if unplanned := list(_find_unplanned_pods(plan, index, candidates)):
+        raise PreconditionError(*unplanned)
+    ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
+    method_spec = get_method_spec(draft)
+    assert method_spec is not None, "judged_again refuses unknown methods"
+    command = Command(
+        method=method_spec.method,
+        reason=planned.reason,
+        nodes=tuple(candidate.identity for candidate in candidates),
+        plan=_simulate_placement(ctx, method_spec, candidates, planned.replacements),
+        saving_usd_per_h=planned.saving_per_hour if is_whole else None,
+    )
+    disruption = msgspec.convert(record.commit(view, command, moment).body, Disruption)
+    if method_spec.validate is not None and (
+        failure := method_spec.validate(ctx, disruption, candidates)
+    ):
+        _raise_if_blocked([failure])
+    removal = Removal(candidates, command.plan, None, None)
+    rejection = backoff.check_validation_backoff(ctx, removal, method_spec.method)
+    if rejection := rejection or unschedulable_check.check_reschedulable(
+        ctx, removal, is_cost_driven=method_spec.is_cost_driven
+    ):
+        raise PreconditionError(rejection.message)
+    return command
+
+
+def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment) -> str:
+    """Return why a validated node's drain must stop, or "". ``view`` holds it and its pods."""
+    if (current := view.node(node.name)) is None:
+        return ""
+    if current.uid != node.uid:
+        return f"node {node.name} was recreated"
+    if not current.is_cordoned:
+        return f"somebody has uncordoned node {node.name}"
+    if annotation := do_not_disrupt.get_node_protection(current, machine):
+        return f"node {node.name} is now protected by {annotation}"
+    timeouts = pods.StuckPodTimeouts(view.settings.cadence.stuck_terminating_s)
+    for pod in pods.filter_blocking(view.pods_on(node.name), moment, timeouts):
+        protected = do_not_disrupt.get_pod_protection(pod, moment, machine.converted_from)
+        if protected and not pod.is_deleting:
+            return f"pod {pod.namespace}/{pod.name} is now protected by {protected.annotation}"
+    return ""
+
+
+def _raise_if_blocked(verdicts: Sequence[Verdict]) -> None:
+    if verdicts:
+        messages = (f"node {verdict.subject.name}: {verdict.message}" for verdict in verdicts)
+        raise PreconditionError(
+            *messages, is_transient=all(verdict.reason in TRANSIENT_REASONS for verdict in verdicts)
+        )
+
+
+def _find_unplanned_pods(
+    plan: PlanDocument, index: int, candidates: Sequence[Candidate]
+) -> Iterator[str]:
+    commands = plan.commands[: index + 1]
+    removed = {name for command in commands for name in command.nodes}
+    planned_pods = {move.pod for command in commands for move in command.moves}
+    planned_pods |= {
+        pod.name
+        for node in plan.nodes
+        if node.name in removed
+        for pod in node.pods
+        if not pod.is_fixed
+    }
+    for pod in (pod for candidate in candidates for pod in candidate.pods if not pod.is_deleting):
+        if (name := "/".join(pod.key)) not in planned_pods and not _has_sibling(pod, planned_pods):
+            yield f"node {pod.node_name} now runs pod {name}, whose workload the plan does not move"
+
+
+def _has_sibling(pod: Pod, planned_pods: set[str]) -> bool:
+    """Match a recreated pod by name: its controller's name plus one generated suffix."""
+    if (owner := pod.metadata.controller) is None:
+        return False
+    prefix = f"{pod.namespace}/" + f"{owner.name}-"[:GENERATE_NAME_CHARS]
+    sibling = re.compile(re.escape(prefix) + _SUFFIXES.get(owner.kind, "[a-z0-9]+"))
+    return any(map(sibling.fullmatch, planned_pods))
+
+
+def _simulate_placement(
+    ctx: DisruptionContext,
+    method_spec: MethodSpec,
+    candidates: Sequence[Candidate],
+    planned: Sequence[PlanReplacement],
+) -> Placement:
+    if not planned and not any(candidate.pods for candidate in candidates):
+        return Placement()
+    assert ctx.simulation is not None, "a survey knows the instance types"
+    nodes = [candidate.node.name for candidate in candidates]
+    outcome = ctx.simulation.simulate_removal(nodes)
+    if not outcome.is_feasible:
+        raise PreconditionError(f"not all pods would find a place: {outcome.diagnosis}")
+    for alternative in (
+        rolling_replacement.rank_outcomes(
+            ctx, method_spec.method, method_spec.should_disrupt, nodes, outcome
+        )
+        if method_spec.is_rolling
+        else ()
+    ):
+        with suppress(PreconditionError):  # the method also falls back to the next outcome
+            return _match_planned_replacements(ctx.simulation, alternative, planned)
+    return _match_planned_replacements(ctx.simulation, outcome, planned)
+
+
+def _match_planned_replacements(
+    simulation: SchedulingSimulation, outcome: SchedulingOutcome, planned: Sequence[PlanReplacement]
+) -> Placement:
+    if len(outcome.machines) != len(planned):
+        needs = pluralize(len(outcome.machines), "new machine")
+        raise PreconditionError(f"its pods now need {needs}, and the plan has {len(planned)}")
+    machines = []
+    for replacement, needed in zip(planned, outcome.machines, strict=True):
+        if replacement.provisioner != needed.provisioner:
+            raise PreconditionError(
+                f"{replacement.name} would now be of provisioner {needed.provisioner}"
+            )
+        if unavailable := set(replacement.instance_types) - set(needed.instance_types):
+            raise PreconditionError(
+                f"{replacement.name} may be of type {min(unavailable)}, which is no choice any more"
+            )
+        required = Requirements.from_api(replacement.requirements)
+        if conflict := required.first_conflict(needed.requirements):
+            raise PreconditionError(
+                f"{replacement.name} does not suit its provisioner or pods any more: {conflict}"
+            )
+        required = required.intersection(needed.requirements)
+        types = simulation.get_instance_types(replacement.provisioner)
+        if not filter_available((types[name] for name in replacement.instance_types), required):
+            raise PreconditionError(
+                f"none of the instanceTypes of {replacement.name} is offered as it requires"
+            )
+        machines.append(
+            replace(
+                needed,
+                requirements=required,
+                instance_types=replacement.instance_types,
+                requests=resources.parse_resources(replacement.requests),
+                price_usd_per_h=replacement.price_per_hour,
+            )
+        )
+    return replace(outcome.plan, machines=tuple(machines))

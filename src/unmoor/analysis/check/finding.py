@@ -1,0 +1,132 @@
+"""The rules and findings of ``unmoor check``, and the context that all checks share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from enum import StrEnum
+
+from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.analysis.v1_terms import format_cost
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import NODES, PODS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.types import Candidate
+
+
+class Severity(StrEnum):
+    """Severity of a finding, most severe first."""
+
+    ERROR = "error"
+    WARNING = "warning"
+    INFO = "info"
+
+
+_DRAIN_HANGS = "nodes with these pods are never removed, and a drain of them hangs"
+RULES: Mapping[str, tuple[Severity, str]] = {
+    "pdb-never-allows": (Severity.ERROR, _DRAIN_HANGS),
+    "pdb-single-replica": (Severity.ERROR, "the pod's node is never removed, and its drain hangs"),
+    "pdb-overlap": (Severity.ERROR, _DRAIN_HANGS),
+    "pdb-invalid": (Severity.ERROR, "it may block every eviction in its namespace"),
+    "pdb-selects-nothing": (Severity.WARNING, "the pods that it was meant for are unprotected"),
+    "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
+    "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
+    "grace-exceeds-deadline": (Severity.WARNING, "pods may be killed before they have shut down"),
+    "do-not-evict-everywhere": (Severity.WARNING, "these nodes are neither renewed nor merged"),
+    "pod-immovable": (Severity.WARNING, "nodes with these pods cannot be removed or replaced"),
+    "one-pod-per-node": (Severity.INFO, "these nodes cannot be merged, however idle they are"),
+    "daemonset-does-not-fit": (Severity.ERROR, "nodes run without it, or cannot be launched"),
+    "provisioner-unusable": (Severity.ERROR, "it launches no nodes, not even replacements"),
+    "provisioner-annotation": (Severity.WARNING, "the setting does not do what was meant"),
+    "provisioner-overlap": (Severity.WARNING, "their names decide whose settings a new node gets"),
+    "provisioner-shadowed": (Severity.INFO, "it launches only for pods that ask for it by name"),
+    "limit-reached": (Severity.WARNING, "pending pods get no node from it"),
+    "node-budget-never-allows": (Severity.WARNING, "no node is ever removed for these reasons"),
+    "expiry-too-short": (Severity.ERROR, "nodes are replaced without end; other methods starve"),
+    "shutdown-exceeds-limit": (
+        Severity.ERROR,
+        "the machine goes down before its pods have stopped",
+    ),
+    "shutdown-agent-failed": (Severity.ERROR, "a shutdown is not delayed for the pods"),
+    "shutdown-cuts-off": (Severity.WARNING, "a reboot may kill pods before they have shut down"),
+    "shutdown-csi-order": (
+        Severity.WARNING,
+        "volumes stay mounted, and pods wait for them elsewhere",
+    ),
+    "shutdown-marks-left": (Severity.ERROR, "the node gets no pods, and no method removes it"),
+    "shutdown-pods-left": (Severity.INFO, "they clutter listings and alerts on failed pods"),
+    "ready-but-out-of-service": (
+        Severity.ERROR,
+        "volumes are detached while mounted, which can corrupt data",
+    ),
+    "node-lost": (Severity.WARNING, "its pods may be down, and stateful ones are not replaced"),
+    "node-out-of-service": (Severity.WARNING, "it is down, and the cluster lacks its capacity"),
+    "pods-stuck-on-lost-node": (
+        Severity.ERROR,
+        "StatefulSet pods are not replaced, and volumes stay attached",
+    ),
+}
+"""Each rule's severity, and the impact of leaving it unfixed."""
+
+
+class Finding(ReportStruct):
+    """One problem. ``nodes_cost_per_hour`` is the price of ``nodes`` in USD, not a saving."""
+
+    rule: str
+    severity: Severity
+    object: str
+    why: str
+    cost: str
+    fix: str
+    nodes: tuple[str, ...]
+    nodes_cost_per_hour: float | None
+
+
+class CheckContext:
+    """State shared by all checks. ``evictable``: bound pods that a drain would evict."""
+
+    def __init__(self, view: View, moment: Moment, progress: Callable[[str], None]) -> None:
+        """Index the nodes and pods."""
+        self.view, self.moment, self.progress = view, moment, progress
+        self.ctx = FocusedContext(view, moment)
+        self.pods = view.sorted(PODS)
+        bound = (pod for pod in self.pods if pod.node_name)
+        self.evictable = pods.filter_evictable(bound, moment, pods.get_stuck_timeouts(view))
+        self.managed: dict[str, list[Candidate]] = {}
+        """Managed nodes that are not being deleted, by provisioner."""
+        for node in view.sorted(NODES):
+            machine = self.ctx.candidate_cache.get_machine(node)
+            provisioner = view.provisioner(node.provisioner_name)
+            if machine is not None and provisioner is not None and not node.is_deleting:
+                blocking = pods.filter_blocking(
+                    view.pods_on(node.name), moment, pods.get_stuck_timeouts(view)
+                )
+                candidate = Candidate(node, machine, provisioner, blocking)
+                self.managed.setdefault(provisioner.name, []).append(candidate)
+        self._costs = NodePricer(view)
+
+    def make_finding(
+        self, rule: str, subject: str, message: str, fix: str, nodes: Iterable[str] = ()
+    ) -> Finding:
+        """Return a finding, including the price of the affected nodes."""
+        severity, cost = RULES[rule]
+        affected = list(filter(None, map(self.view.node, sorted(set(nodes)))))
+        price = self._costs.get_total_price(affected) if affected else None
+        if affected:
+            cost += f"; concerns {pluralize(len(affected), 'node')}, {format_cost(price)}"
+        node_names = tuple(node.name for node in affected)
+        return Finding(
+            rule, severity, subject, message, cost, fix, node_names, price and round(price, 6)
+        )
+
+    def group_by_workload(self, members: Iterable[Pod]) -> dict[str, list[Pod]]:
+        """Group pods by their top-level workload, as in ``deployment/shop/web``."""
+        groups: dict[str, list[Pod]] = {}
+        for pod in members:
+            kind, name = pods.get_workload(self.view, pod)
+            groups.setdefault(f"{kind.lower()}/{name}", []).append(pod)
+        return groups

@@ -1,0 +1,119 @@
+"""Checks for PodDisruptionBudgets that never allow an eviction, select nothing, or overlap.
+
+A PDB that is exhausted only while some of its pods are not ready is not reported.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from math import ceil
+
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.model.core import label_selector
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.kinds import KINDS, PDBS
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+
+_AMOUNT = re.compile(r"([0-9]{1,10})(%?)")
+
+
+def check_pdbs(cluster: CheckContext) -> Iterator[Finding]:
+    """Check each PDB against the pods that it selects."""
+    selected: dict[Key, list[Pod]] = {}
+    shared: dict[tuple[str, ...], list[Pod]] = {}
+    for pod in (pod for pod in cluster.pods if not (pod.is_terminal or pod.is_deleting)):
+        pdbs = cluster.ctx.candidate_cache.get_pdbs(pod)
+        for pdb in pdbs:
+            selected.setdefault(pdb.key, []).append(pod)
+        if len(pdbs) > 1 and not pod.is_of_its_node:
+            shared.setdefault(tuple(map(_format_name, pdbs)), []).append(pod)
+    for pdb in cluster.view.sorted(PDBS):
+        yield from _check_pdb(cluster, pdb, selected.get(pdb.key, []))
+    for (first, *others), pods in shared.items():
+        message = (
+            f"it shares {pluralize(len(pods), 'pod')} ({pods[0].name}) with "
+            f"{join_limited(others)}, and the Eviction API refuses a pod that has several budgets"
+        )
+        fix = "delete all but one, or narrow their selectors"
+        yield cluster.make_finding(
+            "pdb-overlap", first, message, fix, (pod.node_name for pod in pods)
+        )
+
+
+def _format_name(pdb: PodDisruptionBudget) -> str:
+    return f"pdb/{pdb.namespace}/{pdb.name}"
+
+
+def _check_pdb(
+    cluster: CheckContext, pdb: PodDisruptionBudget, pods: list[Pod]
+) -> Iterator[Finding]:
+    spec, name = pdb.spec, _format_name(pdb)
+    nodes = [pod.node_name for pod in pods if not pod.is_of_its_node]
+    amounts = {"minAvailable": spec.min_available, "maxUnavailable": spec.max_unavailable}
+    for field, value in amounts.items():
+        if value is not None and not _AMOUNT.fullmatch(str(value)):
+            message = f"spec.{field} is {truncate_text(str(value))!r}"
+            yield cluster.make_finding(
+                "pdb-invalid", name, message, "write a count or a percentage", nodes
+            )
+            return
+    if problem := label_selector.check_selector(spec.selector):
+        yield cluster.make_finding("pdb-invalid", name, problem, "correct spec.selector", nodes)
+    elif not pods:
+        message = f"spec.selector matches no running or pending pod in namespace {pdb.namespace}"
+        fix = "correct the selector, or delete the budget if its workload is gone"
+        yield cluster.make_finding("pdb-selects-nothing", name, message, fix)
+    elif nodes and pdb.status.disruptions_allowed <= 0:
+        replicas = max(len(pods), _count_desired_replicas(cluster.view, pods))
+        if replicas == 1 and _scale_amount(spec.min_available, 1) == 1:
+            message = f"minAvailable is {spec.min_available}, and {pods[0].name} is its only pod"
+            fix = "run 2 replicas with minAvailable: 1, or accept downtime with maxUnavailable: 1"
+            yield cluster.make_finding("pdb-single-replica", name, message, fix, nodes)
+        elif diagnosis := _explain_never_allows(pdb, pods, replicas):
+            yield cluster.make_finding("pdb-never-allows", name, *diagnosis, nodes)
+
+
+def _explain_never_allows(
+    pdb: PodDisruptionBudget, pods: Sequence[Pod], replicas: int
+) -> tuple[str, str] | None:
+    """Return why the PDB allows no eviction even when all pods are ready, and the fix."""
+    min_available, max_unavailable = pdb.spec.min_available, pdb.spec.max_unavailable
+    fix = "set maxUnavailable to 1 or more"
+    if min_available is None and max_unavailable is None:
+        return "it sets neither minAvailable nor maxUnavailable", fix
+    if not isinstance(min_available, int) and all(pod.is_unmanaged for pod in pods):
+        message = (
+            "maxUnavailable and percentages need a replica count, and its pods have no controller"
+        )
+        return message, "set minAvailable to a whole number"
+    if max_unavailable is not None:
+        return (
+            None
+            if _scale_amount(max_unavailable, replicas)
+            else (f"maxUnavailable is {max_unavailable}", fix)
+        )
+    if (needed := _scale_amount(min_available, replicas)) < replicas:
+        return None
+    message = f"minAvailable is {min_available}: it needs {needed} of {pluralize(replicas, 'pod')}"
+    return message, f"lower minAvailable, or remove it and {fix}"
+
+
+def _scale_amount(value: int | str | None, replicas: int) -> int:
+    """Kubernetes rounds a percentage up, for both fields."""
+    match = _AMOUNT.fullmatch(str(value))
+    if match is None:
+        return 0
+    return ceil(int(match[1]) * replicas / 100) if match[2] else int(match[1])
+
+
+def _count_desired_replicas(view: View, pods: Sequence[Pod]) -> int:
+    """Count from the controllers' specs, since some pods may not exist at the moment."""
+    owners = {(owner.kind, owner.name) for pod in pods if (owner := pod.metadata.controller)}
+    namespace = pods[0].namespace
+    controllers = (view.get(KINDS[kind], name, namespace) for kind, name in owners if kind in KINDS)
+    return sum(getattr(getattr(owner, "spec", None), "replicas", 0) or 0 for owner in controllers)

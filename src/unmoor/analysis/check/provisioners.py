@@ -1,0 +1,207 @@
+"""Checks for provisioners that cannot launch, overlap, or cannot replace their nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+from statistics import median
+
+from unmoor.analysis import history
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.explain.provisioner import build_limits_gate
+from unmoor.analysis.explain.schema import GateResult
+from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.scheduling.diagnosis import is_offered
+from unmoor.model import names, resources
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.karpenter.provisioner import validate
+from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.requirement import Requirements
+from unmoor.policy.disruption import annotation_errors, budgets, cost
+from unmoor.policy.disruption.types import Candidate
+
+ASSUMED_LAUNCH_S = 180.0
+"""Time for a replacement and its pods to become ready, if the history has no measurement."""
+WEEK_S = 7 * 24 * 3600
+SAMPLE_INTERVAL_S = 900
+"""Budget schedules are sampled at this interval over the coming week."""
+_NAME_LABELS = frozenset({names.PROVISIONER_NAME, names.NODE_POOL})
+
+
+def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
+    """Find invalid fields, and node budgets that never allow a removal."""
+    for provisioner in cluster.view.sorted(PROVISIONERS):
+        name = f"provisioner/{provisioner.name}"
+        nodes = [candidate.node.name for candidate in cluster.managed.get(provisioner.name, ())]
+        for rule, errors in (
+            ("provisioner-unusable", validate(provisioner)),
+            ("provisioner-annotation", annotation_errors.validate_annotations(provisioner)),
+        ):
+            for error in errors:
+                message = str(error).removeprefix(f"{name}: ").removesuffix(f"; {error.remedy}")
+                yield cluster.make_finding(rule, name, message, error.remedy, nodes)
+        if blocked_reasons := join_limited(
+            reason
+            for reason in budgets.REASONS
+            if not budgets.get_next_allowed_time(
+                provisioner, reason, len(nodes) or 1, 0, cluster.moment.wall
+            )
+        ):
+            message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
+            fix = f"allow at least one node in {names.BUDGETS}, or leave a gap in the schedule"
+            yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
+
+
+def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:
+    """Yield templates of valid, user-written provisioners. Node groups are only inferred."""
+    simulation = cluster.ctx.simulation
+    for template in simulation.state.templates if simulation and simulation.types else ():
+        provisioner = cluster.view.provisioner(template.provisioner)
+        if (
+            provisioner
+            and not validate(provisioner)
+            and provisioner.converted_from != names.FROM_NODE_GROUP
+        ):
+            yield template
+
+
+def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
+    """Find provisioners that cannot launch any instance type."""
+    for template in _list_templates(cluster):
+        name = f"provisioner/{template.provisioner}"
+        if template.problem and not template.is_config_valid:
+            message = template.problem.removeprefix(f"{name}: ")
+            fix = "correct spec.requirements; if the instance types exist, add them with --prices"
+            if template.remedy:
+                message, fix = message.removesuffix(f"; {template.remedy}"), template.remedy
+            yield cluster.make_finding("provisioner-unusable", name, message, fix)
+        if template.types and not any(
+            resources.fits(template.daemon_overhead, instance_type.allocatable)
+            for instance_type in template.types
+        ):
+            requests = join_limited(
+                " ".join(pair) for pair in resources.render(template.daemon_overhead).items()
+            )
+            message = f"DaemonSets request {requests}, more than any of its instance types has"
+            fix = "lower their requests, or allow larger instance types"
+            yield cluster.make_finding("daemonset-does-not-fit", name, message, fix)
+        if (gate := build_limits_gate(template)).result is GateResult.REFUSE:
+            yield cluster.make_finding("limit-reached", name, gate.message, gate.remedy)
+
+
+def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
+    """Find pairs that offer the same nodes to the same pods. The first has priority."""
+    for first, second in combinations(
+        (template for template in _list_templates(cluster) if template.types), 2
+    ):
+        first_reqs, second_reqs = _drop_name_requirements(first), _drop_name_requirements(second)
+        if set(map(str, first.taints)) != set(map(str, second.taints)):
+            continue
+        common = first_reqs.intersection(second_reqs)
+        if not first_reqs.has_intersection(second_reqs) or not is_offered(second.types, common):
+            continue
+        name, other = f"provisioner/{second.provisioner}", f"provisioner {first.provisioner}"
+        if first.weight == second.weight:
+            message = (
+                f"{other} has the same weight ({first.weight}) and taints, and allows the same "
+            )
+            message += "kind of node"
+            fix = "give them different weights, or separate them by taints or requirements"
+            yield cluster.make_finding("provisioner-overlap", name, message, fix)
+        elif (
+            not first.limits
+            and common == second_reqs
+            and _defines_custom_labels(first_reqs, second_reqs)
+        ):
+            message = (
+                f"{other} excludes it: that has a higher weight ({first.weight} against "
+                f"{second.weight}), no limits, and allows every node that this one does"
+            )
+            fix = f"raise its weight, set limits on {other}, or delete it"
+            yield cluster.make_finding("provisioner-shadowed", name, message, fix)
+
+
+def _drop_name_requirements(template: MachineTemplate) -> Requirements:
+    return Requirements.all_of(req for req in template.requirements if req.key not in _NAME_LABELS)
+
+
+def _defines_custom_labels(first_reqs: Requirements, second_reqs: Requirements) -> bool:
+    """Pods can select the second provisioner by a custom label that only it defines."""
+    return first_reqs.is_compatible(second_reqs, undefined=names.PROVIDER_LABELS)
+
+
+def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
+    """Find node lifetimes shorter than replacing all nodes, one at a time, takes.
+
+    A provisioner's load is the fraction of time spent on replacing its expired nodes.
+    """
+    durations = [
+        entry.duration_seconds
+        for entry in history.list_entries(cluster.view)
+        if entry.duration_seconds
+        and entry.phase == DisruptionPhase.SUCCEEDED
+        and entry.action.endswith("/replace")
+    ]
+    measured_s = median(durations) if durations else None
+    basis = f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
+    basis = (
+        f"by the median of {pluralize(len(durations), 'past replacement')}" if durations else basis
+    )
+    rolls = {
+        name: [*_estimate_replacements(nodes, measured_s)]
+        for name, nodes in cluster.managed.items()
+    }
+    loads = {
+        name: sum(s / max(ttl, 1) for s, ttl in times) for name, times in rolls.items() if times
+    }
+    total_load = sum(loads.values())
+    for name, load in loads.items():
+        nodes = cluster.managed[name]
+        open_ratio = _get_budget_open_ratio(cluster, nodes)
+        is_main_cause = total_load > 1 and load >= 1 / len(loads)
+        if not open_ratio or not (load > open_ratio or is_main_cause):
+            continue
+        roll_s, ttl_s = sum(s for s, _ in rolls[name]), min(ttl for _, ttl in rolls[name])
+        message = (
+            f"nodes expire after {format_duration(ttl_s)}, and replacing "
+            f"{pluralize(len(rolls[name]), 'node')} takes {format_duration(round(roll_s))} "
+            f"({basis})"
+        )
+        message += f"; budgets allow it {open_ratio:.0%} of the time" if open_ratio < 1 else ""
+        message += (
+            f"; other expiries take {total_load - load:.0%} of the time" if len(loads) > 1 else ""
+        )
+        min_ttl_s = max(roll_s / open_ratio, ttl_s * total_load)
+        fix = f"raise ttlSecondsUntilExpired well above {format_duration(round(min_ttl_s))}"
+        node_names = (candidate.node.name for candidate in nodes)
+        yield cluster.make_finding(
+            "expiry-too-short", f"provisioner/{name}", message, fix, node_names
+        )
+
+
+def _estimate_replacements(
+    nodes: Sequence[Candidate], measured_s: float | None
+) -> Iterator[tuple[float, int]]:
+    """Yield (replacement time, TTL) per expiring node. Empty nodes are deleted in one batch."""
+    for candidate in nodes:
+        if (
+            candidate.pods
+            and (ttl_s := cost.get_ttl_s(candidate.machine, candidate.provisioner)) is not None
+        ):
+            yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in candidate.pods), ttl_s
+
+
+def _get_budget_open_ratio(cluster: CheckContext, nodes: Sequence[Candidate]) -> float:
+    parsed, errors = budgets.parse_budgets(nodes[0].provisioner)
+    if errors:
+        return 0.0
+    times = [
+        cluster.moment.plus(s) for s in range(SAMPLE_INTERVAL_S // 2, WEEK_S, SAMPLE_INTERVAL_S)
+    ]
+    allowed = (
+        budgets.get_most_restrictive(parsed, budgets.EXPIRED, len(nodes), at).max_nodes
+        for at in times
+    )
+    return sum(max_nodes != 0 for max_nodes in allowed) / len(times)

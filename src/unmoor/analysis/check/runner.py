@@ -1,0 +1,53 @@
+"""Runs every check and sorts the findings."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+
+from unmoor.analysis.check import pdbs, provisioners, shutdowns, workloads
+from unmoor.analysis.check.finding import CheckContext, Finding, Severity
+from unmoor.analysis.shutdown_preview import ShutdownOverrides
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+
+_CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
+    pdbs.check_pdbs,
+    workloads.check_bare_pods,
+    workloads.check_cordon_tolerations,
+    workloads.check_grace_periods,
+    workloads.check_protected_nodes,
+    workloads.check_one_pod_per_node,
+    workloads.check_daemon_sets,
+    provisioners.check_configuration,
+    provisioners.check_launchable,
+    provisioners.check_overlap,
+    provisioners.check_expiry,
+    shutdowns.check_outages,
+    shutdowns.check_leftover_pods,
+)
+
+
+def run_checks(
+    view: View,
+    moment: Moment,
+    ignored: Collection[str] = (),
+    progress: Callable[[str], None] = lambda _: None,
+    overrides: ShutdownOverrides = ShutdownOverrides(),
+) -> tuple[Finding, ...]:
+    """Return the findings sorted by severity, rule and cost, except ``ignored`` rules."""
+    cluster = CheckContext(view, moment, progress)
+    slow = () if "pod-immovable" in ignored else (workloads.check_immovable_pods,)
+    results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
+    results += shutdowns.check_graceful_shutdown(cluster, overrides)
+    return tuple(
+        sorted((finding for finding in results if finding.rule not in ignored), key=_sort_key)
+    )
+
+
+def _sort_key(finding: Finding) -> tuple[int, str, float, str]:
+    return (
+        list(Severity).index(finding.severity),
+        finding.rule,
+        -(finding.nodes_cost_per_hour or 0),
+        finding.object,
+    )

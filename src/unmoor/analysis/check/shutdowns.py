@@ -1,0 +1,142 @@
+"""Checks for unsafe shutdown configurations and for leftovers of past shutdowns.
+
+A node without a known configuration is not reported, since its kubelet may have one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from unmoor.analysis import shutdown_preview
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.explain import outage
+from unmoor.lifecycle.shutdown import node_patches
+from unmoor.lifecycle.shutdown.pod_cleanup import is_ended_by_shutdown
+from unmoor.model.core.meta import Key, find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import NODES, PODS
+from unmoor.model.moment import rfc3339
+from unmoor.policy.shutdown import agent_annotation
+from unmoor.policy.shutdown.non_graceful import format_items
+from unmoor.policy.shutdown.schedule import ScheduledPod
+
+DEFAULT_GRACE_S = 30
+"""The API server's default, which does not indicate how long a pod needs."""
+MAX_LEFTOVER_PODS = 5
+"""Pods terminated by shutdowns that one workload may keep without a finding."""
+
+
+def check_graceful_shutdown(
+    cluster: CheckContext, overrides: shutdown_preview.ShutdownOverrides
+) -> Iterator[Finding]:
+    """Find agents without a lock, phases above the limit, and pods that stop too soon."""
+    short: dict[Key, str] = {}
+    early: dict[Key, str] = {}
+    nodes_by_problem: dict[tuple[str, str, str], list[str]] = {}
+    for node in cluster.view.sorted(NODES):
+        if (
+            node_preview := shutdown_preview.preview_shutdown(cluster.view, node, overrides)
+        ) is None:
+            continue
+        plan = node_preview.schedule
+        if plan.exceeds_limit:
+            problem = (
+                "shutdown-exceeds-limit",
+                shutdown_preview.describe_limit(plan),
+                shutdown_preview.RAISE_LIMIT_REMEDY,
+            )
+            nodes_by_problem.setdefault(problem, []).append(node.name)
+        elif node_preview.error:
+            fix = "run `unmoor agent --check-config` on the node"
+            nodes_by_problem.setdefault(
+                ("shutdown-agent-failed", node_preview.error, fix), []
+            ).append(node.name)
+        for pod in filter(_is_grace_too_short, plan.pods):
+            short[pod.namespace, pod.name] = shutdown_preview.describe_shortfall(pod)
+        early |= {
+            plugin.key: message
+            for plugin, message in shutdown_preview.find_early_csi_plugins(cluster.view, node, plan)
+        }
+    for (rule, message, fix), nodes in nodes_by_problem.items():
+        yield cluster.make_finding(rule, f"node/{nodes[0]}", message, fix, nodes)
+    fix = "raise the limit, or " * bool(nodes_by_problem) + shutdown_preview.MORE_TIME_REMEDY
+    yield from _report_by_workload(cluster, "shutdown-cuts-off", short, fix)
+    yield from _report_by_workload(
+        cluster, "shutdown-csi-order", early, shutdown_preview.LATER_PHASE_REMEDY
+    )
+
+
+def _is_grace_too_short(pod: ScheduledPod) -> bool:
+    is_tolerable = pod.own_grace_s == DEFAULT_GRACE_S and pod.grace_s > 0
+    return pod.is_cut_off or (pod.is_shortened and not is_tolerable)
+
+
+def _report_by_workload(
+    cluster: CheckContext, rule: str, messages: dict[Key, str], fix: str
+) -> Iterator[Finding]:
+    all_pods = cluster.view.all(PODS)
+    for name, pods in cluster.group_by_workload(all_pods[key] for key in messages).items():
+        node = pods[0].node_name
+        message = f"on {node}, {messages[pods[0].key]} ({pluralize(len(pods), 'pod')} affected)"
+        yield cluster.make_finding(
+            rule, name, message, f"{fix}; see unmoor explain shutdown node/{node}"
+        )
+
+
+def check_outages(cluster: CheckContext) -> Iterator[Finding]:
+    """Find nodes that are down, and Ready ones that are still tainted."""
+    for node in cluster.view.sorted(NODES):
+        if (state := outage.get_outage_state(node)) is None:
+            continue
+        subject, message = f"node/{node.name}", f"it {state.description}"
+        if state.outcome == outage.READY_BUT_TAINTED.outcome:
+            yield cluster.make_finding("ready-but-out-of-service", subject, message, state.remedy)
+        elif since := _get_stale_taint_time(cluster, node):
+            message = (
+                f"it is Ready, but has had the taint {node_patches.TAINT.key} since "
+                f"{rfc3339(since)}"
+            )
+            fix = "start its agent, or run `unmoor agent --uninstall` on the node"
+            yield cluster.make_finding("shutdown-marks-left", subject, message, fix)
+        elif state.outcome == outage.LOST.outcome:
+            pods = cluster.view.pods_on(node.name)
+            if stuck := ["/".join(pod.key) for pod in pods if pod.is_stuck(cluster.moment.wall, 0)]:
+                message += f"; terminating past the grace period: {format_items(stuck, 'pod')}"
+                yield cluster.make_finding(
+                    "pods-stuck-on-lost-node", subject, message, state.remedy
+                )
+            else:
+                yield cluster.make_finding("node-lost", subject, message, state.remedy)
+        elif state.outcome == outage.OUT_OF_SERVICE.outcome:
+            fix = f"repair it, and start it when its pods and volumes are gone; {state.remedy}"
+            yield cluster.make_finding("node-out-of-service", subject, message, fix)
+
+
+def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:
+    """Return when a Ready node was tainted, if its shutdown and reboot should be over by now."""
+    condition, agent = (
+        find_condition(node.status.conditions, node_patches.CONDITION),
+        agent_annotation.read_agent_annotation(node),
+    )
+    since = (
+        condition.last_transition_time
+        if condition and node.is_ready and node.has_shutdown_taint
+        else None
+    )
+    phases_s = agent.config.requested_s if agent else 0
+    limit_s = phases_s + cluster.view.settings.cadence.reboot_limit_s
+    return since if cluster.moment.since_s(since) > limit_s else None
+
+
+def check_leftover_pods(cluster: CheckContext) -> Iterator[Finding]:
+    """Find workloads with many pods that a shutdown terminated or rejected."""
+    max_pods = max(MAX_LEFTOVER_PODS, cluster.view.settings.kept_shutdown_pods or 0)
+    for name, pods in cluster.group_by_workload(filter(is_ended_by_shutdown, cluster.pods)).items():
+        if len(pods) > max_pods:
+            message = (
+                f"{len(pods)} of its pods were ended or rejected by node shutdowns, and remain"
+            )
+            fix = "set unmoor.keptShutdownPods, or delete them"
+            yield cluster.make_finding("shutdown-pods-left", name, message, fix)

@@ -1,0 +1,198 @@
+"""Checks for workloads that node disruption would lose, kill early or fail to reschedule.
+
+Findings are reported per workload, not per pod.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.engine.pods.pod_info import required_anti_affinity
+from unmoor.engine.scheduling import filters
+from unmoor.engine.snapshot import daemon_overhead
+from unmoor.model import names, resources
+from unmoor.model.core.meta import with_meta
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.model.kinds import DAEMON_SETS, NODES
+from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.termination import drain
+
+SPOT_NOTICE_S = 120.0
+"""The notice that EC2 gives before it reclaims a spot instance."""
+WIDESPREAD_RATIO = 0.5
+"""A problem is widespread if it affects at least this fraction of the nodes."""
+MAX_DIAGNOSED_PODS = 200_000
+"""Caps the work spent on explaining immovable workloads; each one scans every pod."""
+
+
+def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:
+    """Find pods without a controller."""
+    for pod in (pod for pod in cluster.evictable if pod.is_unmanaged):
+        message = f"it runs on {pod.node_name}, and no controller would create it again"
+        fix = "run it from a Deployment, StatefulSet or Job"
+        yield cluster.make_finding("pod-without-owner", f"pod/{'/'.join(pod.key)}", message, fix)
+
+
+def check_cordon_tolerations(cluster: CheckContext) -> Iterator[Finding]:
+    """Find workloads whose pods can come back to a node that is being drained (R1)."""
+    for name, pods in cluster.group_by_workload(
+        filter(tolerates_cordon, cluster.evictable)
+    ).items():
+        message = f"a toleration matches {names.UNSCHEDULABLE} ({pluralize(len(pods), 'pod')})"
+        fix = "name the taints that it needs in its tolerations, or run it as a DaemonSet"
+        yield cluster.make_finding("pod-tolerates-cordon", name, message, fix)
+
+
+def check_grace_periods(cluster: CheckContext) -> Iterator[Finding]:
+    """Find pods whose grace period exceeds a deadline of their node."""
+    nodes = cluster.view.sorted(NODES)
+    limits = {
+        node.name: min(deadlines)
+        for node in nodes
+        if (deadlines := [*_list_deadlines(cluster, node)])
+    }
+    limited = (pod for pod in cluster.evictable if pod.node_name in limits)
+    late = (pod for pod in limited if pod.grace_s > limits[pod.node_name][0])
+    for name, pods in cluster.group_by_workload(late).items():
+        limit_s, deadline_name, remedy = limits[pods[0].node_name]
+        message = (
+            f"terminationGracePeriodSeconds is {pods[0].grace_s}, but {deadline_name} of node "
+            f"{pods[0].node_name} is {format_duration(round(limit_s))} "
+            f"({pluralize(len(pods), 'pod')} affected)"
+        )
+        fix = f"shorten the grace period, or {remedy}"
+        yield cluster.make_finding("grace-exceeds-deadline", name, message, fix)
+
+
+def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, str, str]]:
+    since = node.metadata.deletion_timestamp or cluster.moment.wall
+    deleted = with_meta(node, deletion_timestamp=since)
+    default_s = cluster.view.settings.drain_deadline_s
+    if (length_s := drain.get_deadline(deleted, default_s).length_s) is not None:
+        source = "unmoor.drainDeadline" if length_s == default_s else names.DRAIN_DEADLINE
+        yield max(length_s, 0), "the drain deadline", f"raise {source}"
+    if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT:
+        yield SPOT_NOTICE_S, "the spot interruption notice", "run it on on-demand nodes"
+
+
+def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
+    """Find provisioners with half or more of their nodes protected indefinitely."""
+    for provisioner, nodes in cluster.managed.items():
+        blocked, causes = [], set[str]()
+        for candidate in nodes:
+            protections = do_not_disrupt.find_protected_pods(
+                cluster.view, candidate, candidate.pods, cluster.moment
+            )
+            node_causes = [
+                f"{protected.annotation} on {name}"
+                for protected in protections
+                if protected.until is None
+                for name in cluster.group_by_workload([protected.pod])
+            ]
+            if annotation := do_not_disrupt.get_node_protection(candidate.node, candidate.machine):
+                node_causes.append(f"{annotation} on nodes")
+            if node_causes:
+                blocked.append(candidate.node.name)
+                causes.update(node_causes)
+        if len(blocked) > 1 and len(blocked) >= WIDESPREAD_RATIO * len(nodes):
+            message = (
+                f"{len(blocked)} of its {len(nodes)} nodes are held by "
+                f"{format_names((*sorted(causes),))}"
+            )
+            fix = "use a PodDisruptionBudget instead, or give these workloads nodes of their own"
+            yield cluster.make_finding(
+                "do-not-evict-everywhere", f"provisioner/{provisioner}", message, fix, blocked
+            )
+
+
+def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
+    """Find pods that fit on no other node, existing or new."""
+    simulation = cluster.ctx.simulation
+    if simulation is None:
+        return
+    nodes = [
+        candidate for group in cluster.managed.values() for candidate in group if candidate.pods
+    ]
+    stuck: list[Pod] = []
+    for index, candidate in enumerate(nodes):
+        cluster.progress(f"simulating the removal of node {index + 1:,} of {len(nodes):,}")
+        unschedulable = simulation.simulate_removal([candidate.node.name]).unschedulable
+        stuck += [pod for pod in candidate.pods if pod.key in unschedulable]
+    for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
+        cluster.progress(f"explaining {name}")
+        message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
+        if index * len(cluster.pods) < MAX_DIAGNOSED_PODS:
+            failures = simulation.simulate_removal([pods[0].node_name]).plan.unschedulable[
+                pods[0].key
+            ]
+            closest = (
+                str(failure)
+                for failure in failures
+                if failure.destination == failures[0].destination
+            )
+            message += f"; closest: {join_limited(closest, '; ')}"
+        fix = (
+            "relax the constraint, or let a provisioner launch a node that meets it; see "
+            f"unmoor explain pod/{'/'.join(pods[0].key)}"
+        )
+        yield cluster.make_finding(
+            "pod-immovable", name, message, fix, (pod.node_name for pod in pods)
+        )
+
+
+def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
+    """Find workloads whose anti-affinity sets a lower bound on the number of nodes."""
+    anti_affine = (
+        pod
+        for pod in cluster.evictable
+        if any(
+            term.key == names.HOSTNAME and term.pod_selector.matches_pod(pod)
+            for term in required_anti_affinity(pod, cluster.view)
+        )
+    )
+    total = len(cluster.view.all(NODES))
+    for name, pods in cluster.group_by_workload(anti_affine).items():
+        nodes = {pod.node_name for pod in pods}
+        if len(nodes) > 1 and len(nodes) >= WIDESPREAD_RATIO * total:
+            message = (
+                f"required anti-affinity keeps its pods apart on {len(nodes)} of {total} nodes"
+            )
+            fix = "use a topology spread constraint instead, or fewer and larger replicas"
+            yield cluster.make_finding("one-pod-per-node", name, message, fix, nodes)
+
+
+def check_daemon_sets(cluster: CheckContext) -> Iterator[Finding]:
+    """Find DaemonSets that do not fit on a node that should run them."""
+    simulation = cluster.ctx.simulation
+    if simulation is None:
+        return
+    all_daemons = daemon_overhead.DaemonSetTracker(cluster.view).all
+    shortfalls: dict[str, dict[str, str]] = {}
+    for state_node in simulation.state.nodes:
+        if not (
+            state_node.daemon_reserved and state_node.is_initialized and state_node.allocatable
+        ):
+            continue
+        free = resources.add(simulation.get_load(state_node.name).free, state_node.daemon_reserved)
+        for daemon in daemon_overhead.matching_daemon_sets(
+            all_daemons, state_node.name, state_node.labels, state_node.taints
+        ):
+            # If an older, smaller pod of the DaemonSet runs here, only the difference must fit.
+            needed = daemon_overhead.missing_daemon_requests([daemon], state_node.pods)
+            if failures := filters.filter_resources(needed, free):
+                shortfalls.setdefault(daemon.uid, {})[state_node.name] = join_limited(
+                    map(str, failures)
+                )
+    for daemon_set in cluster.view.sorted(DAEMON_SETS):
+        if nodes := shortfalls.get(daemon_set.uid):
+            first, name = min(nodes), f"daemonset/{'/'.join(daemon_set.key)}"
+            message = (
+                f"it has no room on {pluralize(len(nodes), 'node')}; on {first}: {nodes[first]}"
+            )
+            fix = "lower its requests, give it a priority that preempts, or replace these nodes"
+            yield cluster.make_finding("daemonset-does-not-fit", name, message, fix, nodes)

@@ -1,0 +1,1 @@
+"""Computes the explanations of ``unmoor explain``."""

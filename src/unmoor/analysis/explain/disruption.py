@@ -1,0 +1,134 @@
+"""Explains a Disruption: why it was created, what it waits for, and how it ended.
+
+The controller's next step is computed here but never executed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from unmoor.analysis import history
+from unmoor.analysis.explain import eviction
+from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.v1_terms import format_cost
+from unmoor.lifecycle.disruption import orchestration
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import format_names, join_limited
+from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+
+_PHASES = {
+    DisruptionPhase.PENDING: "cordoning its nodes and checking the decision again",
+    DisruptionPhase.LAUNCHING: "waiting for its replacements to become ready",
+    DisruptionPhase.DELETING: "draining and deleting its nodes",
+    DisruptionPhase.WORKLOAD_RECOVERY: "waiting for the moved pods to become ready",
+}
+
+
+def explain_disruption(view: View, moment: Moment, command: Disruption) -> Explanation:
+    """Explain a command. The outcome is its phase, in lower case."""
+    entry, ctx = history.build_entry(command), DisruptionContext(view, moment)
+    present = [(view.node(ref.name), ref.uid) for ref in command.nodes if command.is_running]
+    sections = (
+        GateSection("Phases", tuple(_phase_gates(view, moment, command))),
+        GateSection("Nodes and replacements", tuple(_member_gates(view, command))),
+        *(
+            eviction.build_drain_section(ctx, node)
+            for node, uid in present
+            if node is not None and node.uid == uid and node.is_deleting
+        ),
+    )
+    pods = "unknown" if entry.pods_moved is None else entry.pods_moved
+    actual, predicted = entry.real_saving_per_hour, entry.predicted_saving_per_hour
+    return Explanation(
+        object=f"disruption/{command.name}",
+        outcome=entry.phase.lower(),
+        answer=f"Disruption {command.name} ({command.action} of "
+        f"{format_names(entry.nodes) or 'no node'}) {_describe_state(command)}.",
+        because=tuple(gate for section in sections for gate in section.failures),
+        facts={
+            "reason": command.spec.reason or "none given",
+            "started": rfc3339(entry.started_at) if entry.started_at else "unknown",
+            "predicted": "no saving was predicted" if predicted is None else format_cost(predicted),
+            "saved": "not recorded" if actual is None else format_cost(actual),
+            "pods": f"predicted to move: {entry.predicted_pods_moved}, moved: {pods}",
+        },
+        sections=sections,
+        moves={pod: to for to, keys in sorted(command.spec.moves.items()) for pod in keys},
+    )
+
+
+def _describe_state(command: Disruption) -> str:
+    if command.is_observed:
+        return "was only observed: nothing was touched"
+    if command.is_running:
+        return f"is {_PHASES[command.phase]}"
+    return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"
+
+
+def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[GateCheck]:
+    status = command.status
+    if not command.is_running:
+        result = (
+            GateResult.REFUSE if command.phase is DisruptionPhase.CANCELLED else GateResult.PASS
+        )
+        description = status.message or f"it {_describe_state(command)}"
+        yield GateCheck(str(command.phase), result, description, since=status.finished_at)
+        return
+    result = GateResult.PASS
+    for phase, description in _PHASES.items():
+        if phase is command.phase:
+            verdicts = orchestration.reconcile(view, command, None, moment).verdicts
+            message = join_limited(
+                (verdict.message.removeprefix(f"{command.name}: ") for verdict in verdicts), "; "
+            )
+            since = status.phase_since or command.metadata.creation_timestamp
+            reason = str(verdicts[0].reason) if verdicts else ""
+            until = _get_phase_deadline(view, command)
+            yield GateCheck(
+                str(phase),
+                GateResult.REFUSE,
+                message or description,
+                reason,
+                since=since,
+                until=until,
+            )
+            result = GateResult.SKIP
+        elif phase is not DisruptionPhase.LAUNCHING or command.spec.replacements:
+            yield GateCheck(str(phase), result, description)
+
+
+def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
+    timing, since = view.settings.cadence, command.status.phase_since
+    limit_s = {
+        DisruptionPhase.LAUNCHING: timing.replacement_limit_s,
+        DisruptionPhase.WORKLOAD_RECOVERY: timing.moved_pods_limit_s,
+    }.get(command.phase)
+    return None if since is None or limit_s is None else add_seconds(since, limit_s)
+
+
+def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
+    for ref in command.spec.nodes:
+        node = view.node(ref.name)
+        if exclusion := command.status.excluded.get(ref.name):
+            yield GateCheck(
+                "left out",
+                GateResult.REFUSE,
+                f"{ref.name}: {exclusion.message}",
+                str(exclusion.reason),
+            )
+        else:
+            state = "gone" if node is None or node.uid != ref.uid else "still there"
+            yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
+    for replacement in command.spec.replacements:
+        machine, state = view.machine(replacement.name), "does not exist"
+        if machine is not None:
+            state = "is ready" if machine.is_initialized else "is starting"
+        instance_type = (machine.instance_type if machine else "") or format_names(
+            replacement.instance_types
+        )
+        yield GateCheck(
+            "replacement", GateResult.INFO, f"{replacement.name} ({instance_type}) {state}"
+        )

@@ -1,0 +1,79 @@
+"""Explains how PodDisruptionBudgets affect a pod, and what a drain is waiting for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from unmoor.analysis.explain import gates, timing
+from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
+from unmoor.lifecycle.termination import volume_detach
+from unmoor.lifecycle.termination.events import describe_eviction_priority, describe_stuck_pod
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.orchestration import eviction_order
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Reason
+
+
+def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
+    """Describe how many evictions the PDBs of these pods allow."""
+    pdbs = {pdb.key: pdb for pod in selected for pdb in drain.get_pdbs(view, pod)}
+    message = join_limited(
+        f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
+        for key in sorted(pdbs)
+    )
+    return message or "no PodDisruptionBudget applies"
+
+
+def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
+    """Return whether the pod's PDBs allow its eviction now."""
+    pdbs = drain.get_pdbs(view, pod)
+    if not drain.is_blocked_by_pdbs(pod, pdbs):
+        return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
+    message = drain.describe_pdb_block(pod, pdbs)
+    if len(pdbs) > 1:
+        return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
+    since = timing.get_exhausted_since(pdbs[0])
+    return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
+
+
+def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
+    """Return what the drain of a deleted node is still waiting for."""
+    return GateSection(f"The drain of {node.name}", tuple(_drain_gates(ctx, node)))
+
+
+def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
+    view = ctx.view
+    deadline = drain.get_deadline(node, view.settings.drain_deadline_s)
+    plan = drain.plan_drain(
+        view.pods_on(node.name),
+        ctx.moment,
+        timeouts=pods.get_stuck_timeouts(view),
+        deadline=deadline,
+    )
+    yield GateCheck(
+        "pods left",
+        GateResult.REFUSE if plan.waiting else GateResult.PASS,
+        join_limited("/".join(pod.key) for pod in plan.waiting) or "none",
+        until=deadline.at if plan.waiting else None,
+    )
+    left_s = deadline.get_remaining_s(ctx.moment.wall)
+    if priority_owner := eviction_order.apply_eviction_order(
+        view, node, plan, ctx.moment, left_s
+    ).waiting_for:
+        yield GateCheck("order", GateResult.REFUSE, describe_eviction_priority(priority_owner))
+    for pod in plan.waiting:
+        if pod.is_deleting:
+            yield GateCheck("terminating", GateResult.INFO, "/".join(pod.key), until=pod.stops_by)
+        elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
+            yield gate
+    for unreadable in view.unreadable_pods_on(node.name):
+        yield GateCheck("readable pods", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
+    yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)
+    if not plan.waiting and (volumes := volume_detach.pending_volumes(view, node)):
+        yield GateCheck("volumes", GateResult.REFUSE, f"still attached: {join_limited(volumes)}")
+    yield GateCheck("finalizers", GateResult.INFO, join_limited(node.metadata.finalizers) or "none")

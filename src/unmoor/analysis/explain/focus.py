@@ -1,0 +1,57 @@
+"""A disruption context in which the methods evaluate only selected nodes.
+
+Budgets, destinations and pending pods are still those of the whole cluster, so each verdict is the
+same as the controller's. With one candidate, multi-node consolidation has nothing to do.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+
+from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.drift.static import get_missing_annotations
+
+
+class FocusedContext(DisruptionContext):
+    """The controller's DisruptionContext, restricted to some nodes."""
+
+    def __init__(self, view: View, moment: Moment, nodes: Iterable[Node] = ()) -> None:
+        """Evaluate only ``nodes``."""
+        super().__init__(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
+        self._names = frozenset(node.name for node in nodes)
+
+    @cached_property
+    def candidate_cache(self) -> CandidateCache:
+        """The cache, including uninitialized nodes: verdicts mention them."""
+        cache = _ProjectedCache(self.view, self.moment)
+        cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
+        return cache
+
+    def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
+        """Name the pods only; their destinations are listed separately."""
+        return f"no place for {format_names(tuple('/'.join(key) for key in outcome.unschedulable))}"
+
+
+class _ProjectedCache(CandidateCache):
+    def get_machine(self, node: Node) -> Machine | None:
+        """Return the machine with the conditions that a running controller would have written."""
+        machine = super().get_machine(node)
+        provisioner = self.view.provisioner(machine.provisioner_name) if machine else None
+        if machine is None or provisioner is None or self.get_errors(provisioner):
+            return machine
+        annotations = get_missing_annotations(self.view, machine, provisioner)
+        annotated = disruption_conditions.with_hashes(machine, provisioner, annotations)
+        updates = [
+            compute(self.view, *annotated, self.moment) for compute in disruption_conditions.CHECKS
+        ]
+        return disruption_conditions.apply_results(machine, updates, self.moment)

@@ -1,0 +1,192 @@
+"""Maps verdicts to named gates, with their display order and remedies.
+
+A gate fails exactly when the controller returned a verdict with one of its reasons.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from math import inf
+from typing import NamedTuple
+
+from unmoor.analysis.explain import timing
+from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.verdict import Reason, Verdict
+
+
+class GateSpec(NamedTuple):
+    """A gate's name, its message on success, and the reasons that make it fail."""
+
+    name: str
+    pass_message: str
+    reasons: tuple[Reason, ...]
+
+
+TRIGGER, PDBS, NODE_BUDGET = "trigger", "pod budgets", "node budget"
+PLACEMENT, SAVING = "placement", "saving"
+
+ELIGIBILITY = (
+    GateSpec("managed", "it has a machine to manage", (Reason.NOT_MANAGED, Reason.NO_MACHINE)),
+    GateSpec("in service", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
+    GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
+)
+"""The first failure among these ends the evaluation of a node."""
+PROTECTION = (
+    GateSpec("node annotation", "none protects it", (Reason.DO_NOT_DISRUPT,)),
+    GateSpec("labels", "no required label is missing", (Reason.LABEL_MISSING,)),
+    GateSpec("pause", "it is not paused", (Reason.PAUSED,)),
+    GateSpec(
+        "configuration",
+        "its provisioner is valid",
+        (Reason.PROVISIONER_MISSING, Reason.PROVISIONER_INVALID),
+    ),
+    GateSpec("shutdown", "none holds it", (Reason.SHUTTING_DOWN,)),
+    GateSpec("nomination", "no pending pod is about to land on it", (Reason.NOMINATED,)),
+    GateSpec(
+        "cool-down",
+        "no recent command gave it up",
+        (Reason.MANUALLY_UNCORDONED, Reason.WRITE_REFUSED),
+    ),
+    GateSpec("readable pods", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
+    GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
+    GateSpec("pod annotations", "none forbids an eviction", (Reason.DO_NOT_EVICT,)),
+)
+"""All of these are evaluated, so that no failure hides another."""
+PER_METHOD = (
+    GateSpec("mode", "it acts, and does not only observe", (Reason.OBSERVED,)),
+    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.AT_LIMIT)),
+    GateSpec(
+        PLACEMENT,
+        "every pod has a place",
+        (Reason.PODS_UNSCHEDULABLE, Reason.TYPES_UNKNOWN, Reason.POOL_LIMIT),
+    ),
+    GateSpec(
+        SAVING,
+        "it pays",
+        (
+            Reason.NEEDS_MACHINES,
+            Reason.PRICE_UNKNOWN,
+            Reason.NOT_CHEAPER,
+            Reason.SPOT_TO_SPOT,
+            Reason.NOT_WORTH_IT,
+        ),
+    ),
+    GateSpec(
+        "back-off",
+        "no recent attempt failed",
+        (Reason.VALIDATION_BACKOFF, Reason.REPLACEMENT_FAILED),
+    ),
+)
+"""Evaluated in order for an unprotected node that a method should disrupt."""
+
+_FREE_CAPACITY_REMEDY = "free room on other nodes, or lower the requests of its pods"
+REMEDIES: Mapping[Reason, str] = {
+    Reason.NO_MACHINE: "exactly one Machine must have the node's providerID",
+    Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
+    Reason.LABEL_MISSING: "add the label with kubectl label node",
+    Reason.PROVISIONER_MISSING: "create it again, or remove the node with kubectl delete node",
+    Reason.SHUTTING_DOWN: "wait until it is back; if it is, start its agent",
+    Reason.NOMINATED: "wait until that pod is scheduled",
+    Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
+    Reason.BUDGET_EXHAUSTED: f"raise the budget in {names.BUDGETS}; NotReady nodes use it up too",
+    Reason.AT_LIMIT: "raise that setting, or wait for the nodes that are going",
+    Reason.POOL_LIMIT: "relax that bound",
+    Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
+    Reason.PODS_UNSCHEDULABLE: "make room for these pods, or relax their constraints",
+    Reason.TYPES_UNKNOWN: "give instance types and prices with --prices",
+    Reason.PRICE_UNKNOWN: "give its price with --prices",
+    Reason.NEEDS_MACHINES: _FREE_CAPACITY_REMEDY,
+    Reason.NOT_CHEAPER: f"allow cheaper instance types, {_FREE_CAPACITY_REMEDY}",
+    Reason.SPOT_TO_SPOT: (
+        f"allow many instance types with unmoor.spotToSpot on, {_FREE_CAPACITY_REMEDY}"
+    ),
+    Reason.NOT_WORTH_IT: "relax that setting",
+}
+"""Remedies for verdicts whose message has none."""
+
+
+def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
+    """Convert a verdict to the result of the gate called ``name``."""
+    return GateCheck(
+        name=name,
+        result=GateResult.REFUSE if verdict.is_refusal else GateResult.PASS,
+        message=verdict.message.removeprefix(f"{verdict.method} is blocked: "),
+        reason=str(verdict.reason),
+        remedy=REMEDIES.get(verdict.reason, ""),
+        since=timing.get_start_time(ctx, node, verdict),
+        until=timing.get_end_time(ctx, node, verdict),
+        evidence=verdict.evidence,
+    )
+
+
+def evaluate_gates(
+    ctx: DisruptionContext,
+    node: Node,
+    specs: Sequence[GateSpec],
+    failures: Sequence[Verdict],
+    *,
+    stop_on_failure: bool,
+    is_reached: bool = True,
+) -> Iterator[GateCheck]:
+    """Yield each gate's failures, or its pass. ``stop_on_failure`` skips the later gates."""
+    for spec in specs:
+        matching = [verdict for verdict in failures if verdict.reason in spec.reasons]
+        if matching:
+            yield from (build_gate(ctx, node, spec.name, verdict) for verdict in matching)
+            is_reached = is_reached and not stop_on_failure
+        elif is_reached:
+            yield GateCheck(spec.name, GateResult.PASS, spec.pass_message)
+        else:
+            yield GateCheck(spec.name, GateResult.SKIP)
+
+
+def build_cluster_section(ctx: DisruptionContext) -> GateSection:
+    """Return the gates that block every method: a running command and circuit breakers."""
+    running = [
+        GateCheck(
+            "one at a time",
+            GateResult.REFUSE,
+            f"disruption {disruption.name} is {disruption.phase}, and comes first",
+            str(Reason.COMMAND_RUNNING),
+            f"wait; unmoor explain disruption/{disruption.name} says for what",
+            since=disruption.metadata.creation_timestamp,
+        )
+        for disruption in ctx.view.sorted(DISRUPTIONS)
+        if disruption.is_running
+    ] or [GateCheck("one at a time", GateResult.PASS, "no other removal is running")]
+    breakers = [
+        GateCheck(
+            "health",
+            GateResult.REFUSE,
+            message,
+            str(Reason.CIRCUIT_BREAKER_OPEN),
+            until=timing.parse_end_time(message),
+        )
+        for message in circuit_breakers.list_open_breakers(ctx.view, -inf, ctx.moment)
+        + circuit_breakers.check_apply_only(ctx.view)
+    ] or [
+        GateCheck("health", GateResult.PASS, "no hold for unready nodes, stranded pods or failures")
+    ]
+    return GateSection("The cluster", (*running, *breakers))
+
+
+def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: str) -> GateCheck:
+    """Return how many of a provisioner's nodes may be disrupted for a budget ``reason``."""
+    nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
+    now = ctx.moment.wall
+    description = (
+        budgets.get_allowed(provisioner, reason, nodes, now).message or "no budget applies now"
+    )
+    message = f"{description}; {pluralize(disrupting, 'node')} going or not ready"
+    until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
+    if until == now:
+        return GateCheck(reason, GateResult.PASS, message)
+    spent = Reason.BUDGET_EXHAUSTED
+    return GateCheck(reason, GateResult.REFUSE, message, str(spent), REMEDIES[spent], until=until)

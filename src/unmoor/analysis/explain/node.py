@@ -1,0 +1,300 @@
+"""Explains whether a node can be disrupted, by running each method as the controller does.
+
+Other nodes are not evaluated, and no multi-node search is run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain import eviction, gates, outage, placement
+from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.explain.schema import (
+    Explanation,
+    GateCheck,
+    GateResult,
+    GateSection,
+    UnschedulablePod,
+)
+from unmoor.analysis.v1_terms import format_cost
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.model import names, resources
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.kinds import PODS, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    Command,
+    Proposal,
+    accept_candidate,
+)
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_DETAILED_PODS = 3
+"""Number of unschedulable pods whose closest destinations are listed with the node."""
+MAX_PODS_FOR_DETAILS = 10_000
+"""In larger clusters, details are left to ``explain pod``: they need a second simulation."""
+_SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
+
+
+def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
+    """Explain a node. Outcomes: removable, waiting, stays, stays-alone, leaving, unmanaged."""
+    explanation = explain_in_context(FocusedContext(view, moment, [node]), node)
+    if (state := outage.get_outage_state(node)) is None:
+        return explanation
+    because = (*outage.explain_node_outage(view, moment, node), *explanation.because)
+    return replace(
+        explanation,
+        answer=f"Node {node.name} {state.description}. {explanation.answer}",
+        because=because,
+    )
+
+
+def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
+    """Explain a node, given a context that is focused on it."""
+    cluster, common = gates.build_cluster_section(ctx), _build_common_section(ctx, node)
+    explanation = Explanation(
+        object=f"node/{node.name}",
+        outcome="stays",
+        answer=f"Node {node.name} stays.",
+        because=common.failures,
+        facts=_summarize(ctx, node),
+        sections=(cluster, common),
+    )
+    candidate = ctx.candidate_cache.candidates.get(node.name)
+    if candidate is None:
+        return _explain_ineligible(ctx, node, explanation)
+    proposals = [
+        (method_spec, method_spec.propose(ctx)) for method_spec in methods_registry.METHODS
+    ]
+    sections = [
+        _build_method_section(ctx, candidate, method_spec, proposal)
+        for method_spec, proposal in proposals
+    ]
+    explanation = replace(explanation, sections=(cluster, common, *sections))
+    command = next(
+        (proposal.command for _, proposal in proposals if proposal.command is not None), None
+    )
+    if command is None:
+        return _explain_blocked(ctx, node, explanation, sections)
+    saving = command.saving_usd_per_h
+    answer = f"Node {node.name} can be {'replaced' if command.replacements else 'removed'}"
+    answer += f" by {command.method}" + (f", which saves {format_cost(saving)}" if saving else "")
+    answer += ", but has to wait." if cluster.failures else ". unmoor plan shows what goes first."
+    passed = next(section.gates for section in sections if section.method == command.method)
+    return replace(
+        explanation,
+        outcome="waiting" if cluster.failures else "removable",
+        answer=answer,
+        because=cluster.failures
+        or tuple(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
+        moves=placement.describe_moves(command.plan),
+    )
+
+
+def _evaluate_node(
+    ctx: DisruptionContext, node: Node, method: Method, should_disrupt: candidates.ShouldDisrupt
+) -> CandidateResult:
+    scan = candidates.scan_nodes(ctx.view, method, should_disrupt, ctx.moment, ctx.candidate_cache)
+    return next(result for result in scan.results if result.verdict.subject.name == node.name)
+
+
+def _always_disrupt(candidate: Candidate, _: Moment) -> Verdict:
+    return accept_candidate(candidate, Method.LIFECYCLE, Reason.PLANNED, "the node is asked about")
+
+
+def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
+    """Return the gates that apply to every method."""
+    failures = _evaluate_node(ctx, node, Method.LIFECYCLE, _always_disrupt).verdicts
+    pdb_summary = eviction.describe_allowed_evictions(
+        ctx.view, ctx.candidate_cache.get_counted_pods(node.name)
+    )
+    specs = [
+        spec._replace(pass_message=pdb_summary) if spec.name == gates.PDBS else spec
+        for spec in gates.PROTECTION
+    ]
+    is_eligible = node.name in ctx.candidate_cache.candidates
+    eligibility = gates.evaluate_gates(ctx, node, gates.ELIGIBILITY, failures, stop_on_failure=True)
+    protections = gates.evaluate_gates(
+        ctx, node, specs, failures, stop_on_failure=False, is_reached=is_eligible
+    )
+    return GateSection("The node, for every method", (*eligibility, *protections))
+
+
+def _explain_ineligible(
+    ctx: DisruptionContext, node: Node, explanation: Explanation
+) -> Explanation:
+    reasons = {gate.reason for gate in explanation.because}
+    if node.is_deleting:
+        drain = eviction.build_drain_section(ctx, node)
+        because = (*explanation.because, *drain.failures)
+        explanation = replace(explanation, because=because, sections=(*explanation.sections, drain))
+    if node.is_deleting or reasons & {Reason.BEING_DELETED, Reason.IN_DISRUPTION}:
+        suffix = f": see unmoor explain disruption/{node.disruption}" if node.disruption else "."
+        return replace(
+            explanation, outcome="leaving", answer=f"Node {node.name} is being removed{suffix}"
+        )
+    if reasons & {Reason.NOT_MANAGED, Reason.NO_MACHINE}:
+        answer = f"Node {node.name} stays: unmoor does not manage it."
+        return replace(explanation, outcome="unmanaged", answer=answer)
+    return explanation
+
+
+def _build_method_section(
+    ctx: DisruptionContext,
+    candidate: Candidate,
+    method_spec: methods_registry.MethodSpec,
+    proposal: Proposal,
+) -> GateSection:
+    checks = tuple(_method_gates(ctx, candidate, method_spec, proposal))
+    return GateSection(f"Method: {method_spec.method}", checks, str(method_spec.method))
+
+
+def _method_gates(
+    ctx: DisruptionContext,
+    candidate: Candidate,
+    method_spec: methods_registry.MethodSpec,
+    proposal: Proposal,
+) -> Iterator[GateCheck]:
+    node, trigger = candidate.node, method_spec.should_disrupt(candidate, ctx.moment)
+    yield gates.build_gate(ctx, node, gates.TRIGGER, trigger)
+    if trigger.is_refusal:
+        return
+    failures = [
+        verdict
+        for verdict in proposal.verdicts
+        if verdict.subject == object_ref(node) and verdict.is_refusal
+    ]
+    known_reasons = {
+        reason for spec in (*gates.PROTECTION, *gates.PER_METHOD) for reason in spec.reasons
+    }
+    unlisted = [verdict for verdict in failures if verdict.reason not in known_reasons]
+    yield from (gates.build_gate(ctx, node, "safeguard", verdict) for verdict in unlisted)
+    is_reached = (
+        not unlisted
+        and _evaluate_node(ctx, node, method_spec.method, method_spec.should_disrupt).candidate
+        is not None
+    )
+    budget = gates.build_budget_gate(
+        ctx, candidate.provisioner, method_spec.budget_reason(candidate)
+    )
+    pass_messages = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(proposal.command)
+    specs = [
+        spec._replace(pass_message=pass_messages.get(spec.name, spec.pass_message))
+        for spec in gates.PER_METHOD
+        if method_spec.is_cost_driven or spec.name != gates.SAVING
+    ]
+    for gate in gates.evaluate_gates(
+        ctx, node, specs, failures, stop_on_failure=True, is_reached=is_reached
+    ):
+        if gate.name == gates.SAVING and gate.result is GateResult.REFUSE and ctx.simulation:
+            needed = _describe_plan(ctx.simulation.simulate_removal([node.name]).plan)
+            price = format_cost(NodePricer(ctx.view).get_price(node))
+            yield replace(gate, message=f"{gate.message}. Without it: {needed}. This node: {price}")
+        else:
+            yield gate
+
+
+def _get_pass_messages(command: Command | None) -> dict[str, str]:
+    if command is None:
+        return {}
+    return {
+        gates.PLACEMENT: _describe_plan(command.plan),
+        gates.SAVING: format_cost(command.saving_usd_per_h),
+    }
+
+
+def _describe_plan(plan: SchedulingResult) -> str:
+    existing = len(plan.placements) - sum(len(machine.pods) for machine in plan.machines)
+    parts = [f"{pluralize(existing, 'pod')} would move to existing nodes"] if existing else []
+    parts += [
+        f"{pluralize(len(machine.pods), 'pod')} would need {placement.describe_machine(machine)}"
+        for machine in plan.machines
+    ]
+    return join_limited(parts) or "no pod needs a new place"
+
+
+def _explain_blocked(
+    ctx: DisruptionContext, node: Node, explanation: Explanation, sections: Sequence[GateSection]
+) -> Explanation:
+    triggered = [section for section in sections if section.gates[0].result is GateResult.PASS]
+    method_failures = [
+        replace(gate, name=section.method)
+        for section in triggered or sections
+        for gate in section.failures
+    ]
+    if not triggered:
+        answer = f"Node {node.name} stays: no method has a reason to remove it now."
+        return replace(explanation, answer=answer, because=(*method_failures, *explanation.because))
+    failed_gates = {gate.name for section in triggered for gate in section.failures}
+    blockers = join_limited(sorted(failed_gates | {gate.name for gate in explanation.because}))
+    answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
+    explanation = replace(
+        explanation, answer=answer, because=(*explanation.because, *method_failures)
+    )
+    multi_node_methods = {
+        str(method_spec.method)
+        for method_spec in methods_registry.METHODS
+        if method_spec.is_cost_driven
+    }
+    if any(
+        section.method in multi_node_methods
+        and gate.name == gates.PLACEMENT
+        and gate.result is not GateResult.SKIP
+        for section in triggered
+        for gate in section.gates
+    ):
+        answer = (
+            f"Node {node.name} stays, unless it can go together with other nodes "
+            "(unmoor plan searches for that)."
+        )
+        explanation = replace(explanation, outcome="stays-alone", answer=answer)
+    if not failed_gates & _SIMULATED_GATES or ctx.simulation is None:
+        return explanation
+    plan = ctx.simulation.simulate_removal([node.name]).plan
+    max_detailed = MAX_DETAILED_PODS if len(ctx.view.all(PODS)) <= MAX_PODS_FOR_DETAILS else 0
+    detailed = (
+        placement.explain_unschedulable(plan, key)
+        for key in islice(plan.unschedulable, max_detailed)
+    )
+    others = (
+        UnschedulablePod("/".join(key)) for key in islice(plan.unschedulable, max_detailed, None)
+    )
+    return replace(explanation, moves=placement.describe_moves(plan), unplaced=(*detailed, *others))
+
+
+def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
+    labels = map(node.metadata.labels.get, (names.INSTANCE_TYPE, names.CAPACITY_TYPE, names.ZONE))
+    node_pods = [pod for pod in ctx.view.pods_on(node.name) if not pod.is_terminal]
+    used = resources.total(usage.used for usage in map(PodUsageCache().for_pod, node_pods))
+    try:
+        allocatable = resources.parse_resources(node.status.allocatable)
+    except QuantityError:
+        allocatable = {}
+    return {
+        "instance": join_limited(filter(None, labels)) or "unknown",
+        "owner": f"provisioner {node.provisioner_name}" if node.provisioner_name else "none",
+        "state": ("Ready" if node.is_ready else "NotReady") + ", cordoned" * node.is_cordoned,
+        "cost": format_cost(NodePricer(ctx.view).get_price(node)),
+        "pods": (
+            f"{len(node_pods)}, of which {len(ctx.candidate_cache.get_counted_pods(node.name))} "
+            "would have to leave"
+        ),
+        "requested": join_limited(
+            f"{name} {resources.humanize(name, used.get(name, 0))} of "
+            f"{resources.humanize(name, allocatable.get(name, 0))}"
+            for name in (resources.CPU, resources.MEMORY)
+        ),
+    }

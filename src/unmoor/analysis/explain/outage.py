@@ -1,0 +1,125 @@
+"""Explains a node that is shutting down, NotReady, or tainted out-of-service.
+
+It never claims that a machine is off: only ``unmoor rescue`` and the controller query the cloud.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain.schema import GateCheck, GateResult
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown import out_of_service_taint
+from unmoor.policy.shutdown.non_graceful import (
+    LostNodeStatus,
+    describe_next_steps,
+    format_rescue_command,
+    get_lost_node_status,
+)
+from unmoor.policy.shutdown.status import is_announced_by_kubelet
+
+
+class OutageState(NamedTuple):
+    """``description`` follows the node name. ``remedy`` is a format string."""
+
+    outcome: str
+    description: str
+    remedy: str = ""
+
+
+SHUTTING_DOWN = OutageState("shutting-down", "is shutting down")
+NOT_READY = OutageState(
+    "not-ready",
+    "is not Ready, but its kubelet is not known to be silent",
+    "see `kubectl describe node {node}`; do not taint a running machine out-of-service",
+)
+LOST = OutageState(
+    "lost",
+    "is not Ready, and its kubelet is silent",
+    "bring the machine back, or power it off and run `{rescue}`",
+)
+OUT_OF_SERVICE = OutageState(
+    "out-of-service",
+    "is tainted out-of-service",
+    "once its pods have moved and it is Ready, run `unmoor rescue node/{node} --remove-taint`",
+)
+READY_BUT_TAINTED = OutageState(
+    "ready-but-out-of-service",
+    "is Ready, but still tainted out-of-service",
+    "run `unmoor rescue node/{node} --remove-taint`",
+)
+
+
+def get_outage_state(node: Node) -> OutageState | None:
+    """Return the node's state with the remedy filled in, or None if it is in service."""
+    ready = find_condition(node.status.conditions, "Ready")
+    if out_of_service_taint.get_out_of_service_taints(node):
+        state = READY_BUT_TAINTED if node.is_ready else OUT_OF_SERVICE
+        if out_of_service_taint.get_controller_taint(node):
+            remedy = "the controller removes its taint once the node is back and its pods are gone"
+            return state._replace(remedy=remedy)
+    elif ready is not None and ready.status == "Unknown":
+        state = LOST
+    elif node.has_shutdown_taint or is_announced_by_kubelet(node):
+        state = SHUTTING_DOWN
+    elif node.is_ready:
+        return None
+    else:
+        state = NOT_READY
+    return state._replace(
+        remedy=state.remedy.format(node=node.name, rescue=format_rescue_command(node))
+    )
+
+
+def get_drain_notes(node: Node | None) -> tuple[str, ...]:
+    """Return a note for the drain of a lost node, and nothing for other nodes."""
+    state = get_outage_state(node) if node else None
+    if state is None or state.outcome != LOST.outcome:
+        return ()
+    return (f"the node {state.description}, so evicted pods stay Terminating: {state.remedy}",)
+
+
+def explain_node_outage(view: View, moment: Moment, node: Node) -> tuple[GateCheck, ...]:
+    """Return the state and what happens next to pods and volumes, or () if in service."""
+    state = get_outage_state(node)
+    return _build_gates(node, state, get_lost_node_status(view, node, moment)) if state else ()
+
+
+def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tuple[GateCheck, ...]:
+    """Return the same for one pod, or () unless it is stuck on a node that is down."""
+    state, name = get_outage_state(node), "/".join(pod.key)
+    if state is None or state.outcome not in {LOST.outcome, OUT_OF_SERVICE.outcome}:
+        return ()
+    if pod.is_terminal or pod.is_of_its_node:
+        return ()
+    status = get_lost_node_status(view, node, moment)
+    pods = tuple(stuck_pod for stuck_pod in status.pods if stuck_pod.name == name)
+    volumes = tuple(volume for volume in status.volumes if name in volume.pods)
+    return _build_gates(node, state, replace(status, pods=pods, volumes=volumes))
+
+
+def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tuple[GateCheck, ...]:
+    since, message = None, f"node {node.name} {state.description}"
+    if taints := out_of_service_taint.get_out_of_service_taints(node):
+        since, message = taints[0].time_added, f"{message} ({', '.join(status.effects)})"
+        if (record := out_of_service_taint.read_taint_record(node)) and record.at == since:
+            author = "the controller" if record.by == "controller" else "`unmoor rescue`"
+            message += f", set by {author}: {record.proof}"
+    elif not node.is_ready and (ready := find_condition(node.status.conditions, "Ready")):
+        since = ready.last_transition_time
+    first = GateCheck("state", GateResult.INFO, message, remedy=state.remedy, since=since)
+    if state.outcome in {SHUTTING_DOWN.outcome, NOT_READY.outcome}:
+        return (first,)  # a running kubelet stops its pods and unmounts their volumes
+    next_steps = list(describe_next_steps(status))
+    if not status.effects and any(pod.deleted_at for pod in status.pods):
+        next_steps.append(
+            "a deleted pod is not gone: it stays Terminating and keeps its volumes, "
+            "so waiting does not free it"
+        )
+    return (first, *(GateCheck("next", GateResult.INFO, step) for step in next_steps))

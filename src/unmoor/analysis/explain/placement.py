@@ -1,0 +1,61 @@
+"""Describes planned pod moves, and the closest destinations of unschedulable pods."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from unmoor.analysis.explain.schema import RejectedDestination, UnmetConstraint, UnschedulablePod
+from unmoor.engine.reasons import FilterFailures, rank_failures, rank_limit_failures
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.model.core.meta import Key
+from unmoor.model.formatting import format_usd_per_h
+
+MAX_DESTINATIONS = 3
+"""Number of nodes, and of provisioners, shown per pod."""
+
+
+def describe_machine(machine: NewMachine) -> str:
+    """Describe a planned machine by its cheapest instance type."""
+    price = format_usd_per_h(machine.price_usd_per_h)
+    return f"a new {machine.instance_types[0]} ({price}) of provisioner {machine.provisioner}"
+
+
+def describe_moves(plan: SchedulingResult) -> dict[str, str]:
+    """Map ``namespace/name`` of each placed pod to a description of its destination."""
+    new_machines = {machine.name: describe_machine(machine) for machine in plan.machines}
+    return {"/".join(key): new_machines.get(to, to) for key, to in sorted(plan.placements.items())}
+
+
+def explain_unschedulable(plan: SchedulingResult, key: Key) -> UnschedulablePod:
+    """Return the closest destinations of an unschedulable pod, with the other pods placed."""
+    from unmoor.engine.binpacking.scheduler import LazyFailures  # noqa: PLC0415 - imports numpy
+
+    assert isinstance(plan.unschedulable, LazyFailures), (
+        "plans of the controller come from the fast engine"
+    )
+    nodes, offers = plan.unschedulable.destinations(key)
+    closest = sorted(
+        nodes, key=lambda failures: (rank_failures(failures), rank_limit_failures(failures))
+    )
+    destinations = (
+        *(_build_destination("node", failures) for failures in closest[:MAX_DESTINATIONS]),
+        *(
+            _build_destination("a new node of provisioner", failures)
+            for failures in offers[:MAX_DESTINATIONS]
+        ),
+    )
+    failure_counts = Counter(
+        name
+        for failures in nodes
+        for name in sorted({str(failure.constraint) for failure in failures})
+    )
+    return UnschedulablePod("/".join(key), destinations, dict(failure_counts.most_common()))
+
+
+def _build_destination(kind: str, failures: FilterFailures) -> RejectedDestination:
+    where = failures[0].destination
+    missing = (
+        UnmetConstraint(str(failure.constraint), failure.subject, str(failure), failure.shortfall)
+        for failure in failures
+    )
+    return RejectedDestination(f"{kind} {where}" if where else "any node", tuple(missing))

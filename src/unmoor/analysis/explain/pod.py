@@ -1,0 +1,153 @@
+"""Explains whether a pod blocks its node and where it would move, or why it is pending."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain import eviction, gates, outage, placement
+from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.explain.node import explain_in_context
+from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.lifecycle.provisioning.controller import Memory, schedule_pods
+from unmoor.model import resources
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import join_limited
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.verdict import Reason
+
+_SUMMARIES = {
+    "movable": "can be evicted, and does not keep its node",
+    "blocking": "keeps its node from being removed",
+    "ignored": "does not keep its node, and would not be moved",
+    "placeable": "is pending, and there is a place for it",
+    "unplaceable": "is pending, and fits nowhere",
+    "not-provisioned": "has no node, and none is launched for it",
+    "stuck": "is held on a node that is down",
+    "orphaned": "is bound to a node that is not in the input",
+}
+
+
+def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
+    """Explain a pod, bound or pending. docs/explain.md lists the outcomes."""
+    if not pod.node_name:
+        return _explain_pending(view, moment, pod)
+    node = view.node(pod.node_name)
+    if node is None:
+        return _build_explanation(
+            pod, "orphaned", [GateCheck("node", GateResult.REFUSE, pod.node_name)]
+        )
+    if outage_gates := outage.explain_pod_outage(view, moment, node, pod):
+        return replace(_build_explanation(pod, "stuck", []), because=outage_gates, sections=())
+    ctx = FocusedContext(view, moment, [node])
+    node_summary = explain_in_context(ctx, node).answer
+    drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
+    checks = [
+        GateCheck("kind", GateResult.INFO, drain_class.description),
+        _build_annotation_gate(ctx, node, pod, drain_class),
+    ]
+    plan = SchedulingResult()
+    if drain_class.may_block:
+        checks.append(eviction.build_pdb_gate(view, pod))
+        if pod in pending_pods.list_displaced_pods(view, moment):
+            plan = _simulate_provisioning(view, moment)
+        elif ctx.simulation is not None:
+            plan = ctx.simulation.simulate_removal([node.name]).plan
+        if pod.is_unmanaged:
+            message = "it has no controller: once evicted, it is not created again"
+            checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
+        checks += _placement_gates(plan, pod)
+    outcome = "movable" if drain_class.is_evicted else "ignored"
+    if any(gate.result is GateResult.REFUSE for gate in checks):
+        outcome = "blocking"
+    explanation = _build_explanation(pod, outcome, checks, plan)
+    return replace(explanation, facts=explanation.facts | {"node": node_summary})
+
+
+def _build_annotation_gate(
+    ctx: DisruptionContext, node: Node, pod: Pod, drain_class: pods.PodDrainClass
+) -> GateCheck:
+    candidate, name = ctx.candidate_cache.candidates.get(node.name), "pod annotations"
+    if candidate is None:
+        return GateCheck(name, GateResult.SKIP)
+    blocking = [pod] if drain_class.may_block else []
+    for protected in do_not_disrupt.find_protected_pods(ctx.view, candidate, blocking, ctx.moment):
+        if protected.pod.key == pod.key:
+            message = f'it carries the annotation "{protected.annotation}"'
+            reason = str(Reason.DO_NOT_EVICT)
+            return GateCheck(
+                name, GateResult.REFUSE, message, reason, protected.remedy, until=protected.until
+            )
+    return GateCheck(name, GateResult.PASS, "none forbids its eviction")
+
+
+def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:
+    types, pending = (
+        tuple(offerings.get_types_by_name(view).values()),
+        pending_pods.get_pending_pods(view, moment),
+    )
+    return schedule_pods(view, pending, types, Memory(), moment)[1]
+
+
+def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
+    name, since = "needs a node", pod.metadata.creation_timestamp
+    if message := pending_pods.check_provisionable(view, pod):
+        gate = GateCheck(name, GateResult.REFUSE, message, str(Reason.NOT_PROVISIONABLE))
+        return _build_explanation(pod, "not-provisioned", [gate])
+    plan = _simulate_provisioning(view, moment)
+    first = GateCheck(name, GateResult.PASS, "the scheduler has found no place for it", since=since)
+    outcome = "unplaceable" if pod.key not in plan.placements else "placeable"
+    return _build_explanation(pod, outcome, [first, *_placement_gates(plan, pod)], plan)
+
+
+def _placement_gates(plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:
+    if to := placement.describe_moves(plan).get("/".join(pod.key)):
+        yield GateCheck(gates.PLACEMENT, GateResult.PASS, f"it would go to {to}")
+        for preference in plan.relaxed.get(pod.key, ()):
+            yield GateCheck("preference", GateResult.INFO, f"given up: {preference}")
+    elif pod.key in set(plan.unschedulable):
+        yield GateCheck(
+            gates.PLACEMENT,
+            GateResult.REFUSE,
+            f"no {'other ' if pod.node_name else ''}node would take it, existing or new",
+            str(Reason.PODS_UNSCHEDULABLE),
+            "provide what one of its closest destinations lacks, or relax that constraint",
+        )
+
+
+def _build_explanation(
+    pod: Pod, outcome: str, checks: list[GateCheck], plan: SchedulingResult = SchedulingResult()
+) -> Explanation:
+    name, owner = "/".join(pod.key), pod.metadata.controller
+    section = GateSection("The pod", tuple(checks))
+    used = sorted(PodUsageCache().for_pod(pod).used.items())
+    requests = (
+        f"{key} {resources.humanize(key, amount)}" for key, amount in used if key != resources.PODS
+    )
+    return Explanation(
+        object=f"pod/{name}",
+        outcome=outcome,
+        answer=f"Pod {name} {_SUMMARIES[outcome]}.",
+        because=section.failures
+        or tuple(gate for gate in checks if gate.name == gates.PLACEMENT)
+        or section.gates[:1],
+        facts={
+            "owner": f"{owner.kind} {owner.name}" if owner else "none",
+            "requests": join_limited(requests) or "none",
+            "grace": f"{format_duration(pod.grace_s)}",
+        },
+        sections=(section,),
+        unplaced=(placement.explain_unschedulable(plan, pod.key),)
+        if pod.key in set(plan.unschedulable)
+        else (),
+    )

@@ -1,0 +1,185 @@
+"""Explains a provisioner: launch gates, disruption budgets, and verdicts for its nodes.
+
+Removals are not simulated; ``explain node`` and ``plan`` do that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain import gates, timing
+from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.analysis.v1_terms import format_cost
+from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.reasons import rank_limit_failures
+from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.model import names, resources
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import MAX_TIME, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pause
+from unmoor.policy.disruption import annotation_errors, budgets, candidates
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Reason
+
+
+def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) -> Explanation:
+    """Explain a provisioner. The outcome is active, or restricted if any gate fails."""
+    nodes = [node for node in view.sorted(NODES) if node.provisioner_name == provisioner.name]
+    ctx = FocusedContext(view, moment, nodes)
+    launching = GateSection("Launching nodes", tuple(_launch_gates(ctx, provisioner)))
+    sections = (
+        gates.build_cluster_section(ctx),
+        launching,
+        GateSection("Removing nodes", (*_disruption_gates(ctx, provisioner),)),
+    )
+    method_sections = [
+        _build_method_section(ctx, nodes, method_spec) for method_spec in methods_registry.METHODS
+    ]
+    eligible = join_limited(
+        f"{gate.evidence['nodes']} for {section.method}"
+        for section in method_sections
+        for gate in section.gates
+        if gate.result is GateResult.PASS
+    )
+    because = tuple(gate for section in sections for gate in section.failures)
+    answer = (
+        f"Provisioner {provisioner.name} has {pluralize(len(nodes), 'node')} and "
+        f"{'cannot' if launching.failures else 'can'} launch more. Candidates for removal: "
+    )
+    answer += f"{eligible}; unmoor plan shows which of them can go." if eligible else "none."
+    return Explanation(
+        object=f"provisioner/{provisioner.name}",
+        outcome="restricted" if because else "active",
+        answer=answer,
+        because=because,
+        facts={
+            "cost": format_cost(NodePricer(view).get_total_price(nodes)),
+            "weight": str(provisioner.weight),
+            "requirements": join_limited(map(str, provisioner.requirements)) or "none",
+            "taints": join_limited(map(str, provisioner.spec.taints)) or "none",
+        },
+        sections=(*sections, *method_sections),
+    )
+
+
+def build_limits_gate(template: MachineTemplate) -> GateCheck:
+    """Return whether the limits allow a machine of any permitted instance type."""
+    remaining = RemainingLimits(
+        provisioner=template.provisioner, amounts=template.remaining, limits=template.limits
+    )
+    used = join_limited(
+        f"{name} {resources.humanize(name, limit - template.remaining[name])} of "
+        f"{resources.humanize(name, limit)}"
+        for name, limit in sorted(template.limits.items())
+    )
+    if min(
+        (remaining.check(instance_type.capacity) for instance_type in template.types),
+        key=rank_limit_failures,
+        default=(),
+    ):
+        message = f"its limits leave no room for any allowed instance type: {used} in use"
+        return GateCheck("limits", GateResult.REFUSE, message, remedy="raise spec.limits.resources")
+    return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
+
+
+def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[GateCheck]:
+    if errors := validate(provisioner):
+        reason = str(Reason.PROVISIONER_INVALID)
+        yield from (
+            GateCheck("configuration", GateResult.REFUSE, str(error), reason) for error in errors
+        )
+        return
+    yield GateCheck("configuration", GateResult.PASS, "it is valid")
+    templates = ctx.simulation.state.templates if ctx.simulation else ()
+    template = next(
+        (template for template in templates if template.provisioner == provisioner.name), None
+    )
+    if template is None:
+        message = (
+            "it is being deleted" if provisioner.is_deleting else "no instance types are known"
+        )
+        yield GateCheck(
+            "in service", GateResult.REFUSE, message, since=provisioner.metadata.deletion_timestamp
+        )
+        return
+    yield GateCheck(
+        "instance types",
+        GateResult.REFUSE if template.problem else GateResult.PASS,
+        template.problem or f"{pluralize(len(template.types), 'type')} allowed and available",
+        until=timing.parse_end_time(template.problem),
+    )
+    if hold := template.hold:
+        result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
+        yield GateCheck("hold", result, hold.message, until=timing.parse_end_time(hold.message))
+    yield build_limits_gate(template)
+
+
+def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[GateCheck]:
+    yield from (
+        GateCheck("annotation", GateResult.INFO, str(error))
+        for error in annotation_errors.validate_annotations(provisioner)
+    )
+    pauses = {
+        f"remove the annotation {names.PAUSED}": pause.get_provisioner_pause(
+            provisioner, ctx.moment
+        ),
+        "remove the setting unmoor.paused": pause.get_cluster_pause(ctx.view, ctx.moment),
+    }
+    yield from [
+        GateCheck(
+            "pause", GateResult.REFUSE, str(active), str(Reason.PAUSED), remedy, until=active.until
+        )
+        for remedy, active in pauses.items()
+        if active is not None
+    ] or [GateCheck("pause", GateResult.PASS, "it is not paused")]
+    observed = (
+        observe_mode.get_observe_reason(ctx.view, method_spec.method, provisioner)
+        for method_spec in methods_registry.METHODS
+    )
+    for message in dict.fromkeys(filter(None, observed)):
+        reason = Reason.OBSERVED
+        yield GateCheck("mode", GateResult.REFUSE, message, str(reason), gates.REMEDIES[reason])
+    for budget_reason in budgets.REASONS:
+        yield replace(
+            gates.build_budget_gate(ctx, provisioner, budget_reason), name=f"budget {budget_reason}"
+        )
+
+
+def _build_method_section(
+    ctx: DisruptionContext, nodes: Sequence[Node], method_spec: methods_registry.MethodSpec
+) -> GateSection:
+    """Return one gate per reason, represented by the node for which it expires first."""
+    nodes_by_name = {node.name: node for node in nodes}
+    groups: dict[Reason, dict[str, GateCheck]] = {}
+    for result in candidates.scan_nodes(
+        ctx.view, method_spec.method, method_spec.should_disrupt, ctx.moment, ctx.candidate_cache
+    ).results:
+        for verdict in result.verdicts:
+            if (node := nodes_by_name.get(verdict.subject.name)) is not None:
+                gate = gates.build_gate(ctx, node, "", verdict)
+                groups.setdefault(verdict.reason, {}).setdefault(node.name, gate)
+    checks = []
+    for group in sorted(groups.values(), key=len, reverse=True):
+        order = tuple(
+            name for _, name in sorted((g.until or MAX_TIME, n) for n, g in group.items())
+        )
+        first = group[order[0]]
+        checks.append(
+            replace(
+                first,
+                name=f"{len(order):,} of {pluralize(len(nodes), 'node')}",
+                message=first.message
+                + (f" ({format_names(order)})" if len(order) < len(nodes) else ""),
+                evidence={"nodes": len(order), "names": ",".join(order)},
+            )
+        )
+    return GateSection(f"Method: {method_spec.method}", tuple(checks), str(method_spec.method))

@@ -1,0 +1,87 @@
+"""The output schema of ``unmoor explain -o json``."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from enum import StrEnum
+
+from unmoor.analysis.plan.schema import ReportStruct
+
+
+class GateResult(StrEnum):
+    """The result of a gate. ``skip``: not evaluated, because an earlier gate failed."""
+
+    PASS = "pass"  # noqa: S105 - no password
+    REFUSE = "refuse"
+    SKIP = "skip"
+    INFO = "info"
+
+
+class GateCheck(ReportStruct):
+    """One check. ``reason`` and ``evidence`` come from the controller's verdict.
+
+    ``since`` is None if the cluster does not record it. ``until`` is when a failure expires.
+    ``remedy`` is set unless the message includes one.
+    """
+
+    name: str
+    result: GateResult
+    message: str = ""
+    reason: str = ""
+    remedy: str = ""
+    since: datetime | None = None
+    until: datetime | None = None
+    evidence: dict[str, str | int | float | bool] = {}
+
+
+class GateSection(ReportStruct):
+    """Gates in evaluation order. ``method`` is "" if they apply to all methods."""
+
+    title: str
+    gates: tuple[GateCheck, ...]
+    method: str = ""
+
+    @property
+    def failures(self) -> tuple[GateCheck, ...]:
+        """The gates that failed."""
+        return tuple(gate for gate in self.gates if gate.result is GateResult.REFUSE)
+
+
+class UnmetConstraint(ReportStruct):
+    """One unmet constraint. ``short`` is in millicores, bytes or a count, else 0."""
+
+    constraint: str
+    subject: str
+    message: str
+    short: int
+
+
+class RejectedDestination(ReportStruct):
+    """An existing or new node on which a pod does not fit."""
+
+    destination: str
+    missing: tuple[UnmetConstraint, ...]
+
+
+class UnschedulablePod(ReportStruct):
+    """A pod that fits nowhere. ``nodes_refusing`` counts the failing nodes per constraint."""
+
+    pod: str
+    destinations: tuple[RejectedDestination, ...] = ()
+    nodes_refusing: dict[str, int] = {}
+
+
+class Explanation(ReportStruct):
+    """A one-word outcome, a summary sentence, the deciding gates, and the details.
+
+    ``moves`` maps ``namespace/name`` of each pod to its expected destination.
+    """
+
+    object: str
+    outcome: str
+    answer: str
+    because: tuple[GateCheck, ...] = ()
+    facts: dict[str, str] = {}
+    sections: tuple[GateSection, ...] = ()
+    moves: dict[str, str] = {}
+    unplaced: tuple[UnschedulablePod, ...] = ()

@@ -1,0 +1,123 @@
+"""Explains how a node's shutdown affects its pods, or its state if it is already down.
+
+The configuration is never guessed: the kubelet's own is not in the API objects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from unmoor.analysis import shutdown_preview
+from unmoor.analysis.explain import outage
+from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult
+from unmoor.analysis.shutdown_preview import ShutdownOverrides, ShutdownPreview
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown.schedule import ShutdownSchedule
+
+_UNKNOWN = GateCheck(
+    "configuration",
+    GateResult.REFUSE,
+    f"no agent has written the annotation {names.SHUTDOWN_CONFIG}, and the kubelet's own settings "
+    "are not in the Node. By default the kubelet does not delay a shutdown",
+    remedy="give its KubeletConfiguration with --config FILE, try periods with "
+    "--shutdown-grace-period, or run `unmoor agent` on the node",
+)
+_INACTIVE = GateCheck(
+    "configuration",
+    GateResult.REFUSE,
+    "no period is set, or the feature gate GracefulNodeShutdown is off",
+    remedy="set shutdownGracePeriod or shutdownGracePeriodByPodPriority, with the gate on",
+)
+
+
+class ShutdownExplanation(Explanation, frozen=True):
+    """``schedule``: None when no phases are known, or the node is down already."""
+
+    schedule: ShutdownSchedule | None = None
+
+
+def explain_shutdown(
+    view: View, moment: Moment, node: Node, overrides: ShutdownOverrides = ShutdownOverrides()
+) -> ShutdownExplanation:
+    """Explain a node's shutdown. docs/explain.md lists the outcomes."""
+    explanation = _explain_graceful(view, node, overrides)
+    if (state := outage.get_outage_state(node)) is None:
+        return explanation
+    answer, because = (
+        f"Node {node.name} {state.description}.",
+        outage.explain_node_outage(view, moment, node),
+    )
+    if state.outcome in {outage.LOST.outcome, outage.OUT_OF_SERVICE.outcome}:
+        return ShutdownExplanation(explanation.object, state.outcome, answer, because)
+    return replace(
+        explanation, outcome=state.outcome, answer=answer, because=(*because, *explanation.because)
+    )
+
+
+def _explain_graceful(view: View, node: Node, overrides: ShutdownOverrides) -> ShutdownExplanation:
+    subject, node_preview = (
+        f"node/{node.name}",
+        shutdown_preview.preview_shutdown(view, node, overrides),
+    )
+    if node_preview is None:
+        answer = f"The shutdown configuration of node {node.name} is not known."
+        return ShutdownExplanation(subject, "unknown", answer, (_UNKNOWN,))
+    plan, problems = node_preview.schedule, tuple(_find_problems(view, node, node_preview))
+    facts = {"configured by": "the command line" if overrides.config else names.SHUTDOWN_CONFIG}
+    if node_preview.error or not plan.phases:
+        answer = f"A shutdown of node {node.name} is not delayed: its pods go down with it."
+        return ShutdownExplanation(subject, "inactive", answer, problems or (_INACTIVE,), facts)
+    facts["limit"] = shutdown_preview.describe_limit(plan)
+    if node_preview.skipped_pods:
+        facts["not stopped"] = (
+            f"{join_limited(node_preview.skipped_pods)} (static, or the agent's own)"
+        )
+    cut_off = sum(bool(shutdown_preview.describe_shortfall(pod)) for pod in plan.pods)
+    answer = (
+        f"A shutdown of node {node.name} stops {pluralize(len(plan.pods), 'pod')} in up to "
+        f"{plan.total_s}s; {f'{cut_off} may be' if cut_off else 'none is'} cut off."
+    )
+    if any(shutdown_preview.find_early_csi_plugins(view, node, plan)):
+        answer += " A CSI node plugin stops too early."
+    outcome = "at-risk" if problems else "graceful"
+    return ShutdownExplanation(subject, outcome, answer, problems, facts, schedule=plan)
+
+
+def _find_problems(view: View, node: Node, node_preview: ShutdownPreview) -> Iterator[GateCheck]:
+    plan = node_preview.schedule
+    if plan.exceeds_limit:
+        yield GateCheck(
+            "limit",
+            GateResult.REFUSE,
+            shutdown_preview.describe_limit(plan),
+            remedy=shutdown_preview.RAISE_LIMIT_REMEDY,
+        )
+    if node_preview.error:
+        remedy = "run `unmoor agent --check-config` on the node"
+        yield GateCheck("agent", GateResult.REFUSE, node_preview.error, remedy=remedy)
+        return
+    for number, phase in enumerate(plan.phases, start=1):
+        if grace_periods := [pod.own_grace_s or 0 for pod in phase.pods if pod.is_shortened]:
+            message = (
+                f"its {phase.period_s}s are too short for {pluralize(len(grace_periods), 'pod')} "
+                f"with a terminationGracePeriodSeconds of up to {max(grace_periods)}"
+            )
+            yield GateCheck(
+                f"phase {number}",
+                GateResult.REFUSE,
+                message,
+                remedy=shutdown_preview.MORE_TIME_REMEDY,
+            )
+    for plugin, detail in shutdown_preview.find_early_csi_plugins(view, node, plan):
+        yield GateCheck(
+            "/".join(plugin.key),
+            GateResult.REFUSE,
+            detail,
+            remedy=shutdown_preview.LATER_PHASE_REMEDY,
+        )

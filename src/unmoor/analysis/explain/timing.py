@@ -1,0 +1,122 @@
+"""Start and expiry times of verdicts.
+
+A time that the cluster does not record, such as the age of an annotation, is None.
+"""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from datetime import datetime
+
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY
+from unmoor.model.kinds import PDBS
+from unmoor.model.moment import add_seconds
+from unmoor.policy import pause
+from unmoor.policy.disruption import budget_accounting, budgets, cost, do_not_disrupt
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Reason, Verdict
+
+_END = re.compile(r"(?:until|again at) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)")
+_POST_COMMAND_REASONS = frozenset(
+    {
+        Reason.MANUALLY_UNCORDONED,
+        Reason.WRITE_REFUSED,
+        Reason.REPLACEMENT_FAILED,
+        Reason.VALIDATION_BACKOFF,
+        Reason.NOT_WORTH_IT,
+        Reason.REPLACEMENT_DRIFTED,
+    }
+)
+
+
+def parse_end_time(message: str) -> datetime | None:
+    """Return the last end time in a message. Times in quoted messages come earlier."""
+    with suppress(IndexError, ValueError):
+        return datetime.fromisoformat(_END.findall(message)[-1])
+    return None
+
+
+def get_exhausted_since(pdb: PodDisruptionBudget | None) -> datetime | None:
+    """Return since when a PDB has allowed no disruptions, if its status records that."""
+    condition = find_condition(pdb.status.conditions, "DisruptionAllowed") if pdb else None
+    return None if condition is None or condition.is_true else condition.last_transition_time
+
+
+def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> datetime | None:
+    """Return when the state that the verdict reports began."""
+    view, candidate = ctx.view, ctx.candidate_cache.candidates.get(node.name)
+    if verdict.reason in _POST_COMMAND_REASONS:
+        commands = filter(None, map(view.disruption, re.findall(r"[\w.-]+", verdict.message)))
+        return next((command.status.finished_at for command in commands), None)
+    if verdict.reason is Reason.PDB_BLOCKED:
+        namespace, _, name = str(verdict.evidence["budget"]).partition("/")
+        return get_exhausted_since(view.get(PDBS, name, namespace))
+    command = view.disruption(node.disruption)
+    times = {
+        Reason.BEING_DELETED: node.metadata.deletion_timestamp,
+        Reason.NOT_INITIALIZED: node.metadata.creation_timestamp,
+        Reason.IN_DISRUPTION: command.metadata.creation_timestamp if command else None,
+    }
+    if candidate is not None:
+        machine = candidate.machine
+        empty_since = machine.since(MACHINE_EMPTY)
+        times |= {
+            Reason.EXPIRED: _get_expiry(ctx, candidate),
+            Reason.DRIFTED: machine.since(MACHINE_DRIFTED),
+            Reason.EMPTY_FOR_TTL: empty_since,
+            Reason.TTL_RUNNING: empty_since
+            or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
+        }
+    return times.get(verdict.reason)
+
+
+def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> datetime | None:
+    """Return when a blocking verdict expires if nothing else changes."""
+    candidate = ctx.candidate_cache.candidates.get(node.name)
+    if candidate is None or not verdict.is_refusal:
+        return None
+    provisioner, empty_since = candidate.provisioner, candidate.machine.since(MACHINE_EMPTY)
+    match verdict.reason:
+        case Reason.NOT_EXPIRED:
+            return _get_expiry(ctx, candidate)
+        case Reason.TTL_RUNNING if empty_since and provisioner.ttl_after_empty_s is not None:
+            return add_seconds(empty_since, provisioner.ttl_after_empty_s)
+        case Reason.PAUSED:
+            return _get_pause_end(ctx, candidate)
+        case Reason.BUDGET_EXHAUSTED:
+            method_spec = next(
+                spec for spec in methods_registry.METHODS if spec.method is verdict.method
+            )
+            nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
+            return budgets.get_next_allowed_time(
+                provisioner,
+                method_spec.budget_reason(candidate),
+                nodes,
+                disrupting,
+                ctx.moment.wall,
+            )
+        case _:
+            return parse_end_time(verdict.message)
+
+
+def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
+    created_at = cost.get_creation_time(ctx.view, candidate.machine)
+    ttl_s = cost.get_ttl_s(candidate.machine, candidate.provisioner)
+    return None if created_at is None or ttl_s is None else add_seconds(created_at, ttl_s)
+
+
+def _get_pause_end(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
+    """The verdict names one pause, but node, provisioner and cluster may all be paused."""
+    pauses = (
+        pause.get_node_pause(candidate.node, ctx.moment),
+        pause.get_provisioner_pause(candidate.provisioner, ctx.moment),
+        pause.get_cluster_pause(ctx.view, ctx.moment),
+    )
+    ends = [active.until for active in pauses if active is not None]
+    return None if None in ends else max(filter(None, ends), default=None)

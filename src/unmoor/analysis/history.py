@@ -1,0 +1,128 @@
+"""Disruption history: the predicted and actual savings and pod moves of each command.
+
+Actual savings use the prices recorded when the command ran, not current prices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.savings import parse_usd, sum_usd
+
+USD_DIGITS = 6
+
+
+class HistoryEntry(ReportStruct):
+    """One command. Savings are in USD, negative if the cost rose, and None if unknown.
+
+    ``unplaced_pods`` were unschedulable after eviction. Nodes launched for them are not counted.
+    """
+
+    name: str
+    action: str
+    phase: str
+    nodes: tuple[str, ...]
+    left_out: tuple[str, ...]
+    started_at: datetime | None
+    finished_at: datetime | None
+    duration_seconds: float | None
+    predicted_saving_per_hour: float | None
+    real_saving_per_hour: float | None
+    predicted_pods_moved: int
+    pods_moved: int | None
+    unplaced_pods: tuple[str, ...]
+    message: str
+
+
+class HistoryTotals(ReportStruct):
+    """Totals over succeeded commands. ``compared`` counts those with both savings known."""
+
+    succeeded: int
+    nodes_removed: int
+    pods_moved: int
+    real_saving_per_hour: float
+    without_real_saving: int
+    compared: int
+    compared_predicted_per_hour: float
+    compared_real_per_hour: float
+
+
+def list_entries(view: View, since: datetime | None = None) -> tuple[HistoryEntry, ...]:
+    """Return the commands, oldest first, except those that finished before ``since``."""
+    ordered = map(
+        build_entry, sorted(view.sorted(DISRUPTIONS), key=lambda command: command.sort_key)
+    )
+    return tuple(
+        entry for entry in ordered if since is None or (entry.finished_at or since) >= since
+    )
+
+
+def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
+    """Add up the commands that succeeded."""
+    succeeded = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
+    with_actual = [entry for entry in succeeded if entry.real_saving_per_hour is not None]
+    comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
+    return HistoryTotals(
+        succeeded=len(succeeded),
+        nodes_removed=sum(len(entry.nodes) - len(entry.left_out) for entry in succeeded),
+        pods_moved=sum(entry.pods_moved or 0 for entry in succeeded),
+        real_saving_per_hour=_sum_usd(entry.real_saving_per_hour for entry in with_actual),
+        without_real_saving=len(succeeded) - len(with_actual),
+        compared=len(comparable),
+        compared_predicted_per_hour=_sum_usd(
+            entry.predicted_saving_per_hour for entry in comparable
+        ),
+        compared_real_per_hour=_sum_usd(entry.real_saving_per_hour for entry in comparable),
+    )
+
+
+def _sum_usd(amounts: Iterable[float | None]) -> float:
+    return round(sum_usd(amounts) or 0.0, USD_DIGITS)
+
+
+def build_entry(command: Disruption) -> HistoryEntry:
+    """Build the history entry for a Disruption."""
+    spec, status = command.spec, command.status
+    starts = filter(None, (command.metadata.creation_timestamp, status.started_at))
+    started_at, finished_at = min(starts, default=None), status.finished_at
+    saving, pods = _get_actual_result(command)
+    return HistoryEntry(
+        name=command.name,
+        action=command.action,
+        phase=str(DisruptionPhase.OBSERVED if command.is_observed else command.phase),
+        nodes=tuple(node.name for node in spec.nodes),
+        left_out=tuple(node.name for node in spec.nodes if node.name in status.excluded),
+        started_at=started_at,
+        finished_at=finished_at,
+        duration_seconds=max((finished_at - started_at).total_seconds(), 0)
+        if started_at and finished_at
+        else None,
+        predicted_saving_per_hour=parse_usd(spec.saving_per_hour),
+        real_saving_per_hour=saving,
+        predicted_pods_moved=spec.moved_pods,
+        pods_moved=pods,
+        unplaced_pods=tuple(sorted(status.unschedulable.values())),
+        message=status.message,
+    )
+
+
+def _get_actual_result(command: Disruption) -> tuple[float | None, int | None]:
+    """Return the saving and the moved pod count once the nodes are gone, ignoring excluded
+    nodes.
+    """
+    actual = command.status.actual
+    if actual is None or command.phase not in {
+        DisruptionPhase.WORKLOAD_RECOVERY,
+        DisruptionPhase.SUCCEEDED,
+    }:
+        return None, None
+    removed = [node for node in actual.nodes if node.name not in command.status.excluded]
+    before = sum_usd(parse_usd(node.price_usd_per_hour) for node in removed)
+    after = sum_usd(parse_usd(node.price_usd_per_hour) for node in actual.replacements)
+    saving = None if before is None or after is None else round(before - after, USD_DIGITS)
+    return saving, sum(node.pods for node in removed)

@@ -1,0 +1,1 @@
+"""Computes the plan of ``unmoor plan``."""

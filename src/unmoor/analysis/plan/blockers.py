@@ -1,0 +1,344 @@
+"""Finds what blocks further savings, and estimates the saving from removing each blocker.
+
+Each blocker is removed alone, on a copy of the cluster after the plan, and planning continues for
+the nodes that it blocked. The workload cooldown is ignored there, since after a large plan it would
+hide every saving; the estimate therefore assumes a long wait. ``PlanScope.price_all_blockers``
+instead removes the blocker before the first command and replans everything, like a what-if.
+
+Only a cause that appears in a method's verdict is a blocker.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.analysis.plan.commands import round_hourly, to_monthly
+from unmoor.analysis.plan.planner import Planner
+from unmoor.analysis.plan.projection import TIME_BASED_CONDITIONS, Projection
+from unmoor.analysis.plan.schema import PlanBlocker
+from unmoor.model import kinds, names
+from unmoor.model.config.settings import SETTINGS
+from unmoor.model.core.meta import Object
+from unmoor.model.karpenter.provisioner import Consolidation, Provisioner
+from unmoor.policy import observe_mode, pause, pods
+from unmoor.policy.disruption import do_not_disrupt, pdb_deadlock
+from unmoor.policy.disruption.savings import sum_usd
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Reason, Verdict
+
+MAX_NODE_PASSES = 4_000
+"""The default number of passes for all blockers is this, divided by the remaining nodes."""
+WORKLOAD_COOLDOWN = "unmoor.movedWorkloadRespect"
+INSTANCE_TYPE_COOLDOWN = "unmoor.replacedTypeRespect"
+BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
+    "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
+    "unmoor.leastSaving": (
+        0.0,
+        "lower it: it is the share of the price that a replacement must save",
+    ),
+    WORKLOAD_COOLDOWN: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
+    INSTANCE_TYPE_COOLDOWN: (0.0, "nothing: it lapses by itself"),
+    "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
+    "unmoor.nodesGoingMost": (None, "raise it"),
+    "unmoor.paused": ("", "remove it"),
+    "unmoor.observe": ((), "remove it"),
+}
+"""Settings that can block a node: the value that unblocks it, and the remedy."""
+SETTING_KIND = "Setting"
+POOL_LIMIT_NAMES = {
+    names.MIN_VALUES: "minValues",
+    names.MAX_NODES: "limits.nodes",
+    names.MIN_NODES: "minimum",
+}
+"""The display name of each pool limit, by annotation."""
+
+
+class _Cause(NamedTuple):
+    kind: str
+    name: str
+    reason: Reason
+    remedy: str
+
+
+_Edit = Callable[[Projection], None]
+
+
+def rank_blockers(
+    initial: Projection, planner: Planner, progress: Callable[[str], None]
+) -> tuple[PlanBlocker, ...]:
+    """Return the blockers of a plan that began at ``initial``: simulated first, by saving."""
+    projection = planner.projection
+    blocked, edits = _collect_causes(projection, planner.verdicts)
+    unblocked = _find_unblocked_nodes(blocked)
+    prices = {node.name: projection.get_price(node) for node in projection.sorted(kinds.NODES)}
+    max_savings = {
+        cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()
+    }
+    passes, blockers = MAX_NODE_PASSES // max(len(prices), 1), list[PlanBlocker]()
+    # Settings block many nodes and need many passes, so they are evaluated last.
+    for cause in sorted(
+        blocked, key=lambda key: (key.kind == SETTING_KIND, -(max_savings[key] or 0), key)
+    ):
+        saving, is_simulated = max_savings[cause], not unblocked[cause]
+        progress(f"blocker {len(blockers) + 1} of {len(blocked)}: {cause.kind} {cause.name}")
+        exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
+        if exact is not None:
+            saving, is_simulated = exact, True
+        elif saving and (passes > 1 or planner.scope.price_all_blockers):
+            steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
+            scope = replace(planner.scope, deleted=(), steps=steps)
+            # That cooldown ends for all nodes; a narrower search would find other commands.
+            if not (
+                is_workload_cooldown := planner.is_complete and cause.name == WORKLOAD_COOLDOWN
+            ):
+                scope = replace(scope, nodes=frozenset(unblocked[cause]))
+            no_cooldown = _override_setting(WORKLOAD_COOLDOWN, 0.0)
+            continuation = Planner(
+                _apply_edits(projection, [no_cooldown, *edits[cause]]),
+                scope,
+                planner.caches,
+                is_scored=is_workload_cooldown,
+            )
+            savings = [command.saving_per_hour for command in continuation]
+            passes -= len(savings) + 1
+            if continuation.is_complete:
+                saving, is_simulated = sum_usd(savings), True
+        amounts = round_hourly(saving), to_monthly(saving)
+        blockers.append(
+            PlanBlocker(*cause, tuple(blocked[cause]), *amounts, is_simulated, exact is not None)
+        )
+    return tuple(sorted(blockers, key=_sort_key))
+
+
+def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
+    """Return the nodes with no other blocker. A disabled method does not block the others."""
+    is_blocking = {cause: cause.reason is not Reason.NOT_CONFIGURED for cause in blocked}
+    blocker_counts = Counter(
+        name for cause in blocked if is_blocking[cause] for name in blocked[cause]
+    )
+    return {
+        cause: [name for name in nodes if blocker_counts[name] == int(is_blocking[cause])]
+        for cause, nodes in blocked.items()
+    }
+
+
+def is_cooldown(blocker: PlanBlocker) -> bool:
+    """Return whether the blocker is a cooldown, which expires without user action."""
+    return blocker.kind == SETTING_KIND and blocker.name in {
+        WORKLOAD_COOLDOWN,
+        INSTANCE_TYPE_COOLDOWN,
+    }
+
+
+def _sort_key(blocker: PlanBlocker) -> tuple[object, ...]:
+    saving = blocker.saving_per_hour or 0.0
+    group = (saving <= 0, is_cooldown(blocker), not blocker.is_simulated)
+    return (*group, -saving, -len(blocker.nodes), blocker.kind, blocker.name)
+
+
+def _apply_edits(original: Projection, edits: list[_Edit]) -> Projection:
+    projection = Projection(original, original.moment)
+    for edit in edits:
+        edit(projection)
+    return projection
+
+
+def _get_replanned_saving(
+    initial: Projection, planner: Planner, edits: list[_Edit]
+) -> float | None:
+    """Return the extra USD/h that a full replan saves, or None if disabled or incomplete."""
+    if not (planner.scope.price_all_blockers and planner.is_complete):
+        return None
+    replanner = Planner(_apply_edits(initial, edits), planner.scope)
+    replanner.projection.update_conditions(TIME_BASED_CONDITIONS)
+    list(replanner)
+    old, new = (
+        sum(projection.get_price(node) or 0.0 for node in projection.sorted(kinds.NODES))
+        for projection in (planner.projection, replanner.projection)
+    )
+    return old - new if replanner.is_complete else None
+
+
+def _collect_causes(
+    projection: Projection, verdicts: tuple[Verdict, ...]
+) -> tuple[dict[_Cause, dict[str, None]], dict[_Cause, list[_Edit]]]:
+    """Return, per cause, the nodes that it blocks and the edits that remove it."""
+    verdicts_by_node: dict[str, list[Verdict]] = {}
+    for verdict in verdicts:
+        verdicts_by_node.setdefault(verdict.subject.name, []).append(verdict)
+    blocked: dict[_Cause, dict[str, None]] = {}
+    edits: dict[_Cause, list[_Edit]] = {}
+    timeouts = pods.get_stuck_timeouts(projection)
+    for node in projection.sorted(kinds.NODES):
+        machine, provisioner = (
+            projection.machine_for_node(node),
+            projection.provisioner(node.provisioner_name),
+        )
+        if machine is None or provisioner is None or node.name not in verdicts_by_node:
+            continue
+        blocking = pods.filter_blocking(projection.pods_on(node.name), projection.moment, timeouts)
+        candidate = Candidate(node, machine, provisioner, blocking)
+        reasons = {verdict.reason for verdict in verdicts_by_node[node.name]}
+        for cause, edit in (
+            *_pod_causes(projection, candidate),
+            *_annotation_causes(projection, candidate),
+            *_pool_limit_causes(projection, verdicts_by_node[node.name]),
+            *_setting_causes(provisioner, verdicts_by_node[node.name]),
+        ):
+            if cause.reason in reasons:
+                blocked.setdefault(cause, {})[node.name] = None
+                edits.setdefault(cause, []).append(edit)
+    return blocked, edits
+
+
+def _pod_causes(projection: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+    get_pdbs = partial(drain.get_pdbs, projection)
+    deadlocked = pdb_deadlock.find_deadlocked_pdbs(candidate.pods, get_pdbs)
+    too_strict = pdb_deadlock.find_too_strict_pdbs(
+        filter(pods.tolerates_cordon, candidate.pods), get_pdbs
+    )
+    for pod in candidate.pods:
+        for index, pdb in enumerate(drain.get_pdbs(projection, pod)):
+            if index:
+                details = (Reason.MULTIPLE_PDBS, "let no other budget select the same pods")
+            elif drain.is_pdb_exhausted(pdb, pod) or pdb in deadlocked:
+                details = (
+                    Reason.PDB_BLOCKED,
+                    "let it allow one eviction: loosen it, or add a ready replica",
+                )
+            elif pdb.key in too_strict:
+                details = (
+                    Reason.PDB_BLOCKED,
+                    "widen it, or stop its pods from tolerating the cordon",
+                )
+            else:
+                continue
+            yield _Cause(kinds.PDBS.kind, "/".join(pdb.key), *details), _delete_object(pdb)
+    for protected in do_not_disrupt.find_protected_pods(
+        projection, candidate, candidate.pods, projection.moment
+    ):
+        remedy = f"remove the pod annotation {protected.annotation}"
+        cause = _Cause(*pods.get_workload(projection, protected.pod), Reason.DO_NOT_EVICT, remedy)
+        yield cause, _remove_annotations(protected.pod, *do_not_disrupt.POD_ANNOTATIONS)
+
+
+def _annotation_causes(
+    projection: Projection, candidate: Candidate
+) -> Iterator[tuple[_Cause, _Edit]]:
+    node, provisioner, moment = candidate.node, candidate.provisioner, projection.moment
+    for obj, reason, key, is_set in (
+        (
+            node,
+            Reason.DO_NOT_DISRUPT,
+            do_not_disrupt.get_node_protection(node, candidate.machine),
+            True,
+        ),
+        (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
+        (node, Reason.PAUSED, names.PAUSED, pause.get_node_pause(node, moment)),
+        (
+            provisioner,
+            Reason.PAUSED,
+            names.PAUSED,
+            pause.get_provisioner_pause(provisioner, moment),
+        ),
+        (
+            provisioner,
+            Reason.OBSERVED,
+            names.OBSERVE,
+            observe_mode.has_observe_annotation(provisioner),
+        ),
+    ):
+        if is_set:
+            kind = kinds.NODES.kind if obj is node else _get_kind(provisioner)
+            yield (
+                _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
+                _remove_annotations(obj, key),
+            )
+    for reason, key, remedy in (
+        (Reason.BUDGET_EXHAUSTED, names.BUDGETS, "raise its budgets, or wait for their schedule"),
+        (Reason.TTL_RUNNING, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
+    ):
+        if key in provisioner.metadata.annotations:
+            cause = _Cause(_get_kind(provisioner), provisioner.name, reason, remedy)
+            if reason is Reason.TTL_RUNNING and provisioner.ttl_after_empty_s:
+                yield cause, _clear_empty_ttl(provisioner)  # WhenEmpty is converted to this TTL
+            else:
+                yield cause, _remove_annotations(provisioner, key)
+
+
+def _pool_limit_causes(
+    projection: Projection, verdicts: list[Verdict]
+) -> Iterator[tuple[_Cause, _Edit]]:
+    """The pool in a verdict may be the replacement's rather than the node's."""
+    for evidence in (
+        verdict.evidence for verdict in verdicts if verdict.reason is Reason.POOL_LIMIT
+    ):
+        if pool := projection.provisioner(str(evidence["pool"])):
+            key = str(evidence["bound"])
+            cause = _Cause(
+                _get_kind(pool), pool.name, Reason.POOL_LIMIT, f"relax its {POOL_LIMIT_NAMES[key]}"
+            )
+            yield cause, _remove_annotations(pool, key)
+
+
+def _setting_causes(
+    provisioner: Provisioner, verdicts: list[Verdict]
+) -> Iterator[tuple[_Cause, _Edit]]:
+    if not provisioner.is_consolidation_enabled:
+        spec = replace(
+            provisioner.spec,
+            consolidation=Consolidation(enabled=True),
+            ttl_seconds_after_empty=None,
+        )
+        remedy = _describe_consolidation_remedy(provisioner)
+        cause = _Cause(_get_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
+        yield cause, lambda projection: projection.put(replace(provisioner, spec=spec))
+    for verdict in verdicts:
+        if key := next((key for key in BLOCKING_SETTINGS if key in verdict.message), ""):
+            value, remedy = BLOCKING_SETTINGS[key]
+            yield _Cause(SETTING_KIND, key, verdict.reason, remedy), _override_setting(key, value)
+
+
+def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
+    if provisioner.converted_from:
+        return (
+            "use consolidationPolicy WhenEmptyOrUnderutilized, and a duration as consolidateAfter"
+        )
+    also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
+    return f"set spec.consolidation.enabled to true{also}"
+
+
+def _get_kind(provisioner: Provisioner) -> str:
+    return provisioner.converted_from or kinds.PROVISIONERS.kind
+
+
+def _clear_empty_ttl(provisioner: Provisioner) -> _Edit:
+    spec = replace(provisioner.spec, ttl_seconds_after_empty=0)
+    return lambda projection: projection.put(replace(provisioner, spec=spec))
+
+
+def _delete_object(obj: Object) -> _Edit:
+    return lambda projection: projection.drop(obj)
+
+
+def _remove_annotations(obj: Object, *annotations: str) -> _Edit:
+    def edit(projection: Projection) -> None:
+        # Before the first command, the object may differ or not exist yet.
+        if current := projection.all(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]]).get(obj.key):
+            projection.annotate(current, dict.fromkeys(annotations))
+
+    return edit
+
+
+def _override_setting(key: str, value: object) -> _Edit:
+    def edit(projection: Projection) -> None:
+        changed = {setting.attribute: value for setting in SETTINGS if setting.key == key}
+        projection.settings = replace(projection.settings, **changed)
+
+    return edit

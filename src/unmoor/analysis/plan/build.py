@@ -1,0 +1,221 @@
+"""Builds a plan: its commands, the totals before and after, the lower bound and blockers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from math import ceil
+from statistics import mean
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from unmoor.analysis.plan import blockers, schema
+from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
+from unmoor.analysis.plan.lower_bound import compute_lower_bound
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.v1_terms import translate_report
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.model import names, resources
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.provisioning import pending_pods
+from unmoor.policy.verdict import Reason
+
+
+def build_plan(
+    view: View,
+    moment: Moment,
+    scope: PlanScope = PlanScope(),
+    progress: Callable[[str], None] = lambda _: None,
+    unedited: Projection | None = None,
+) -> schema.PlanDocument:
+    """Return what unmoor would do from ``moment`` on, reporting each stage to ``progress``.
+
+    The view must contain the instance types, and is not modified. For a what-if, ``unedited`` is
+    the cluster without the edits.
+    """
+    initial = Projection(view, moment)
+    planner = Planner(Projection(initial, moment), scope)
+    commands: list[schema.PlanCommand] = []
+    progress("looking for the first command")
+    for command in planner:
+        commands.append(command)
+        progress(
+            f"command {len(commands)}: {command.method} of {pluralize(len(command.nodes), 'node')}"
+        )
+    baseline = None
+    if unedited is not None and planner.is_complete:
+        progress("planning without the what-if")
+        baseline = _build_baseline(unedited, planner, commands)
+    progress("finding the lower bound")
+    before = _build_totals(initial)
+    return schema.PlanDocument(
+        at=moment.wall,
+        commands=tuple(
+            replace(command, reason=translate_report(initial, command.reason))
+            for command in commands
+        ),
+        before=before,
+        after=_build_totals(planner.projection),
+        bound=_build_bound(initial, commands) if before.price_per_hour else None,
+        blockers=blockers.rank_blockers(initial, planner, progress),
+        nodes=tuple(_build_nodes(initial, planner, commands)),
+        is_complete=planner.is_complete,
+        end=planner.end_reason + _describe_remaining_rollout(planner, commands),
+        arrivals=tuple(planner.scale_up.arrivals),
+        baseline=baseline or UNSET,
+        warnings=tuple(_build_warnings(initial, commands)),
+    )
+
+
+def _build_baseline(
+    unedited: Projection, edited: Planner, commands: list[schema.PlanCommand]
+) -> schema.PlanBaseline | None:
+    baseline = Planner(unedited, replace(edited.scope, deleted=()))
+    extra_pods = _count_unscheduled_pods(edited, commands) - _count_unscheduled_pods(
+        baseline, list(baseline)
+    )
+    if not baseline.is_complete:
+        return None
+    return schema.PlanBaseline(
+        _build_totals(baseline.projection), extra_pods, baseline.is_final and edited.is_final
+    )
+
+
+def _count_unscheduled_pods(planner: Planner, commands: list[schema.PlanCommand]) -> int:
+    """Count pods that are still pending or were evicted without a destination."""
+    lost = sum(
+        risk.kind is schema.RiskKind.UNSCHEDULABLE for command in commands for risk in command.risks
+    )
+    return lost + len(
+        pending_pods.get_pending_pods(planner.projection, planner.projection.moment).unschedulable
+    )
+
+
+def _build_totals(projection: Projection) -> schema.PlanTotals:
+    prices = [projection.get_price(node) for node in projection.sorted(NODES)]
+    known_price = sum(filter(None, prices)) if any(prices) or not prices else None
+    return schema.PlanTotals(
+        len(prices), prices.count(None), round_hourly(known_price), to_monthly(known_price)
+    )
+
+
+def _is_cost_driven(command: schema.PlanCommand) -> bool:
+    return any(method_spec.is_cost_driven for method_spec in select_methods({command.method}))
+
+
+def _build_bound(
+    projection: Projection, commands: list[schema.PlanCommand]
+) -> schema.PlanLowerBound | None:
+    bound = compute_lower_bound(DisruptionContext(projection, projection.moment))
+    if bound is None:
+        return None
+    notes = [bound.fallback_reason] if bound.fallback_reason else []
+    if not all(map(_is_cost_driven, commands)):
+        notes.append("it bounds consolidation alone: other methods may end below it")
+    return schema.PlanLowerBound(
+        round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), "; ".join(notes)
+    )
+
+
+def _describe_remaining_rollout(planner: Planner, commands: list[schema.PlanCommand]) -> str:
+    """Estimate how long a rolling replacement continues after the plan is cut short."""
+    if planner.is_complete or not commands or _is_cost_driven(commands[-1]):
+        return ""
+    method = commands[-1].method
+    remaining = sum(
+        verdict.method == method and not verdict.is_refusal for verdict in planner.verdicts
+    )
+    each_s = mean(command.duration_seconds for command in commands if command.method == method)
+    message = f"{method} wants {pluralize(remaining, 'more node')}"
+    minutes = ceil(remaining * each_s / 60)
+    return f" ({message}, roughly {format_duration(minutes * 60)})" if remaining else ""
+
+
+def _build_nodes(
+    initial: Projection, planner: Planner, commands: list[schema.PlanCommand]
+) -> Iterator[schema.PlanNode]:
+    removed = {name: index for index, command in enumerate(commands) for name in command.nodes}
+    added = {
+        new.name: index for index, command in enumerate(commands) for new in command.replacements
+    }
+    skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
+    for verdict in planner.verdicts:
+        skip_reason = schema.PlanSkipReason(
+            str(verdict.method), str(verdict.reason), translate_report(initial, verdict.message)
+        )
+        if not verdict.is_refusal:
+            message = "it is a candidate, but the plan ends before its turn"
+            skip_reason = replace(skip_reason, reason=str(Reason.NEXT_COMMAND), message=message)
+        skip_reasons.setdefault(verdict.subject.name, []).append(skip_reason)
+    arrivals = planner.scale_up.arrivals
+    arrives = {new.name: arrival.before_command for arrival in arrivals for new in arrival.launched}
+    nominated: dict[str, list[Pod]] = {}
+    pending = {"/".join(pod.key): pod for pod in initial.pods_without_node()}
+    for binding in (binding for arrival in arrivals for binding in arrival.bound):
+        nominated.setdefault(binding.to, []).append(pending[binding.pod])
+    for node in (*initial.sorted(NODES), *planner.projection.launched.values()):
+        node_pods = (*initial.pods_on(node.name), *nominated.get(node.name, ()))
+        yield replace(
+            _build_node(initial, node, node_pods, planner.caches.usage),
+            arrives_before=arrives.get(node.name),
+            added_by=added.get(node.name),
+            removed_by=removed.get(node.name),
+            stays=tuple(skip_reasons.get(node.name, ())),
+        )
+
+
+def _build_node(
+    initial: Projection, node: Node, pods: Iterable[Pod], usage_cache: PodUsageCache
+) -> schema.PlanNode:
+    labels, cpu, memory = node.metadata.labels, resources.CPU, resources.MEMORY
+    try:
+        allocatable = resources.parse_resources(node.status.allocatable)
+    except QuantityError:
+        allocatable = {}
+    usages = ((pod, usage_cache.for_pod(pod).used) for pod in pods if not pod.is_terminal)
+    return schema.PlanNode(
+        name=node.name,
+        provisioner=node.provisioner_name,
+        instance_type=labels.get(names.INSTANCE_TYPE, ""),
+        zone=labels.get(names.ZONE, ""),
+        capacity_type=names.get_capacity_type(labels),
+        price_per_hour=initial.get_price(node),
+        cpu=allocatable.get(cpu, 0),
+        memory=allocatable.get(memory, 0),
+        pods=tuple(
+            schema.PlanPod(
+                "/".join(pod.key), used.get(cpu, 0), used.get(memory, 0), pod.is_of_its_node
+            )
+            for pod, used in usages
+        ),
+    )
+
+
+def _build_warnings(initial: Projection, commands: list[schema.PlanCommand]) -> Iterator[str]:
+    if deleting := tuple(node.name for node in initial.sorted(NODES) if node.is_deleting):
+        yield (
+            f"going already, and counted both before and after: {format_names(deleting)}; "
+            "room is kept for the pods there"
+        )
+    if pending := pending_pods.get_pending_pods(initial, initial.moment).unschedulable:
+        yield (
+            f"pending: {pluralize(len(pending), 'pod')}; they get room before any moved pod, and "
+            "new nodes where a Provisioner can make them"
+        )
+    for command in commands:
+        exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
+        if exhausted and not select_methods({command.method}):
+            yield (
+                f"the drain of {format_names(command.nodes)} waits until {format_names(exhausted)} "
+                "allows an eviction"
+            )

@@ -1,0 +1,251 @@
+"""Describes a command for a plan: its duration, budgets, risks and savings."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator, Sequence
+from functools import partial
+from math import ceil
+
+from unmoor.analysis.plan import schema
+from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
+from unmoor.engine.pods.volumes import get_claim_names
+from unmoor.model import kinds, names, resources
+from unmoor.model.core.meta import Key, parse_key
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import HOURS_PER_MONTH
+from unmoor.model.requirement import Requirements
+from unmoor.model.resources import Resources
+from unmoor.policy import pods
+from unmoor.policy.disruption import budget_accounting, pdb_deadlock
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.cost import get_disruption_cost
+from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
+from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Method
+
+LAUNCH_S = 60
+"""Assumed time from creating a Machine until its node is initialized."""
+POD_START_S = 10
+"""Assumed time from a pod's termination until its replacement is ready."""
+NODE_DELETE_S = 2
+"""Assumed time from the end of a drain until the node is gone."""
+LONG_GRACE_S = 300
+MONEY_DIGITS = 6
+
+
+def round_hourly(usd: float | None) -> float | None:
+    """Round an hourly amount, so that summation order does not affect the output."""
+    return None if usd is None else round(usd, MONEY_DIGITS) + 0.0
+
+
+def to_monthly(usd_per_h: float | None) -> float | None:
+    """Convert an hourly amount to a monthly one, rounded to the cent."""
+    return None if usd_per_h is None else round(usd_per_h * HOURS_PER_MONTH, 2) + 0.0
+
+
+def execute_and_describe(
+    projection: Projection, command: Command, start_s: float, *, is_estimate: bool
+) -> schema.PlanCommand:
+    """Apply a command to the projection and describe it. ``start_s`` is the plan offset."""
+    nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
+    timeouts = pods.get_stuck_timeouts(projection)
+    pods_by_node = {
+        node.name: pods.filter_evictable(projection.pods_on(node.name), projection.moment, timeouts)
+        for node in nodes
+    }
+    evicted = {pod.key: pod for group in pods_by_node.values() for pod in group}
+    candidates = [
+        Candidate(node, machine, provisioner, pods_by_node[node.name])
+        for node in nodes
+        if (machine := projection.machine_for_node(node))
+        and (provisioner := projection.provisioner(node.provisioner_name))
+    ]
+    budgets = (
+        *_get_node_budget_use(projection, command, candidates),
+        *_get_pdb_use(projection, evicted.values()),
+    )
+    risks = tuple(
+        PlanRisk(kind, "/".join(pod.key), message)
+        for node in nodes
+        for pod in pods_by_node[node.name]
+        for kind, message in _find_risks(projection, command, node, pod)
+    )
+    cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
+    grace_s = [
+        _get_effective_grace_s(projection, node, pod)
+        for node in nodes
+        for pod in pods_by_node[node.name]
+    ]
+    duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
+    worst_case_saving = compute_saving_usd_per_h(projection, command)
+    launched = projection.execute(command, duration_s)
+    old, new = (sum_usd(map(projection.get_price, group)) for group in (nodes, launched.values()))
+    saving = None if old is None or new is None else old - new
+    return schema.PlanCommand(
+        method=str(command.method),
+        reason=command.reason.partition(", saves ")[0],
+        nodes=tuple(pods_by_node),
+        node_refs=command.nodes,
+        replacements=tuple(
+            describe_replacement(
+                projection,
+                launched[machine.name],
+                machine.instance_types,
+                machine.requirements,
+                machine.requests,
+            )
+            for machine in command.replacements
+        ),
+        moves=tuple(
+            PlanMove(
+                "/".join(key), launched[to].name if to in launched else to, evicted[key].node_name
+            )
+            for key, to in command.plan.placements.items()
+            if key in evicted  # the others are pending pods nominated to these nodes
+        ),
+        saving_per_hour=round_hourly(saving),
+        saving_per_month=to_monthly(saving),
+        saving_at_dearest_per_hour=round_hourly(worst_case_saving),
+        disruption_cost=round(cost, 3),
+        budgets=budgets,
+        risks=risks,
+        is_estimate=is_estimate,
+        start_seconds=round(start_s),
+        duration_seconds=duration_s,
+    )
+
+
+def find_pending_risks(
+    command: schema.PlanCommand, unschedulable: Container[Key]
+) -> Iterator[PlanRisk]:
+    """Yield a risk for each moved pod that bin packing places but default scoring does not."""
+    for move in command.moves:
+        if parse_key(move.pod) in unschedulable:
+            message = (
+                f"it fits on {move.to} if all pods move as listed, but kube-scheduler may "
+                "place the others so that no node takes it"
+            )
+            yield PlanRisk(RiskKind.MAY_STAY_PENDING, move.pod, message)
+
+
+def describe_replacement(
+    projection: Projection,
+    node: Node,
+    types: Iterable[str],
+    requirements: Requirements,
+    requests: Resources,
+) -> schema.PlanReplacement:
+    """Describe a launched node. ``types``: the other types that the cloud could pick."""
+    labels = node.metadata.labels
+    return schema.PlanReplacement(
+        name=node.name,
+        provisioner=node.provisioner_name,
+        instance_types=tuple(dict.fromkeys((labels[names.INSTANCE_TYPE], *types))),
+        zone=labels[names.ZONE],
+        capacity_type=labels[names.CAPACITY_TYPE],
+        price_per_hour=projection.get_price(node),
+        requirements=requirements.to_api(),
+        requests=resources.render(requests),
+    )
+
+
+def _get_node_budget_use(
+    projection: Projection, command: Command, candidates: Sequence[Candidate]
+) -> Iterator[BudgetUse]:
+    source_kinds = {
+        candidate.provisioner.name: candidate.provisioner.converted_from for candidate in candidates
+    }
+    for method_spec in select_methods({command.method}):
+        used = Counter(candidate.provisioner.name for candidate in candidates)
+        remaining = budget_accounting.get_allowed_disruptions(
+            DisruptionContext(projection, projection.moment), candidates, method_spec.budget_reason
+        )
+        for name, allowed in sorted(remaining.items()):
+            yield BudgetUse(
+                source_kinds[name] or kinds.PROVISIONERS.kind, name, used[name], allowed
+            )
+
+
+def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
+    used = Counter(pdb.key for pod in evicted for pdb in drain.get_pdbs(projection, pod))
+    for key, times in sorted(used.items()):
+        allowed = projection.all(kinds.PDBS)[key].status.disruptions_allowed
+        yield BudgetUse(kinds.PDBS.kind, "/".join(key), times, allowed)
+
+
+def _estimate_duration_s(
+    projection: Projection, command: Command, grace_s: Sequence[float], budgets: Iterable[BudgetUse]
+) -> int:
+    """Assume that pods use their full grace period, and each PDB batch adds one pod start."""
+    delay_s = sum(
+        method_spec.validation_delay_s(projection.settings.cadence)
+        for method_spec in select_methods({command.method})
+    )
+    batches = max((ceil(budget.used / max(budget.allowed, 1)) for budget in budgets), default=1)
+    drain_s = max(grace_s) + batches * POD_START_S if grace_s else 0
+    drain_s = max(drain_s, projection.settings.cadence.cordon_quiet_s) + NODE_DELETE_S
+    launch_s = LAUNCH_S if command.replacements else 0
+    return ceil(delay_s + launch_s + projection.settings.load_balancer_wait_s + drain_s)
+
+
+def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> float:
+    """Return the pod's grace period, capped by the deadline of a drain that begins now."""
+    deadline_s = drain.get_allowed_duration_s(projection, node, projection.moment)
+    return pod.grace_s if deadline_s is None else min(pod.grace_s, max(deadline_s, 0))
+
+
+def _find_risks(
+    projection: Projection, command: Command, node: Node, pod: Pod
+) -> Iterator[tuple[RiskKind, str]]:
+    owner = pod.metadata.controller
+    if owner is None:
+        message = "it has no owner: it is evicted, and nobody makes another"
+        yield (
+            RiskKind.BARE_POD,
+            "; ".join((message, *_describe_deadlocks(projection, command, pod))),
+        )
+    elif pod.key not in command.plan.placements:
+        yield RiskKind.UNSCHEDULABLE, "no node or machine takes it: its successor stays Pending"
+    elif not _has_ready_sibling(projection, pod, owner.uid):
+        message = f"the only ready pod of {owner.kind} {owner.name}: that is down while it moves"
+        yield RiskKind.SINGLE_REPLICA, message
+    if (grace_s := _get_effective_grace_s(projection, node, pod)) < pod.grace_s:
+        requested, available = format_duration(pod.grace_s), format_duration(grace_s)
+        message = f"it asks for {requested} to stop; the drain deadline leaves {available}"
+        yield RiskKind.CUT_OFF, message
+    elif grace_s >= LONG_GRACE_S:
+        yield (
+            RiskKind.LONG_GRACE,
+            f"it may take {format_duration(pod.grace_s)} to stop, and the drain waits",
+        )
+    if owner is not None and (claims := get_claim_names(pod)):
+        yield RiskKind.VOLUME_MOVES, f"it starts only when claim {', '.join(claims)} has followed"
+    if pods.tolerates_cordon(pod):
+        message = "it tolerates the cordon: its successors may land here, and be evicted again"
+        yield RiskKind.MAY_RETURN, message
+    for preference in command.plan.relaxed.get(pod.key, ()):
+        yield RiskKind.PREFERENCE_RELAXED, f"it gives up {preference}"
+
+
+def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod) -> Iterator[str]:
+    """Only a manual deletion starts a drain that can deadlock (R69)."""
+    get_pdbs = partial(drain.get_pdbs, projection)
+    if command.method is Method.TERMINATION:
+        node_pods = (pod for node in command.nodes for pod in projection.pods_on(node.name))
+        deadlocked = pdb_deadlock.find_deadlocked_pdbs(
+            [pod for pod in node_pods if not pod.is_of_its_node], get_pdbs
+        )
+        yield from (
+            pdb_deadlock.describe_deadlock(pdb) for pdb in deadlocked if pdb in get_pdbs(bare_pod)
+        )
+
+
+def _has_ready_sibling(projection: Projection, pod: Pod, owner: str) -> bool:
+    others = (other for other in projection.pods_owned_by(owner) if other is not pod)
+    return not pod.is_ready or any(other.is_ready and not other.is_deleting for other in others)

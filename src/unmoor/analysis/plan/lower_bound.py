@@ -1,0 +1,157 @@
+"""Lower bound on the cluster cost that consolidation can reach.
+
+Nodes with a permanent blocker stay, with their pods; transient blockers (an exhausted budget, a
+nomination) are ignored. Other pods run wherever their selectors, node affinity, tolerations and
+volumes allow: on remaining nodes, or on the cheapest offerings of the Provisioners, less DaemonSet
+overhead. New capacity costs no more than the nodes that it replaces, and spot nodes are replaced
+only with ``unmoor.spotToSpot`` (R9). No plan that runs as planned ends below the bound. Machines
+launched for unschedulable pods are not part of any plan.
+
+Topology spread, inter-pod affinity, host ports, limits and pending pods are ignored, since they can
+only raise the cost. The bound is for reporting and affects no decision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from enum import StrEnum
+
+import msgspec
+
+from unmoor.engine.cluster_state import ClusterState, StateNode
+from unmoor.engine.lower_bound import problem
+from unmoor.engine.lower_bound.problem import NodeOptions
+from unmoor.engine.lower_bound.relaxation import Relaxation, bound_by_resources
+from unmoor.engine.snapshot.builder import build_cluster_state
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.policy.consolidation.method import METHOD, should_disrupt
+from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import is_reschedulable
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Reason
+
+PERMANENT_BLOCKERS = frozenset(
+    {
+        Reason.NOT_MANAGED,
+        Reason.NO_MACHINE,
+        Reason.LABEL_MISSING,
+        Reason.PROVISIONER_MISSING,
+        Reason.PROVISIONER_INVALID,
+        Reason.NOT_CONFIGURED,
+        Reason.DO_NOT_CONSOLIDATE,
+        Reason.DO_NOT_DISRUPT,
+        Reason.DO_NOT_EVICT,
+        Reason.MULTIPLE_PDBS,
+        Reason.UNREADABLE_POD,
+    }
+)
+"""Reasons that block a node until a user changes something."""
+
+
+class BoundMethod(StrEnum):
+    """How a bound was computed."""
+
+    LINEAR_PROGRAM = "linear-program"
+    RESOURCES = "resources"
+    """From CPU and memory alone. Never above the LP bound, and often far below it."""
+
+
+class LowerBound(msgspec.Struct, frozen=True):
+    """The minimum cluster cost. ``fallback_reason``: why the LP was not solved.
+
+    ``fixed_usd_per_h`` is the part paid for unremovable nodes.
+    """
+
+    usd_per_h: float
+    fixed_usd_per_h: float
+    method: BoundMethod
+    fallback_reason: str = ""
+
+
+def compute_lower_bound(
+    ctx: DisruptionContext, method: BoundMethod | None = None, *, allow_launch: bool = True
+) -> LowerBound | None:
+    """Return the bound, or None if the instance types are not known yet.
+
+    ``method`` defaults to the best one installed. Requesting the linear program without a solver
+    raises an error that names the package to install. With ``allow_launch`` false, only deletions
+    are considered.
+    """
+    from unmoor.engine.lower_bound import lp  # noqa: PLC0415 - numpy takes a tenth of a second
+
+    instance_types = offerings.get_observed_types(ctx.view)
+    if instance_types is None or instance_types.result is None:
+        return None
+    relaxation = build_relaxation(ctx, instance_types.result)
+    if not allow_launch:
+        relaxation = relaxation.without_offerings
+    fallback_reason = ""
+    if method is not BoundMethod.RESOURCES:
+        try:
+            min_cost = lp.solve_lower_bound(relaxation)
+        except (lp.SolverMissingError, lp.SolverError) as error:
+            if method is BoundMethod.LINEAR_PROGRAM:
+                raise
+            fallback_reason = str(error)
+        else:
+            return LowerBound(min_cost, relaxation.fixed_usd_per_h, BoundMethod.LINEAR_PROGRAM)
+    return LowerBound(
+        bound_by_resources(relaxation),
+        relaxation.fixed_usd_per_h,
+        BoundMethod.RESOURCES,
+        fallback_reason,
+    )
+
+
+def build_relaxation(
+    ctx: DisruptionContext, instance_types: tuple[InstanceType, ...]
+) -> Relaxation:
+    """Build the LP relaxation. Unavailable offerings are included, since they may return."""
+    state = build_cluster_state(ctx.view, instance_types)
+    return problem.build_relaxation(
+        state, _classify_nodes(ctx, state, instance_types), is_reschedulable
+    )
+
+
+def _classify_nodes(
+    ctx: DisruptionContext, state: ClusterState, instance_types: Iterable[InstanceType]
+) -> dict[str, NodeOptions]:
+    prices = {
+        (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h or 0.0
+        for instance_type in instance_types
+        for offering in instance_type.offerings
+    }
+    scan = candidates.scan_nodes(ctx.view, METHOD, should_disrupt, ctx.moment)
+    unremovable = {
+        verdict.subject.name
+        for result in scan.results
+        for verdict in result.verdicts
+        if verdict.reason in PERMANENT_BLOCKERS
+    }
+    return {
+        state_node.name: _classify_node(ctx, state_node, prices, unremovable)
+        for state_node in state.nodes
+    }
+
+
+def _classify_node(
+    ctx: DisruptionContext,
+    state_node: StateNode,
+    prices: Mapping[tuple[str, str, str], float],
+    unremovable: Collection[str],
+) -> NodeOptions:
+    """A machine without a node counts as removable, since it will be once registered."""
+    labels, node = state_node.labels, ctx.view.node(state_node.name)
+    capacity_type = names.get_capacity_type(labels)
+    price = prices.get(
+        (labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, ""), capacity_type), 0.0
+    )
+    is_spot = capacity_type == names.SPOT
+    return NodeOptions(
+        price_usd_per_h=price,
+        is_removable=not state_node.is_node or state_node.name not in unremovable,
+        is_replaceable=price > 0 and (ctx.view.settings.spot_to_spot or not is_spot),
+        can_uncordon=node is not None and bool(node.disruption),
+    )

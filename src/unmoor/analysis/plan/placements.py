@@ -1,0 +1,167 @@
+"""Predicts where kube-scheduler places the pods that a command evicts.
+
+A command's placements come from bin packing and only prove that the pods fit. The scheduler spreads
+pods, which determines the nodes that can be removed next. So the pods are placed again with default
+scoring, in eviction order, with the soft taints that the controller would set.
+
+The prediction never changes a command's nodes or replacements, and never leaves a placed pod
+without a node.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.analysis.plan.projection import Projection
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
+from unmoor.engine.results import NewMachine
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
+from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
+from unmoor.lifecycle.disruption import record
+from unmoor.model import kinds, names, resources
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Key, with_meta
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, EvictionPriority
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.types import Command
+from unmoor.policy.methods.registry import select_methods
+from unmoor.policy.orchestration import soft_taint
+from unmoor.policy.rescheduling import order_search
+from unmoor.policy.rescheduling.drain_simulation import (
+    DrainSimulation,
+    PlannedNodes,
+    PodBinder,
+    SimulationResult,
+)
+
+
+class PlacementPredictor:
+    """Predicts placements for the commands of one plan, in order."""
+
+    def __init__(
+        self, projection: Projection, usage: SchedulerPodCache, *, is_enabled: bool = True
+    ) -> None:
+        """``projection`` is only read. Unless ``is_enabled``, commands are left unchanged."""
+        self._projection, self._is_enabled = projection, is_enabled
+        self._usage = usage
+        self._tainted = {node.name for node in soft_taint.list_tainted_nodes(projection)}
+        self.unschedulable: frozenset[Key] = frozenset()
+        """Pods of the last command that default scoring may leave Pending."""
+        self.evict_first: tuple[EvictionPriority, ...] = ()
+        """Owners whose pods the last command evicts first."""
+
+    def predict(self, command: Command, ctx: DisruptionContext) -> Command:
+        """Return the command with its pods placed as the scheduler would place them.
+
+        ``ctx`` is the context that proposed it. The command is unchanged in a cluster with more
+        than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
+        """
+        self.unschedulable, self.evict_first = frozenset(), ()
+        if (
+            not self._is_enabled
+            or len(self._projection.all(kinds.NODES)) > order_search.MAX_ORDER_SEARCH_NODES
+        ):
+            return command
+        projection = Projection(self._projection, self._projection.moment)
+        self._apply_soft_taints(projection, command)
+        if not command.plan.placements or (simulation := ctx.simulation) is None:
+            return command
+        launched = projection.execute(command, 0) if command.replacements else {}
+        variants = {
+            launched[machine.name].name: _build_variants(
+                projection, simulation, machine, launched[machine.name]
+            )
+            for machine in command.replacements
+        }
+        node_names = [ref.name for ref in command.nodes]
+        method_specs, additions = (
+            select_methods({command.method}),
+            PlannedNodes(projection.launched, variants),
+        )
+        largest_first = any(method_spec.is_cost_driven for method_spec in method_specs)
+        drain_sim = DrainSimulation(
+            ctx, node_names, self._tainted, self._usage, additions, largest_first=largest_first
+        )
+        search = (
+            order_search.OrderSearchMode.IF_AT_RISK
+            if method_specs
+            else order_search.OrderSearchMode.NEVER
+        )
+        order = order_search.find_best_order(drain_sim, command.plan.placements, search)
+        self.unschedulable, self.evict_first = (
+            frozenset(pod.key for pod in order.unschedulable),
+            order.evict_first,
+        )
+        if (binder := _place_all(drain_sim, order.result)) is None:
+            return command
+        machines = {node.name: name for name, node in launched.items()}
+        placements = {pod: machines.get(to, to) for pod, to in binder.placements.items()}
+        plan = replace(command.plan, placements=placements, relaxed=binder.relaxed)
+        return replace(command, plan=plan)
+
+    def _apply_soft_taints(self, projection: Projection, command: Command) -> None:
+        """Compute the soft-tainted nodes for this command, preferring those already tainted."""
+        if not (projection.settings.steering and select_methods({command.method})):
+            return
+        for node in projection.sorted(kinds.NODES):
+            if node.has_soft_taint != (node.name in self._tainted):
+                others = tuple(
+                    existing for existing in node.spec.taints if not taint.is_soft_taint(existing)
+                )
+                taints = others if node.has_soft_taint else (*others, taint.SOFT_TAINT)
+                projection.put(replace(node, spec=replace(node.spec, taints=taints)))
+        disruption = msgspec.convert(
+            record.commit(projection, command, projection.moment).body, Disruption
+        )
+        self._tainted = {
+            node.name
+            for node in soft_taint.select_nodes_to_taint(projection, disruption, projection.moment)
+        }
+
+
+def _place_all(drain_sim: DrainSimulation, result: SimulationResult) -> PodBinder | None:
+    """Place every pod, in any order if necessary. Return None if that fails.
+
+    Each move is also valid without the drained nodes, so it can be verified on its own.
+    """
+    if not result.binder.is_valid_after_drain:
+        result = drain_sim.run(result.waves, is_strict=True)
+    for _ in range(1, order_search.get_max_attempts(drain_sim.view, sum(map(len, result.waves)))):
+        if not result.unschedulable:
+            break
+        keys = {pod.key for pod in result.unschedulable}
+        others = ([pod for pod in batch if pod.key not in keys] for batch in result.waves)
+        result = drain_sim.run([result.unschedulable, *others], is_strict=True)
+    return None if result.unschedulable else result.binder
+
+
+def _build_variants(
+    view: View, simulation: SchedulingSimulation, machine: NewMachine, node: Node
+) -> list[StateNode]:
+    """Return the empty replacement as each type the cloud may pick, the expected one first."""
+    template = next(
+        template
+        for template in simulation.state.templates
+        if template.provisioner == machine.provisioner
+    )
+    types = {
+        **simulation.get_instance_types(machine.provisioner),
+        **{instance_type.name: instance_type for instance_type in template.types},
+    }
+    expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], DaemonSetTracker(view).all
+    common = {k: v for k, v in node.metadata.labels.items() if k not in expected.labels}
+    variants = []
+    for name in dict.fromkeys((expected.name, *machine.instance_types)):
+        labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
+        status = replace(node.status, allocatable=resources.render(types[name].allocatable))
+        variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
+        state_node = build_state_node(NodeSources(variant, None, ()), daemons).state_node
+        variants.append(
+            replace(state_node, volume_limits=template.volume_limits.for_type(types[name]))
+        )
+    return variants

@@ -1,0 +1,238 @@
+"""Runs the controller's disruption loop on a projection to produce a plan's commands.
+
+Commands come only from the controller's own methods.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import inf
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.analysis.plan import commands, schema
+from unmoor.analysis.plan.placements import PlacementPredictor
+from unmoor.analysis.plan.projection import PlanCaches, Projection
+from unmoor.analysis.plan.scale_up import ScaleUpSimulator
+from unmoor.engine.results import SchedulingResult
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import DisruptedNode
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import NODES
+from unmoor.policy.disruption import candidates, circuit_breakers
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.cooldown import get_workload_cooldowns
+from unmoor.policy.disruption.types import Command
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_NODE_STEPS = 50_000
+"""The default command limit is this, divided by the node count: each pass visits all nodes."""
+MIN_STEPS = 10
+DEFAULT_WAIT_S = 900.0
+ROUNDING_S = 0.05
+"""Verdicts round the time left to a tenth of a second."""
+
+
+class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
+    """What a plan covers. An empty set means all.
+
+    ``steps``: the command limit; None derives it from the cluster size. ``wait_s``: the longest
+    idle time to plan across, such as an empty node's TTL. ``deleted``: nodes that the user deletes
+    first. ``price_all_blockers``: simulate every blocker, however long that takes.
+    """
+
+    steps: int | None = None
+    methods: frozenset[str] = frozenset()
+    provisioners: frozenset[str] = frozenset()
+    nodes: frozenset[str] = frozenset()
+    wait_s: float = DEFAULT_WAIT_S
+    deleted: tuple[str, ...] = ()
+    price_all_blockers: bool = False
+
+    def includes(self, node: Node) -> bool:
+        """Return whether the plan may remove the node. Any node may receive pods."""
+        is_named = not self.nodes or node.name in self.nodes
+        return is_named and (not self.provisioners or node.provisioner_name in self.provisioners)
+
+
+class Planner:
+    """Iterate once to apply commands to ``projection``; attributes then hold the result."""
+
+    def __init__(
+        self,
+        projection: Projection,
+        scope: PlanScope,
+        caches: PlanCaches | None = None,
+        *,
+        is_scored: bool = True,
+    ) -> None:
+        """Create a planner. ``caches`` may come from a planner for a similar cluster.
+
+        With ``is_scored``, moved pods are placed by default scoring; otherwise they are bin packed.
+        """
+        self.projection, self.scope = projection, scope
+        self.end_reason = ""
+        self.is_complete = False
+        self.is_final = False
+        """The plan is complete, and a longer wait would not change it."""
+        self.verdicts: tuple[Verdict, ...] = ()
+        """The methods' verdicts for the remaining nodes."""
+        self.caches = caches or PlanCaches()
+        self._predictor = PlacementPredictor(projection, self.caches.usage, is_enabled=is_scored)
+        self.scale_up = ScaleUpSimulator(projection, self.caches)
+        self._nominations: dict[Key, str] = {}
+
+    def __iter__(self) -> Iterator[schema.PlanCommand]:
+        """Yield each command after applying it."""
+        projection, started = self.projection, self.projection.moment
+        steps = self.scope.steps
+        if steps is None:
+            steps = max(MAX_NODE_STEPS // max(len(projection.all(NODES)), 1), MIN_STEPS)
+        self.scale_up.initialize_ready_nodes()
+        for index in range(steps):
+            command = (
+                self._build_deletion()
+                if self.scope.deleted and not index
+                else self._next_command(index)
+            )
+            if command is None:
+                return
+            start_s = projection.moment.mono - started.mono
+            is_estimate = bool(index or self.scale_up.arrivals)
+            described = commands.execute_and_describe(
+                projection, command, start_s, is_estimate=is_estimate
+            )
+            risks = (
+                *commands.find_pending_risks(described, self._predictor.unschedulable),
+                *described.risks,
+            )
+            reserved, evict_first = (
+                _build_reservations(self._nominations, command, described),
+                self._predictor.evict_first,
+            )
+            yield replace(described, risks=risks, reserved=reserved, evict_first=evict_first)
+        self._stop(f"stopped after {pluralize(steps, 'command')}; more may pay: raise --steps")
+
+    def _new_context(self) -> DisruptionContext:
+        view, moment = self.projection.freeze(), self.projection.moment
+        self.caches.simulator.throttles.clear()
+        ctx = DisruptionContext(
+            view, moment, self.caches.simulator, exclusions.find_exclusions(view, {}, moment)
+        )
+        ctx.candidate_cache.restrict(self.scope.includes)
+        return ctx
+
+    def _next_command(self, index: int) -> Command | None:
+        if open_breakers := circuit_breakers.list_open_breakers(
+            self.projection, -inf, self.projection.moment
+        ):
+            self._stop(f"no node is made to go now: {'; '.join(open_breakers)}")
+            return None
+        idle_s = 0.0
+        while True:
+            # Like the controller's, the first pass sees the cluster unchanged.
+            is_first = not (index or idle_s)
+            if not is_first:
+                self.scale_up.sync(index)
+            ctx = self._new_context()
+            proposal = methods_registry.propose(ctx, self.scope.methods)
+            if proposal.command is not None:
+                self._nominations = _get_nominations(ctx)
+                return self._predictor.predict(proposal.command, ctx)
+            has_changed = is_first and self.scale_up.sync(index)
+            arrival_s = 0.0 if has_changed else self.scale_up.next_ready_s
+            wait_s = _get_next_pass_s(ctx, proposal.verdicts, arrival_s)
+            if (idle_s := idle_s + wait_s) > self.scope.wait_s:
+                break
+            self.projection.advance_time(wait_s)
+        self.is_complete, self.verdicts, self.end_reason = (
+            True,
+            proposal.verdicts,
+            "nothing more pays",
+        )
+        self.is_final = idle_s == inf
+        if not self.is_final:
+            minutes = format_duration(-(-idle_s // 60) * 60)
+            self.end_reason += f" for the next {minutes}; raise --wait to plan beyond that"
+        return None
+
+    def _stop(self, reason: str) -> None:
+        """End early, collecting verdicts without any simulation."""
+        ctx = self._new_context()
+        scans = (
+            candidates.scan_nodes(
+                ctx.view,
+                method_spec.method,
+                method_spec.should_disrupt,
+                ctx.moment,
+                ctx.candidate_cache,
+            )
+            for method_spec in methods_registry.select_methods(self.scope.methods)
+        )
+        self.verdicts = tuple(
+            verdict for scan in scans for result in scan.results for verdict in result.verdicts
+        )
+        self.end_reason = reason
+
+    def _build_deletion(self) -> Command:
+        """Deleting a node ignores protections and whether its pods fit elsewhere (R17)."""
+        nodes = []
+        for node in filter(None, map(self.projection.node, self.scope.deleted)):
+            machine = self.projection.machine_for_node(node)
+            machine_ref = (machine.name, machine.uid) if machine else ()
+            nodes.append(DisruptedNode(node.name, node.uid, *machine_ref))
+        ctx = self._new_context()
+        simulation = ctx.simulation
+        self._nominations = _get_nominations(ctx)
+        command = Command(
+            method=Method.TERMINATION,
+            reason="deleted by a person",
+            nodes=tuple(nodes),
+            plan=simulation.simulate_removal(self.scope.deleted).plan
+            if simulation
+            else SchedulingResult(),
+        )
+        return self._predictor.predict(command, ctx)
+
+
+def _get_nominations(ctx: DisruptionContext) -> dict[Key, str]:
+    """Return where this pass's simulation, if it ran one, nominated the pending pods."""
+    return ctx.simulation.nominated_pods if ctx.is_simulated and ctx.simulation else {}
+
+
+def _build_reservations(
+    nominations: dict[Key, str], command: Command, described: schema.PlanCommand
+) -> tuple[schema.PlanBinding, ...]:
+    pairs = zip(command.replacements, described.replacements, strict=True)
+    plan_names = {planned.name: replacement.name for planned, replacement in pairs}
+    targets = {key: command.plan.placements.get(key, target) for key, target in nominations.items()}
+    return tuple(
+        schema.PlanBinding("/".join(key), plan_names.get(target, target))
+        for key, target in targets.items()
+        if described.moves and target not in described.nodes
+    )
+
+
+def _get_next_pass_s(
+    ctx: DisruptionContext, verdicts: tuple[Verdict, ...], arrival_s: float
+) -> float:
+    """Return seconds until the first pass after a timer or a launch ends, else infinity."""
+    delays = [
+        float(verdict.evidence["left_s"])
+        for verdict in verdicts
+        if verdict.reason is Reason.TTL_RUNNING
+    ]
+    if any(verdict.reason is Reason.NOT_WORTH_IT for verdict in verdicts):
+        delays += [
+            (cooldown.until - ctx.moment.wall).total_seconds()
+            for cooldown in get_workload_cooldowns(ctx)
+        ]
+    if arrival_s < inf:
+        delays.append(arrival_s)
+    poll_s = max(ctx.view.settings.cadence.deprovisioning_poll_s, 1.0)
+    return ctx.moment.until_tick_s(poll_s, min(delays) - ROUNDING_S) if delays else inf

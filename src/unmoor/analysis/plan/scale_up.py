@@ -1,0 +1,207 @@
+"""Simulates scale-up between the commands of a plan.
+
+In-flight machines become ready, pending pods are bound where they fit, and provisioning creates
+machines for the others. No node is removed and no bound pod is moved.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from math import inf
+
+from msgspec.structs import replace
+
+from unmoor.analysis.plan import commands
+from unmoor.analysis.plan.projection import PlanCaches, Projection
+from unmoor.analysis.plan.schema import PlanBinding, PlanReplacement, PlanScaleUp
+from unmoor.engine import node_classes
+from unmoor.engine.cluster_state import ClusterState
+from unmoor.engine.kube_scheduler.cache import Cache
+from unmoor.engine.kube_scheduler.schedule_one import build_required_pod_info, select_node
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling.nodes import ZONE_AND_CAPACITY_TYPE, filter_instance_types
+from unmoor.lifecycle.machine import disruption_conditions, registration
+from unmoor.lifecycle.provisioning.controller import build_cluster_state, schedule_pods
+from unmoor.model import names, resources
+from unmoor.model.core.meta import Key, with_meta
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import MACHINES
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.policy.disruption import pool_limits
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.rescheduling.drain_simulation import MAX_FULLY_SCORED_NODES, bind_until_stable
+
+STUCK_MACHINE_S = 300
+"""A machine that is not initialized at this age is assumed to be stuck."""
+MAX_LAUNCHES_PER_POD = 3
+"""Stops an endless loop of launching and removing machines for a pod that never binds."""
+
+
+def get_ready_at(machine: Machine, moment: Moment) -> float | None:
+    """Return when a machine should be ready (monotonic), or None if it is ready or stuck."""
+    age_s = max(moment.since_s(machine.metadata.creation_timestamp), 0)
+    is_starting = not machine.is_initialized and age_s < STUCK_MACHINE_S
+    return moment.after(commands.LAUNCH_S - age_s) if is_starting else None
+
+
+class ScaleUpSimulator:
+    """Simulates the cloud, the scheduler and provisioning, and records the ``arrivals``."""
+
+    def __init__(self, projection: Projection, caches: PlanCaches) -> None:
+        """Record when each in-flight machine is expected to be ready."""
+        self.arrivals: list[PlanScaleUp] = []
+        self._projection = projection
+        self._memory = caches.provisioning
+        self._usage = caches.usage
+        self._types = tuple(offerings.get_types_by_name(projection).values())
+        self._launches_per_pod = Counter[Key]()
+        self._ready_at = {
+            machine.name: at
+            for machine in projection.sorted(MACHINES)
+            if (
+                at := get_ready_at(machine, projection.moment)
+                or get_ready_at(machine, projection.read_at)
+            )
+            is not None
+            and is_managed_machine(machine, projection.identity)
+        }
+
+    @property
+    def next_ready_s(self) -> float:
+        """Seconds until the next machine is ready; infinite if none is in flight."""
+        return min(self._ready_at.values(), default=inf) - self._projection.moment.mono
+
+    def initialize_ready_nodes(self) -> None:
+        """Initialize the nodes that are ready, as the controller does before its first pass."""
+        ready = list(registration.ready_to_initialize(self._projection))
+        for machine, node in ready:
+            self._ready_at.pop(machine.name, None)
+            self._projection.initialize(machine, node)
+        if ready:
+            self.arrivals.append(PlanScaleUp(0, (), tuple(node.name for _, node in ready), ()))
+            self._projection.advance_time(0)
+
+    def sync(self, before_command: int) -> bool:
+        """Process everything that is due. Return whether a node or a pod changed."""
+        projection, launched, started = self._projection, list[PlanReplacement](), list[str]()
+        for name in [name for name, at in self._ready_at.items() if at <= projection.moment.mono]:
+            del self._ready_at[name]
+            if (machine := projection.machine(name)) is None or machine.is_deleting:
+                continue
+            match projection.nodes_by_provider_id(machine.provider_id):
+                case []:
+                    launched += self._launch(machine)
+                case [node] if not node.is_deleting:
+                    projection.initialize(machine, node)
+                    started.append(node.name)
+                case _:
+                    pass
+        if launched:  # Only launched machines can drift.
+            projection.backfill_hashes()
+            projection.update_conditions(disruption_conditions.CHECKS)
+        bound = tuple(self._provision())
+        if not (launched or started or bound):
+            return False
+        self.arrivals.append(PlanScaleUp(before_command, tuple(launched), tuple(started), bound))
+        projection.advance_time(0)
+        return True
+
+    def _launch(self, machine: Machine) -> Iterator[PlanReplacement]:
+        """Launch nothing if no known instance type matches the machine."""
+        projection = self._projection
+        try:
+            requirements = reported = Requirements.from_api(machine.spec.requirements)
+            requests = resources.parse_resources(machine.spec.resources.requests)
+        except (RequirementError, QuantityError):
+            return
+        if machine.is_launched:
+            labels = machine.metadata.labels
+            offering_labels = {
+                key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *ZONE_AND_CAPACITY_TYPE)
+            }
+            requirements, requests = Requirements.from_labels(offering_labels), {}
+            reported = Requirements.from_labels(labels | offering_labels)
+        else:  # this annotation enables drift for the machine (R15)
+            annotations = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
+            machine = with_meta(machine, annotations=annotations)
+        resolved = node_classes.for_machine(projection, machine).resolve(self._types)
+        if types := [
+            instance_type.name
+            for instance_type in filter_instance_types(resolved, requirements, requests)
+        ]:
+            node = projection.launch_node(machine, types, requirements)
+            yield commands.describe_replacement(projection, node, (), reported, requests)
+
+    def _provision(self) -> list[PlanBinding]:
+        """Bind the pending pods that fit, and create machines for the others."""
+        projection = self._projection
+        pending_set = pending_pods.get_pending_pods(projection, projection.moment)
+        if not (pending := pending_set.unschedulable):
+            return []
+        view, plan = projection.freeze(), None
+        state, _ = build_cluster_state(
+            view, pending_set, self._types, self._memory, projection.moment
+        )
+        ready_nodes = {state_node.name for state_node in state.nodes if state_node.is_up}
+        if (
+            len(ready_nodes) > MAX_FULLY_SCORED_NODES
+        ):  # too many to filter every pod against every node
+            plan = self._plan_provisioning()
+            pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in ready_nodes)
+        bound = self._bind(pending, state) if pending else []
+        self._create_machines(self._plan_provisioning() if bound or plan is None else plan)
+        return bound
+
+    def _create_machines(self, plan: SchedulingResult) -> None:
+        projection = self._projection
+        waiting = {
+            pod.key
+            for pod in projection.pods_without_node()
+            if self._launches_per_pod[pod.key] < MAX_LAUNCHES_PER_POD
+        }
+        for planned in plan.machines:
+            violation = pool_limits.check_launch_limits(
+                DisruptionContext(projection, projection.moment), (), [planned]
+            )
+            if not (violation or waiting.isdisjoint(planned.pods)):
+                self._launches_per_pod.update(planned.pods)
+                self._ready_at[projection.create_machine(planned).name] = projection.moment.after(
+                    commands.LAUNCH_S
+                )
+
+    def _plan_provisioning(self) -> SchedulingResult:
+        projection = self._projection
+        pending = pending_pods.get_pending_pods(projection, projection.moment)
+        if not pending.unschedulable:
+            return SchedulingResult()
+        view = projection.freeze()
+        return schedule_pods(view, pending, self._types, self._memory, projection.moment)[1]
+
+    def _bind(self, pending: Sequence[Pod], state: ClusterState) -> list[PlanBinding]:
+        """Bind like kube-scheduler: by priority, retrying while any pod makes progress."""
+        nodes = (
+            state_node if state_node.is_up else replace(state_node, is_marked_for_deletion=True)
+            for state_node in state.nodes
+            if state_node.is_node
+        )
+        ordered = sorted(nodes, key=lambda state_node: state_node.name in self._projection.launched)
+        cache = Cache.from_nodes(state.view, ordered, self._usage)
+        pod_infos = {pod.key: build_required_pod_info(pod, state.view) for pod in pending}
+        bound = []
+
+        def bind(pod: Pod) -> bool:
+            if (node := select_node(pod_infos[pod.key], cache)) is None:
+                return False
+            cache.assume(node, pod_infos[pod.key])
+            self._projection.bind(pod, node)
+            bound.append(PlanBinding("/".join(pod.key), node))
+            return True
+
+        bind_until_stable(sorted(pending, key=lambda pod: -(pod.spec.priority or 0)), bind)
+        return bound

@@ -1,0 +1,290 @@
+"""The plan schema that ``unmoor plan -o json`` prints and ``unmoor apply`` reads.
+
+The published JSON schema is generated from these types. Within a version, fields are only added.
+Money is in USD, or null if a price is unknown; CPU is in millicores and memory in bytes. Pods are
+written ``namespace/name`` and keep that name when they move.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from datetime import datetime
+from enum import StrEnum
+from typing import dataclass_transform
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.model.disruption import DisruptedNode, EvictionPriority
+from unmoor.model.requirement import NodeSelectorRequirement
+
+API_VERSION = "unmoor.dev/v1alpha1"
+
+
+@dataclass_transform(frozen_default=True)
+class ReportStruct(msgspec.Struct, frozen=True, rename="camel"):
+    """Base of all report structs. Every field is always encoded."""
+
+
+class PlanReplacement(ReportStruct):
+    """A machine that is ready before its command's nodes are removed, numbered per plan.
+
+    The cloud may launch any of instanceTypes within requirements. The plan assumes the first, in
+    zone and as capacityType, at pricePerHour.
+    """
+
+    name: str
+    provisioner: str
+    instance_types: tuple[str, ...]
+    zone: str
+    capacity_type: str
+    price_per_hour: float | None
+    requirements: tuple[NodeSelectorRequirement, ...]
+    requests: dict[str, str]
+
+
+class PlanMove(ReportStruct):
+    """A pod, its current node, and the node or replacement that it moves to."""
+
+    pod: str
+    to: str
+    source: str = msgspec.field(name="from")
+
+
+class PlanBinding(ReportStruct):
+    """A pending pod and the node that it fits on."""
+
+    pod: str
+    to: str
+
+
+class PlanScaleUp(ReportStruct):
+    """An estimated scale-up that happens after beforeCommand commands have finished.
+
+    In-flight machines, and those provisioned for pending pods, are launched as new-0, new-1 and so
+    on. Uninitialized nodes are started. Then pods are bound.
+    """
+
+    before_command: int
+    launched: tuple[PlanReplacement, ...]
+    started: tuple[str, ...]
+    bound: tuple[PlanBinding, ...]
+
+
+class BudgetUse(ReportStruct):
+    """A PodDisruptionBudget (in pods) or a Provisioner's budget (in nodes) that a command uses.
+
+    Up to allowed may be disrupted at once. If a PodDisruptionBudget allows fewer than are used, the
+    drain evicts the pods in batches.
+    """
+
+    kind: str
+    name: str
+    used: int
+    allowed: int
+
+
+class RiskKind(StrEnum):
+    """A risk to review before a command runs."""
+
+    SINGLE_REPLICA = "single-replica"
+    BARE_POD = "naked-pod"
+    LONG_GRACE = "long-grace"
+    CUT_OFF = "cut-off"
+    VOLUME_MOVES = "volume-moves"
+    PREFERENCE_RELAXED = "preference-given-up"
+    MAY_RETURN = "may-return"
+    UNSCHEDULABLE = "no-place"
+    MAY_STAY_PENDING = "may-stay-pending"
+
+
+class PlanRisk(ReportStruct):
+    """One risk for one pod."""
+
+    kind: RiskKind
+    pod: str
+    message: str
+
+
+class PlanCommand(ReportStruct):
+    """Nodes that are disrupted together.
+
+    The method is expiration, drift, emptiness or consolidation, or termination for nodes that are
+    already being deleted or are named by --delete. Moves are ordered so that each is valid once all
+    nodes of the command are gone. A negative savingPerHour is a cost. Every command after the first
+    has isEstimate set, because the cluster's scheduler places the pods. Times are approximate and
+    relative to the start of the plan. The moves assume that the pending pods in reserved are on
+    their nodes. Pods of the owners in evictFirst are rescheduled before other pods are evicted.
+
+    savingPerHour prices replacements at their cheapest offering. savingAtDearestPerHour uses their
+    most expensive zone, as the controller does when it decides and records a command.
+    """
+
+    method: str
+    reason: str
+    nodes: tuple[str, ...]
+    node_refs: tuple[DisruptedNode, ...]
+    replacements: tuple[PlanReplacement, ...]
+    moves: tuple[PlanMove, ...]
+    saving_per_hour: float | None
+    saving_per_month: float | None
+    disruption_cost: float
+    budgets: tuple[BudgetUse, ...]
+    risks: tuple[PlanRisk, ...]
+    is_estimate: bool
+    start_seconds: int
+    duration_seconds: int
+    saving_at_dearest_per_hour: float | None = None
+    reserved: tuple[PlanBinding, ...] = ()
+    evict_first: tuple[EvictionPriority, ...] = ()
+
+
+class PlanTotals(ReportStruct):
+    """Totals for the cluster. Prices exclude the unpricedNodes."""
+
+    nodes: int
+    unpriced_nodes: int
+    price_per_hour: float | None
+    price_per_month: float | None
+
+
+class PlanBaseline(ReportStruct):
+    """The result of the same plan without --set, --delete and --image.
+
+    morePodsWithoutNode is how many more pods those options leave without a node; it may be
+    negative. isFinal is false if either plan could continue with a longer --wait.
+    """
+
+    after: PlanTotals
+    more_pods_without_node: int
+    is_final: bool
+
+
+class PlanLowerBound(ReportStruct):
+    """Consolidation cannot end below this price. Computed by linear-program or resources."""
+
+    price_per_hour: float
+    how: str
+    note: str
+
+
+class PlanBlocker(ReportStruct):
+    """A cause that blocks nodes, and the saving from removing only this cause.
+
+    The saving is in addition to the plan's. Without isSimulated it is an upper bound: the price of
+    the nodes that nothing else blocks. With isReplanned it is the difference to a full plan without
+    the blocker, and may be negative. Otherwise it is an estimate for removing the blocker after the
+    last command, once workload cooldowns have expired.
+    """
+
+    kind: str
+    name: str
+    reason: str
+    remedy: str
+    nodes: tuple[str, ...]
+    saving_per_hour: float | None
+    saving_per_month: float | None
+    is_simulated: bool
+    is_replanned: bool = False
+
+
+class PlanPod(ReportStruct):
+    """A pod and its requests. A pod with isFixed (DaemonSet, static) is not moved."""
+
+    name: str
+    cpu: int
+    memory: int
+    is_fixed: bool
+
+
+class PlanSkipReason(ReportStruct):
+    """Why a method does not disrupt a node at the end of the plan."""
+
+    method: str
+    reason: str
+    message: str
+
+
+class PlanNode(ReportStruct):
+    """A node with its allocatable CPU and memory, and its pods before any move.
+
+    addedBy and removedBy are the indexes of the commands that launch and remove it. For a node from
+    a scale-up, arrivesBefore is the index of the next command. Pending pods are listed on the node
+    that they will be bound to.
+    """
+
+    name: str
+    provisioner: str
+    instance_type: str
+    zone: str
+    capacity_type: str
+    price_per_hour: float | None
+    cpu: int
+    memory: int
+    pods: tuple[PlanPod, ...]
+    added_by: int | None = None
+    removed_by: int | None = None
+    stays: tuple[PlanSkipReason, ...] = ()
+    arrives_before: int | None = None
+
+    @property
+    def is_new(self) -> bool:
+        """Whether the node is launched during the plan."""
+        return self.added_by is not None or self.arrives_before is not None
+
+
+class PlanIgnoredInput(ReportStruct):
+    """A part of the input that was not used."""
+
+    file: str
+    position: str
+    object: str
+    problem: str
+
+
+class PlanDocument(ReportStruct):
+    """What unmoor would do with a cluster, starting from one point in time.
+
+    isComplete means that no further savings are possible; end gives the reason why the plan ends.
+    isSafe is false if the input lacks something that could block a command. With whatIf, the plan
+    is for an edited cluster and has a baseline, unless either plan is cut short. controller names
+    what manages the cluster now. With substitutePriceRegion, prices are from that region instead of
+    the cluster's. digest is a checksum of the other fields, which lets unmoor apply reject an
+    edited plan.
+    """
+
+    at: datetime
+    commands: tuple[PlanCommand, ...]
+    before: PlanTotals
+    after: PlanTotals
+    bound: PlanLowerBound | None
+    blockers: tuple[PlanBlocker, ...]
+    nodes: tuple[PlanNode, ...]
+    is_complete: bool
+    end: str
+    arrivals: tuple[PlanScaleUp, ...] = ()
+    what_if: tuple[str, ...] = ()
+    baseline: PlanBaseline | msgspec.UnsetType = msgspec.UNSET
+    source: str = ""
+    controller: str = "unmoor"
+    prices: str = "unknown"
+    substitute_price_region: str | msgspec.UnsetType = msgspec.UNSET
+    is_safe: bool = True
+    warnings: tuple[str, ...] = ()
+    left_out: tuple[PlanIgnoredInput, ...] = ()
+    api_version: str = API_VERSION
+    kind: str = "Plan"
+    digest: str = ""
+
+
+def with_digest(plan: PlanDocument) -> PlanDocument:
+    """Return the plan with the SHA-256 of its other fields, independent of formatting.
+
+    The digest detects edits and corruption. It is not a signature.
+    """
+    # Decoding turns 0 into 0.0 in float fields, as it will for the reader.
+    normalized = msgspec.json.decode(
+        msgspec.json.encode(replace(plan, digest="")), type=PlanDocument
+    )
+    text = msgspec.json.encode(normalized, order="sorted")
+    return replace(plan, digest=f"sha256:{hashlib.sha256(text).hexdigest()}")

@@ -1,0 +1,259 @@
+"""What-if edits of a projection: ``--set``, ``--delete``, ``--image`` and ``--at``.
+
+Each function raises WhatIfError with the problem and the fix. A misspelled edit is rejected rather
+than ignored.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+from datetime import datetime
+from difflib import get_close_matches
+from typing import Any
+
+import msgspec
+from msgspec import inspect
+from msgspec.structs import replace
+
+from unmoor.analysis.plan.projection import Projection
+from unmoor.lifecycle import conditions
+from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.model import duration, kinds
+from unmoor.model.cluster import ConfigMap
+from unmoor.model.config import settings
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.karpenter import node_template, provisioner
+from unmoor.model.karpenter.drift_fields import DriftReason
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.kinds import Resource
+from unmoor.model.moment import rfc3339, to_utc
+from unmoor.policy.drift.static import get_template_name, is_drift_enabled
+
+KINDS: dict[str, Resource[Any]] = {
+    "provisioner": kinds.PROVISIONERS,
+    "nodepool": kinds.PROVISIONERS,
+    "awsnodetemplate": kinds.NODE_TEMPLATES,
+    "ec2nodeclass": kinds.NODE_TEMPLATES,
+    "node": kinds.NODES,
+    "pod": kinds.PODS,
+    "pdb": kinds.PDBS,
+}
+MAX_AHEAD_S = 10 * 366 * 86_400
+EDIT_PATTERN = re.compile(
+    r"(?P<object>[^=]+?)\.(?P<path>(?:spec|metadata)\.[^=]+)=(?P<value>.*)", re.DOTALL
+)
+_PERCENT = re.compile(r"(100|[0-9]{1,2})%")
+_EDITABLE = ("spec.", "metadata.labels.", "metadata.annotations.")
+
+
+class WhatIfError(ValueError):
+    """An edit that cannot be made."""
+
+
+def require_choice(noun: str, value: str, choices: Collection[str]) -> str:
+    """Return ``value`` if it is one of ``choices``; otherwise raise with a suggestion."""
+    if value in choices:
+        return value
+    matches = get_close_matches(value, choices, n=1)
+    hint = (
+        f'did you mean "{matches[0]}"?'
+        if matches
+        else f"there are: {join_limited(sorted(choices)) or 'none'}"
+    )
+    raise WhatIfError(f'there is no {noun} "{value}"; {hint}')
+
+
+def _find_object(projection: Projection, text: str, allowed: Collection[str]) -> Any:
+    kind, _, name = text.partition("/")
+    if kind.lower() not in allowed:
+        raise WhatIfError(
+            f'"{text}": write KIND/NAME, the kind being one of {join_limited(allowed)}'
+        )
+    objects = projection.all(KINDS[kind.lower()])
+    by_name = {"/".join(filter(None, key)): obj for key, obj in objects.items()}
+    return by_name[require_choice(kind, name, by_name)]
+
+
+def delete_objects(projection: Projection, texts: Iterable[str]) -> tuple[str, ...]:
+    """Remove ``pdb/NS/NAME`` and ``pod/NS/NAME``. Return the ``node/NAME`` entries to drain."""
+    nodes = {}
+    for obj in [_find_object(projection, text, ("node", "pod", "pdb")) for text in texts]:
+        if not isinstance(obj, kinds.NODES.type):
+            projection.drop(obj)
+        elif obj.is_deleting:
+            raise WhatIfError(f"node {obj.name} is going already; leave it out")
+        else:
+            nodes[obj.name] = obj
+    return tuple(nodes)
+
+
+def set_fields(projection: Projection, texts: Collection[str]) -> None:
+    """Apply ``KIND/NAME.PATH=VALUE`` and ``settings.KEY=VALUE``; they are validated together."""
+    edited, data, before = {}, {}, dict(projection.all(kinds.PDBS))
+    for text in texts:
+        if text.startswith("settings.") and "=" in text:
+            key, _, value = text.removeprefix("settings.").partition("=")
+            data[require_choice("setting", key, [setting.key for setting in settings.SETTINGS])] = (
+                value
+            )
+    if data:
+        _set_settings(projection, data)
+    for text in (text for text in texts if not (text.startswith("settings.") and "=" in text)):
+        match = EDIT_PATTERN.fullmatch(text)
+        if match is None or not match["path"].startswith(_EDITABLE):
+            raise WhatIfError(
+                f'"{text}": write KIND/NAME.spec.FIELD=VALUE, KIND/NAME.metadata.labels.KEY=VALUE '
+                "(or annotations), or settings.KEY=VALUE"
+            )
+        old = _find_object(projection, match["object"], KINDS)
+        edited[kinds.object_ref(old)] = new = with_field(
+            old, match["path"], match["value"], match["object"]
+        )
+        if isinstance(new, PodDisruptionBudget) and new.spec.selector != old.spec.selector:
+            raise WhatIfError(f'"{text}": a plan cannot recount a budget with another selector')
+        projection.put(new)
+    for obj in edited.values():
+        _validate(obj)
+        if isinstance(obj, PodDisruptionBudget) and obj.spec != before[obj.key].spec:
+            projection.put(_recompute_pdb_status(obj))
+    if texts:
+        projection.update_conditions(disruption_conditions.CHECKS)
+
+
+def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
+    """Return the PDB with the status that the disruption controller would write."""
+    spec, status, subject = pdb.spec, pdb.status, f"pdb/{'/'.join(pdb.key)}"
+    amounts = [
+        amount for amount in (spec.min_available, spec.max_unavailable) if amount is not None
+    ]
+    if len(amounts) != 1:
+        raise WhatIfError(
+            f"{subject}: exactly one of spec.minAvailable and spec.maxUnavailable must be set; "
+            "--set the other one to null"
+        )
+    if not (amounts[0] >= 0 if isinstance(amounts[0], int) else _PERCENT.fullmatch(amounts[0])):
+        raise WhatIfError(f'{subject}: "{amounts[0]}" is no number of pods: write 2, or 50%')
+    desired, allowed = compute_pdb_counts(spec, status.expected_pods, status.current_healthy)
+    return replace(
+        pdb, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
+    )
+
+
+def _set_settings(projection: Projection, data: dict[str, str]) -> None:
+    meta = ObjectMeta(
+        name=projection.identity.settings_name, namespace=projection.identity.namespace
+    )
+    config_map = projection.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(
+        metadata=meta
+    )
+    before = config_map.data
+    projection.put(replace(config_map, data=before | data))
+    projection.settings, errors = settings.read(before | data)
+    for error in errors:
+        if error not in settings.read(before)[1]:
+            raise WhatIfError(str(error))
+    projection.backfill_hashes()  # drift may have been switched on
+
+
+def _validate(obj: Any) -> None:
+    for kind, module in ((kinds.PROVISIONERS, provisioner), (kinds.NODE_TEMPLATES, node_template)):
+        if isinstance(obj, kind.type) and (errors := module.validate(obj)):
+            raise WhatIfError(str(errors[0]))
+
+
+def with_field(old: Any, path: str, text: str, subject: str) -> Any:
+    """Return an edited copy. ``text`` is parsed as JSON if possible; null removes the field."""
+    values: list[Any] = [text]
+    with suppress(msgspec.MsgspecError, RecursionError):
+        values.insert(0, msgspec.json.decode(text))
+    steps, problems = re.sub(r"\[(\d+)\]", r".\1", path).split("."), []
+    for value in values:
+        body = msgspec.json.decode(msgspec.json.encode(old))
+        body = _set_path(body, inspect.type_info(type(old)), steps, value)
+        try:
+            return msgspec.convert(body, type(old))
+        except msgspec.ValidationError as error:
+            problems.append(error)
+    raise WhatIfError(f'{subject}: {path} cannot be "{text}": {problems[0]}')
+
+
+def _set_path(body: Any, type_info: inspect.Type, steps: list[str], value: Any) -> Any:
+    if isinstance(type_info, inspect.UnionType):
+        type_info = next(
+            member for member in type_info.types if not isinstance(member, inspect.NoneType)
+        )
+    if not steps:
+        return _check_fields(type_info, value)
+    step, *remaining = steps
+    match type_info:
+        case inspect.StructType():
+            fields = {field.encode_name: field.type for field in type_info.fields}
+            inner = fields[require_choice("field", step, fields)]
+            value = _set_path((body or {}).get(step), inner, remaining, value)
+        case inspect.DictType():
+            step = ".".join(steps)  # label keys have dots
+        case inspect.VarTupleType():
+            items = [*(body or ()), None]
+            index = int(require_choice("index", step, [*map(str, range(len(items)))]))
+            items[index] = _set_path(items[index], type_info.item_type, remaining, value)
+            return [item for item in items if item is not None]
+        case _:
+            raise WhatIfError(f'there is no field "{step}": what stands before it is a plain value')
+    return {key: item for key, item in {**(body or {}), step: value}.items() if item is not None}
+
+
+def _check_fields(type_info: inspect.Type, value: Any) -> Any:
+    """Reject unknown fields inside a JSON value."""
+    if isinstance(type_info, inspect.StructType) and isinstance(value, dict):
+        for key, inner in value.items():
+            _set_path({}, type_info, [key], inner)
+    elif isinstance(type_info, inspect.VarTupleType) and isinstance(value, list):
+        for inner in value:
+            _set_path(None, type_info.item_type, [], inner)
+    return value
+
+
+def set_image(projection: Projection, text: str) -> list[str]:
+    """Apply ``[TEMPLATE=]IMAGE``: mark the machines of that template, or all, as drifted.
+
+    Return warnings. No object records a machine's image, so none is assumed to have this one.
+    """
+    template, _, image = text.rpartition("=")
+    if not image:
+        raise WhatIfError(f'"{text}": write IMAGE or TEMPLATE=IMAGE, as in default=ami-0abc')
+    template_names = {
+        pool.name: get_template_name(pool) for pool in projection.sorted(kinds.PROVISIONERS)
+    }
+    if template:
+        require_choice("node template in use", template, set(template_names.values()) - {""})
+    condition = conditions.true(MACHINE_DRIFTED, DriftReason.IMAGE, f"image -> {image}")
+    drifted, exempt = [disruption_conditions.ConditionResult(MACHINE_DRIFTED, condition)], 0
+    for name in (name for name, used in template_names.items() if template in {"", used}):
+        for machine in projection.list_original_machines(name):
+            if is_drift_enabled(projection.settings, machine):
+                projection.set_conditions(machine, drifted)
+            else:
+                exempt += 1
+    remedy = "--set settings.featureGates.driftEnabled=true shows their roll"
+    return [f"drift is off for {pluralize(exempt, 'machine')}; {remedy}"] if exempt else []
+
+
+def advance_to(projection: Projection, text: str) -> None:
+    """Advance to an RFC 3339 time, or by ``+DURATION``, without running any command."""
+    now = projection.moment.wall
+    try:
+        if text.startswith("+"):
+            hours = re.sub(r"^\+([0-9.]+)d", lambda days: f"+{float(days[1]) * 24:f}h", text)
+            ahead_s = duration.parse(hours[1:])
+        else:
+            at = datetime.fromisoformat(text)
+            ahead_s = (to_utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()
+    except ValueError:
+        raise WhatIfError(f'"{text}" is no time: write {rfc3339(now)}, +36h or +2d') from None
+    if not 0 <= ahead_s <= MAX_AHEAD_S:
+        raise WhatIfError(f'"{text}" is not within ten years after the input, {rfc3339(now)}')
+    projection.advance_time(ahead_s)

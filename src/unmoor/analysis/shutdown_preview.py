@@ -1,0 +1,111 @@
+"""Preview of a node's graceful shutdown, shared by ``explain shutdown`` and ``check``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.state.snapshot import View
+from unmoor.policy.shutdown import agent_annotation
+from unmoor.policy.shutdown.attach_detach import get_pod_volumes
+from unmoor.policy.shutdown.config import Config
+from unmoor.policy.shutdown.non_graceful import format_items
+from unmoor.policy.shutdown.schedule import ScheduledPod, ShutdownSchedule, build_schedule
+
+RAISE_LIMIT_REMEDY = (
+    "shorten the periods, or raise InhibitDelayMaxSec; `unmoor agent --check-config` on the node "
+    "names the file that sets it"
+)
+MORE_TIME_REMEDY = "lengthen the phase, or give the pod the priority of a longer one"
+LATER_PHASE_REMEDY = (
+    "give the plugin a higher priority than those pods, such as system-node-critical, and add a "
+    "phase for that priority if there is none"
+)
+
+
+class ShutdownOverrides(msgspec.Struct, frozen=True):
+    """Values that override the agent's annotation. ``limit_s`` is ``InhibitDelayMaxSec``."""
+
+    config: Config | None = None
+    limit_s: float | None = None
+
+
+class ShutdownPreview(msgspec.Struct, frozen=True):
+    """A shutdown schedule, the agent's inhibitor lock error, and the pods it does not stop."""
+
+    schedule: ShutdownSchedule
+    error: str
+    skipped_pods: tuple[str, ...]
+
+
+def preview_shutdown(
+    view: View, node: Node, overrides: ShutdownOverrides
+) -> ShutdownPreview | None:
+    """Return the node's shutdown schedule, or None if no configuration is known.
+
+    Without an agent, the kubelet is assumed to run the shutdown; it also stops static pods.
+    """
+    agent = agent_annotation.read_agent_annotation(node)
+    # The published limit does not apply to overridden periods: the agent would raise it.
+    effective = (
+        agent if overrides.config is None else agent_annotation.AgentAnnotation(overrides.config)
+    )
+    if effective is None:
+        return None
+    stopped, skipped = [], []
+    for pod in view.pods_on(node.name):
+        if agent is None or agent_annotation.is_terminated_by_agent(pod, agent.own_pod):
+            stopped.append(pod)
+        elif not pod.is_terminal:
+            skipped.append("/".join(pod.key))
+    limit_s = effective.limit_s if overrides.limit_s is None else overrides.limit_s
+    return ShutdownPreview(
+        build_schedule(effective.config, stopped, limit_s), effective.error, tuple(skipped)
+    )
+
+
+def describe_shortfall(pod: ScheduledPod) -> str:
+    """Return why the pod may be killed before its grace period ends, or "" if it cannot."""
+    if pod.is_cut_off:
+        return f"logind's limit may pass before its {pod.grace_s}s are over"
+    return f"it asks for {pod.own_grace_s}s and gets {pod.grace_s}s" if pod.is_shortened else ""
+
+
+def describe_limit(plan: ShutdownSchedule) -> str:
+    """Compare the sum of the phases with logind's limit."""
+    limit = "unknown" if plan.limit_s is None else f"{plan.limit_s:g}s"
+    return f"the phases add up to {plan.requested_s}s; logind's InhibitDelayMaxSec is {limit}"
+
+
+def find_early_csi_plugins(
+    view: View, node: Node, plan: ShutdownSchedule
+) -> Iterator[tuple[Pod, str]]:
+    """Yield each CSI node plugin that stops no later than a pod using it, with a message."""
+    phase_by_pod = {
+        (pod.namespace, pod.name): phase_number
+        for phase_number, phase in enumerate(plan.phases, start=1)
+        for pod in phase.pods
+    }
+    pods = [pod for pod in view.pods_on(node.name) if pod.key in phase_by_pod]
+    for plugin in pods:
+        drivers = {
+            volume.host_path.csi_driver for volume in plugin.spec.volumes if volume.host_path
+        }
+        for driver in sorted(drivers - {""}):
+            phase_number = phase_by_pod[plugin.key]
+            late = (pod for pod in pods if phase_by_pod[pod.key] >= phase_number)
+            if users := [
+                "/".join(pod.key) for pod in late if driver in _get_csi_drivers(view, pod)
+            ]:
+                prefix = f"the node plugin of {driver} stops in phase {phase_number}"
+                yield (
+                    plugin,
+                    f"{prefix}, but has to unmount the volumes of {format_items(users, 'pod')}",
+                )
+
+
+def _get_csi_drivers(view: View, pod: Pod) -> set[str]:
+    return {volume.driver for volume in get_pod_volumes(pod, view)[0]}

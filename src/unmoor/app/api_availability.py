@@ -1,0 +1,74 @@
+"""An API client wrapper that reports when the API server goes down and comes back.
+
+A long-running watch that is closed is not an outage: servers and load balancers do that routinely.
+A watch that cannot be opened is one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import TypeVar
+
+from unmoor.model.kinds import Resource
+from unmoor.runtime.cache.informer import HEALTHY_WATCH_S
+from unmoor.runtime.middleware import ApiCall, ApiMiddleware
+from unmoor.runtime.ports import ALL, Api, ApiError, Clock, Query, Unreachable, WatchEvent
+
+T = TypeVar("T")
+
+
+class ApiAvailabilityMonitor(ApiMiddleware):
+    """Forwards every call unchanged and tracks whether the API server is reachable.
+
+    ``problem`` describes the current outage, or is "". ``last_error`` is the latest connection
+    error.
+    """
+
+    def __init__(self, api: Api, clock: Clock, on_change: Callable[[str], None]) -> None:
+        """``on_change`` is called with a message when an outage starts or ends."""
+        self.problem = ""
+        self.last_error = ""
+        super().__init__(api)
+        self._clock, self._on_change = clock, on_change
+
+    async def watch(
+        self, resource: Resource[T], query: Query = ALL, *, since: str
+    ) -> AsyncIterator[WatchEvent[T]]:
+        """Yield the changes after resource version ``since``."""
+        opened_at = self._clock.now().mono
+        try:
+            async for event in self._api.watch(resource, query, since=since):
+                self._mark_reachable()
+                yield event
+        except Unreachable as error:
+            self.last_error = str(error)
+            if self._clock.now().mono < opened_at + HEALTHY_WATCH_S:
+                self._mark_unreachable()
+            raise
+
+    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+        try:
+            response = await send()
+        except ApiError:
+            self._mark_reachable()
+            raise
+        except Unreachable as error:
+            self.last_error = str(error)
+            self._mark_unreachable()
+            raise
+        self._mark_reachable()
+        return response
+
+    def _mark_reachable(self) -> None:
+        if self.problem:
+            self.problem = ""
+            self._on_change("the cluster answers again")
+
+    def _mark_unreachable(self) -> None:
+        is_new = not self.problem
+        self.problem = f"the cluster cannot be reached: {self.last_error}"
+        if is_new:
+            self._on_change(
+                f"{self.problem}; it is tried again until it can. Ctrl-C ends that and leaves the "
+                "node as it is"
+            )

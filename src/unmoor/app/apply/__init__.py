@@ -1,0 +1,1 @@
+"""``unmoor apply``: executes a saved plan."""

@@ -1,0 +1,126 @@
+"""Uncached, read-only access to the cluster that a plan is applied to."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
+from typing import TypeVar
+
+import msgspec
+
+from unmoor.analysis.apply.next_action import ApplyMode
+from unmoor.analysis.apply.preconditions import PreconditionError
+from unmoor.app.errors import Failure
+from unmoor.app.snapshot.loader import SnapshotOptions, assemble
+from unmoor.app.snapshot.sources import live
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.model.cluster import Lease
+from unmoor.model.core.meta import Object
+from unmoor.model.kinds import LEASES, Resource
+from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
+from unmoor.runtime.ports import Api, ApiError, Clock, Query
+
+T = TypeVar("T", bound=Object)
+POLL_S = 1.0
+"""Interval between two reads of one object."""
+MAX_SNAPSHOT_INTERVAL_S = 30.0
+"""Cap on the doubling interval between two reads of the whole cluster."""
+
+
+def is_rejection(error: ApiError) -> bool:
+    """Return True if the write certainly failed; after a 5xx it may have succeeded."""
+    return error.code < HTTPStatus.INTERNAL_SERVER_ERROR
+
+
+class TargetCluster:
+    """A live cluster. Its methods raise PortError."""
+
+    def __init__(
+        self, api: Api, clock: Clock, options: SnapshotOptions, progress: Callable[[str], None]
+    ) -> None:
+        """``progress`` receives a line for each change. Raises Failure for invalid prices."""
+        self.api, self.clock = api, clock
+        self._options, self._prices = options, options.read_prices()
+        self._progress = progress
+        self.last_message = ""
+
+    def report(self, text: str) -> None:
+        """Report progress, unless the message repeats the previous one."""
+        if text != self.last_message:
+            self.last_message = text
+            self._progress(text)
+
+    async def take_snapshot(self) -> ClusterSnapshot:
+        """Read the whole cluster. Raises if missing data could hide a reason to block a command."""
+        inventory = self._options.inventory()
+        await live.read_cluster(self.api, self.clock, inventory)
+        snapshot = assemble(inventory, self._prices, self._options.cluster_name)
+        if not snapshot.is_safe or inventory.list_errors:
+            raise PreconditionError(
+                *snapshot.warnings() or [f"cannot list {', '.join(inventory.list_errors)}"]
+            )
+        return snapshot
+
+    async def backoff(self) -> AsyncIterator[float]:
+        """Yield the elapsed seconds forever: immediately, then after exponential delays."""
+        started_s, delay_s = self.clock.now().mono, POLL_S
+        while True:
+            yield self.clock.now().mono - started_s
+            await self.clock.sleep(delay_s)
+            delay_s = min(2 * delay_s, MAX_SNAPSHOT_INTERVAL_S)
+
+    async def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
+        """Read one object from the API server; return None if it does not exist."""
+        ref = resource.ref(name, namespace)
+        try:
+            return msgspec.convert(await self.api.get(ref), resource.type)
+        except msgspec.ValidationError as error:
+            raise PreconditionError(f"{ref} cannot be read: {error}") from None
+        except ApiError as error:
+            if error.is_not_found(ref):
+                return None
+            raise
+
+    async def detect_mode(self) -> ApplyMode:
+        """Detect from its Lease whether unmoor is running. Raises Failure if that is ambiguous."""
+        if namespaces := await self._find_active_leases(LEASE_NAME):
+            if self._options.namespace in namespaces:
+                return ApplyMode.CONTROLLER
+            raise Failure(f"unmoor runs in another namespace: give --namespace {namespaces[0]}")
+        if await self._find_active_leases(OBSERVER_LEASE_NAME):
+            raise Failure(
+                "unmoor runs with --observe and carries nothing out: restart it without, or give "
+                "--mode direct for deletions only"
+            )
+        return ApplyMode.DIRECT
+
+    async def check_mode(self, before: ApplyMode) -> None:
+        """Raise Failure if unmoor has started or stopped since ``before`` was detected."""
+        if await self.detect_mode() is not before:
+            change = "started" if before is ApplyMode.DIRECT else "stopped"
+            raise Failure(f"unmoor has {change} meanwhile; nothing was changed: apply again")
+
+    async def _find_active_leases(self, name: str) -> list[str]:
+        """Return the namespaces in which a Lease of this name is being renewed."""
+        try:
+            page = await self.api.list(LEASES, Query(fields=f"metadata.name={name}"))
+        except ApiError as error:
+            raise Failure(
+                f"cannot tell whether unmoor runs ({error.message}): give --mode"
+            ) from None
+        return [lease.namespace for lease in page.items if await self._is_being_renewed(lease)]
+
+    async def _is_being_renewed(self, lease: Lease) -> bool:
+        """Wait for an actual renewal, since the holder's clock may differ from the local one."""
+        until = self.clock.now().after(lease.spec.lease_duration_seconds or LeaseTimes().duration_s)
+        while lease.spec.holder_identity and self.clock.now().mono < until:
+            self.report(f"checking that {lease.spec.holder_identity} renews its lease")
+            await self.clock.sleep(POLL_S)
+            current = await self.get(LEASES, lease.name, lease.namespace)
+            if (
+                current
+                and current.spec.holder_identity
+                and current.spec.renew_time != lease.spec.renew_time
+            ):
+                return True
+        return False

@@ -1,0 +1,53 @@
+"""Submits a command to the running controller as a Disruption, and waits for it to finish."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from unmoor.app.apply.cluster import POLL_S, TargetCluster
+from unmoor.app.errors import Failure
+from unmoor.lifecycle.effects import Create
+from unmoor.model import names
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.runtime.ports import ApiError, Unreachable
+
+
+async def submit(target: TargetCluster, commit: Create, digest: str) -> None:
+    """Create the Disruption. Its name derives from its nodes, so it cannot be duplicated."""
+    meta = commit.body["metadata"] | {"annotations": {names.PLAN: digest}}
+    try:
+        await target.api.create(commit.ref, commit.body | {"metadata": meta})
+    except ApiError as error:
+        if error.reason != "AlreadyExists":
+            raise
+        target.report(f"{commit.ref} has just been created by somebody else")
+
+
+async def _wait_until_finished(target: TargetCluster, name: str) -> Disruption:
+    while True:
+        try:
+            disruption = await target.get(DISRUPTIONS, name)
+        except (ApiError, Unreachable) as error:
+            if isinstance(error, ApiError) and error.code < HTTPStatus.TOO_MANY_REQUESTS:
+                raise
+            target.report(f"disruption/{name} cannot be read, trying again: {error}")
+        else:
+            if disruption is None or disruption.is_deleting:
+                raise Failure(f"disruption/{name} was deleted")
+            target.report(f"disruption/{name} is {disruption.phase}")
+            if not disruption.is_running:
+                return disruption
+        await target.clock.sleep(POLL_S)
+
+
+async def wait_for_disruption(target: TargetCluster, name: str) -> None:
+    """Wait for it to finish. Raises Failure unless its nodes are gone and moved pods ready."""
+    disruption = await _wait_until_finished(target, name)
+    reasons = [disruption.status.message] if disruption.status.message else []
+    reasons += [
+        f"node {node} stays: {exclusion.message}"
+        for node, exclusion in disruption.status.excluded.items()
+    ]
+    if reasons or disruption.phase is not DisruptionPhase.SUCCEEDED:
+        raise Failure(f"disruption/{name} did not go as planned ({disruption.phase})", reasons)

@@ -1,0 +1,221 @@
+"""Removes nodes without a controller: cordon, drain as ``unmoor drain`` does, delete.
+
+Pods are only ever evicted. It never deletes a node that has pods, removes a finalizer or lifts a
+cordon that it did not set.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from http import HTTPStatus
+
+from unmoor.analysis.apply import direct_mode
+from unmoor.analysis.apply.preconditions import PreconditionError, check_drain_aborted
+from unmoor.app.apply.cluster import TargetCluster, is_rejection
+from unmoor.app.drain.runner import DrainEvent, DrainPorts, NodeDrainer
+from unmoor.app.errors import Failure
+from unmoor.lifecycle import effects
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import NODES, PODS, object_ref
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import workload_recovery
+from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
+from unmoor.runtime.recorder import EventRecorder
+
+MAX_CONFLICTS = 5
+UNCORDON_TIMEOUT_S = 30.0
+"""The outage that ended the command may still be going on, so an uncordon is retried."""
+
+
+def describe_instance_fate(node: Node) -> str:
+    """Describe what happens to the instance when this (unconverted) Node is deleted."""
+    machine = f"machine {node.provider_id or '(no providerID)'} of node {node.name}"
+    if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
+        return f"{machine} KEEPS RUNNING and is billed: terminate it, and shrink its node group"
+    if names.MANAGED_BY in node.metadata.annotations:
+        return f"{machine} KEEPS RUNNING and is billed until unmoor runs again and terminates it"
+    return f"{machine} is left to Karpenter: it runs and is billed as long as the Node exists"
+
+
+class NodeRemover:
+    """Performs the writes of one command. Methods raise precondition errors, Failure, PortError."""
+
+    def __init__(self, target: TargetCluster, add_note: Callable[[str], None]) -> None:
+        """``add_note`` receives follow-up information for the user."""
+        self._target, self._add_note = target, add_note
+
+    async def cordon(self, node: Node) -> None:
+        """Cordon a node, and mark the cordon as owned unless the node was already cordoned."""
+        await self._retry_on_conflict(
+            node,
+            lambda current: self._patch(
+                current, effects.cordon(current, claim=direct_mode.CORDON_OWNER).body
+            ),
+        )
+        self._target.report(f"node {node.name} is cordoned")
+
+    async def uncordon(self, nodes: Sequence[Node]) -> None:
+        """Uncordon the remaining nodes that this run cordoned; failures become notes."""
+
+        async def remove_cordon(current: Node) -> None:
+            if direct_mode.is_cordoned_by_apply(current):
+                body = effects.build_uncordon_body(current)
+                await self._patch(current, body)
+                still_cordoned = "stays cordoned because it is shutting down"
+                outcome = "is uncordoned again" if "spec" in body else still_cordoned
+                self._add_note(f"node {current.name} {outcome}")
+
+        async def uncordon_with_retry(node: Node) -> None:
+            reason = "interrupted"
+            try:
+                async for waited_s in self._target.backoff():
+                    try:
+                        await self._retry_on_conflict(node, remove_cordon)
+                        reason = ""
+                    except (PortError, Failure, PreconditionError) as error:
+                        reason = str(error)
+                    if not reason or waited_s >= UNCORDON_TIMEOUT_S:
+                        return
+            finally:
+                if reason:
+                    self._add_note(
+                        f"it may be cordoned still ({reason}): kubectl uncordon {node.name}"
+                    )
+
+        await asyncio.gather(*map(uncordon_with_retry, nodes))
+
+    async def clean_up(self, node: Node, view: View) -> None:
+        """Remove stale annotations of earlier runs; a failure becomes a note."""
+        try:
+            await self._retry_on_conflict(
+                node,
+                lambda current: self._patch(
+                    current, direct_mode.build_cleanup_patch(view, current)
+                ),
+            )
+        except (PortError, Failure) as error:
+            self._add_note(f"node {node.name} keeps the annotations of an earlier run: {error}")
+
+    async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
+        """Drain and delete a node. ``moved`` is recorded first, so that a later run can resume."""
+        await self._record_moved_owners(node, moved)
+        if moved and (
+            other_node := direct_mode.find_concurrent_drain(
+                (await self._target.take_snapshot()).store, node
+            )
+        ):
+            await self._record_moved_owners(node, ())
+            raise PreconditionError(
+                f"another `unmoor apply` has begun to drain node {other_node.name}: let it finish",
+                direct_mode.describe_skip_remedy(other_node),
+            )
+        await self._drain(node, machine)
+        if moved:  # keep the node as a fallback until the moved pods are ready
+            await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
+            await self._record_moved_owners(node, ())
+        await self._delete(node, machine)
+
+    async def _record_moved_owners(self, node: Node, moved: Sequence[MovedOwner]) -> None:
+        await self._retry_on_conflict(
+            node,
+            lambda current: self._patch(current, direct_mode.build_moved_patch(current, moved)),
+        )
+
+    async def _drain(self, node: Node, machine: Machine) -> None:
+        """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes."""
+        api, clock = self._target.api, self._target.clock
+        recorder = EventRecorder(api, clock, component="unmoor-apply")
+        recorder_task = asyncio.create_task(recorder.run())
+        try:
+            abort_reason = partial(check_drain_aborted, node, machine)
+            drainer = NodeDrainer(
+                DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
+            )
+            result = await drainer.run(deadline_s=None, timeout_s=None)
+        finally:
+            recorder_task.cancel()
+        if result.abandoned:
+            raise Failure(
+                f"node {node.name} is not deleted: {format_names(result.abandoned)} did not leave"
+            )
+        if not result.is_drained:
+            raise Failure(f"node {node.name} is not drained", result.blockers)
+
+    async def _delete(self, node: Node, machine: Machine) -> None:
+        """Delete a drained node, unless it is uncordoned, protected or has pods again."""
+
+        async def write(current: Node) -> None:
+            page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={current.name}"))
+            if reason := direct_mode.check_deletion_blocked(
+                current, machine, None if page.undecodable else page.items
+            ):
+                raise Failure(reason)
+            # Report first: the response may be lost, and only the Node identifies the instance.
+            self._target.report(f"deleting the Node; {describe_instance_fate(current)}")
+            preconditions = DeleteOptions(
+                uid=current.uid, resource_version=current.metadata.resource_version
+            )
+            prefix = f"if `kubectl get node {current.name}` shows that its deletion went through: "
+            note = prefix + describe_instance_fate(current)
+            try:
+                await self._target.api.delete(object_ref(current), preconditions)
+                note = describe_instance_fate(current)
+            except ApiError as error:
+                if is_rejection(error):
+                    note = (
+                        describe_instance_fate(current)
+                        if error.is_not_found(object_ref(current))
+                        else ""
+                    )
+                raise
+            finally:
+                if note:
+                    self._add_note(note)
+
+        await self._retry_on_conflict(node, write)
+
+    async def wait_for_recovery(self, moved: Sequence[MovedOwner], remedy: str) -> None:
+        """Wait until these owners have as many ready pods as before (R3)."""
+        async for waited_s in self._target.backoff():
+            view = (await self._target.take_snapshot()).store
+            if not (unrecovered := workload_recovery.find_unrecovered(view, moved)):
+                return
+            if waited_s >= view.settings.cadence.moved_pods_limit_s:
+                raise Failure("moved pods are not ready again", [*map(str, unrecovered), remedy])
+            self._target.report(f"waiting: {unrecovered[0]}")
+
+    def _report_drain_event(self, event: DrainEvent) -> None:
+        subject = f"pod {event.pod}" if event.pod else f"node {event.node}"
+        if event.state != "cordoned":
+            self._target.report(": ".join(filter(None, (subject, event.state, event.message))))
+
+    async def _patch(self, node: Node, body: JSON) -> None:
+        if not body:
+            return
+        preconditions = {"uid": node.uid, "resourceVersion": node.metadata.resource_version}
+        await self._target.api.patch(
+            object_ref(node), body | {"metadata": body.get("metadata", {}) | preconditions}
+        )
+
+    async def _retry_on_conflict(
+        self, node: Node, write: Callable[[Node], Awaitable[None]]
+    ) -> None:
+        """Call ``write`` with the live Node of the same UID; a snapshot's copy may be converted."""
+        for _ in range(MAX_CONFLICTS):
+            current = await self._target.get(NODES, node.name)
+            try:
+                if current is not None and current.uid == node.uid:
+                    await write(current)
+            except ApiError as error:
+                if error.code != HTTPStatus.CONFLICT and not error.is_not_found(object_ref(node)):
+                    raise
+            else:
+                return
+        raise Failure(f"node {node.name} changed {MAX_CONFLICTS} times while it was written to")

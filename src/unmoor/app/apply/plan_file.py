@@ -1,0 +1,46 @@
+"""Reads a plan file and validates it, without contacting a cluster."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+
+from unmoor.analysis.plan.schema import API_VERSION, PlanDocument, with_digest
+from unmoor.app.errors import Failure
+from unmoor.model import resources
+from unmoor.model.requirement import Requirements
+
+REMEDY = "make a new one with `unmoor plan -o json`"
+
+
+def read_plan(text: bytes, name: str) -> PlanDocument:
+    """Decode the JSON (UTF-8, -16 or -32) of the file ``name``. Raises Failure."""
+    try:
+        plan = msgspec.convert(json.loads(text), PlanDocument)
+        problem = _validate(plan)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise Failure(f"{name} is not a plan: {error}; {REMEDY}") from None
+    if problem:
+        raise Failure(f"{name} {problem}; {REMEDY}")
+    return plan
+
+
+def _validate(plan: PlanDocument) -> str:
+    if (plan.api_version, plan.kind) != (API_VERSION, "Plan"):
+        return f"is a {plan.kind!r} of {plan.api_version!r}, not a Plan of {API_VERSION}"
+    if plan.digest != with_digest(plan).digest:
+        return "does not match its digest: it was edited, or made by another version of unmoor"
+    if plan.what_if:
+        return f"is a what-if plan ({', '.join(plan.what_if)}), not one of the cluster as it is"
+    if not plan.is_safe:
+        return "was made from incomplete input (isSafe is false)"
+    for index, command in enumerate(plan.commands):
+        if not command.nodes or sorted(set(command.nodes)) != sorted(
+            ref.name for ref in command.node_refs
+        ):
+            return f"is inconsistent: commands[{index}].nodes and .nodeRefs differ or are empty"
+        for replacement in command.replacements:
+            Requirements.from_api(replacement.requirements)
+            resources.parse_resources(replacement.requests)
+    return ""

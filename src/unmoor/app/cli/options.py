@@ -1,0 +1,241 @@
+"""Shared CLI building blocks: help examples, ``-o text|json`` and one-line errors.
+
+Exit codes are 0 for success, 1 for failure and 2 for a usage error. An expected error (a bad file,
+an unreachable server) prints the object, the value and the remedy to stderr; a traceback is always
+a bug. No adapter is imported before a command runs.
+"""
+
+from __future__ import annotations
+
+import errno
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from math import isfinite
+from typing import Any, TypeVar
+
+import click
+
+from unmoor.app.errors import Failure
+
+EXIT_CODES = "Exit codes: 0 it held; 1 it did not hold or failed; 2 the call itself was wrong."
+
+DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+"""Errors from writing the output to a full or broken disk."""
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class CliCommand(click.Command):
+    """A command whose help ends with examples and the exit codes."""
+
+    def __init__(self, *args: Any, examples: tuple[str, ...], **kwargs: Any) -> None:
+        """``examples`` are command lines without a prompt."""
+        super().__init__(*args, **kwargs)
+        self.examples = examples
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Suggest ``--from`` for a stray argument, which is most likely a dump."""
+        if not any("--from" in param.opts for param in self.params):
+            return super().parse_args(ctx, args)
+        ctx.allow_extra_args = True
+        if (stray := super().parse_args(ctx, args)) and not ctx.resilient_parsing:
+            ctx.fail(f"unexpected argument {stray[0]!r}; to read a dump, write --from {stray[0]}")
+        return stray
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Print the examples without wrapping, then the exit codes."""
+        del ctx
+        with formatter.section("Examples"):
+            for example in self.examples:
+                formatter.write(f"{'':{formatter.current_indent}}{example}\n")
+        formatter.write_paragraph()
+        formatter.write_text(EXIT_CODES)
+
+
+def output_option(function: F) -> F:
+    """Add ``-o text|json`` as the parameter ``output``."""
+    return click.option(
+        "-o",
+        "--output",
+        type=click.Choice(["text", "json"]),
+        default="text",
+        show_default=True,
+        help="How to print the result.",
+    )(function)
+
+
+def price_options(function: F) -> F:
+    """Add ``--prices`` and ``--keep-rest``, which override instance prices."""
+    function = click.option(
+        "--keep-rest",
+        is_flag=True,
+        help="With a file of prices: what it does not name has the catalogue's price.",
+    )(function)
+    return click.option(
+        "--prices",
+        default="",
+        metavar="FILE|PERCENT",
+        help="What machines cost, in place of the catalogue's prices: those by a percentage dearer "
+        'or cheaper, as in +10%, or a file. A file in JSON holds {type: {zone or "*": {capacity '
+        "type: USD per hour}}}; in CSV, the columns type, zone, capacity type and USD per hour. "
+        "What it does not name has no known price: it is launched last, and in no sum.",
+    )(function)
+
+
+def cluster_options(function: F) -> F:
+    """Add ``--kubeconfig`` and ``--context``."""
+    function = click.option(
+        "--context", default="", metavar="NAME", help="A context of it; the current one by default."
+    )(function)
+    return click.option(
+        "--kubeconfig",
+        default="",
+        metavar="FILE",
+        help="The kubeconfig; by default $KUBECONFIG, then this pod's own, then ~/.kube/config.",
+    )(function)
+
+
+def log_options(function: F) -> F:
+    """Add ``--log-level`` and ``--log-format``."""
+    function = click.option(
+        "--log-format", type=click.Choice(["json", "text"]), default="json", show_default=True
+    )(function)
+    levels = click.Choice(["debug", "info", "warning", "error"])
+    return click.option("--log-level", type=levels, default="info", show_default=True)(function)
+
+
+def fencing_option(function: F) -> F:
+    """Add ``--fencing``; the parameter is the loaded plug-in, or None."""
+    return click.option(
+        "--fencing",
+        metavar="PLUGIN",
+        callback=_load_fencing,
+        help="A plug-in that reports whether a machine is powered off: an entry point of the group "
+        "unmoor.fencing, module:factory, or exec:PROGRAM (it gets node name and provider id, and "
+        "prints off, on or unknown).",
+    )(function)
+
+
+def _load_fencing(_context: click.Context, _option: click.Parameter, value: str | None) -> object:
+    if not value:
+        return None
+    from unmoor.cloud import fencing  # noqa: PLC0415  # keeps --help fast
+
+    try:
+        return fencing.load(value)
+    except fencing.PluginError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def parse_node_name(value: str) -> str:
+    """Return NAME of ``node/NAME`` or ``NAME``. Raises UsageError."""
+    kind, slash, name = value.rpartition("/")
+    if slash and kind not in {"node", "nodes", "no"}:
+        raise click.UsageError(f"{value!r} is no node: write node/NAME, or just NAME")
+    if not name:
+        raise click.UsageError(f"{value!r} has no name: write node/NAME, or just NAME")
+    return name
+
+
+def print_yaml(documents: Iterable[object]) -> None:
+    """Print YAML documents without anchors or aliases."""
+    import yaml  # noqa: PLC0415  # keeps --help fast
+
+    base: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+
+    class NoAliasDumper(base):  # type: ignore[misc]  # the base class depends on libyaml
+        def ignore_aliases(self, data: object) -> bool:
+            del data
+            return True
+
+    text = yaml.dump_all(documents, Dumper=NoAliasDumper, sort_keys=False, explicit_start=True)
+    click.echo(text, nl=False)
+
+
+class DurationParam(click.ParamType[float]):
+    """A duration in Go's notation, or a whole number of seconds; the value is in seconds."""
+
+    name = "duration"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        """Parse a duration, rejecting negative ones."""
+        from unmoor.model import duration  # noqa: PLC0415  # keeps --help fast
+
+        if isinstance(value, int | float):
+            return float(value)
+        try:
+            is_bare_number = value.isascii() and value.isdecimal()
+            seconds = duration.parse(f"{value}s" if is_bare_number else value)
+        except duration.DurationError as error:
+            self.fail(f"{error}; a whole number alone is seconds", param, ctx)
+        if seconds < 0:
+            self.fail(f"{value!r} is negative: use zero or more", param, ctx)
+        return seconds
+
+
+DURATION = DurationParam()
+
+
+class FiniteRange(click.FloatRange):
+    """A float range that also rejects ``nan`` and ``inf``."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        """Parse a finite number."""
+        number = float(super().convert(value, param, ctx))
+        if not isfinite(number):
+            self.fail(f"{value!r} is no finite number", param, ctx)
+        return number
+
+
+@contextmanager
+def handle_expected_errors() -> Iterator[None]:
+    """Convert expected errors into a :class:`Failure`."""
+    try:
+        yield
+    except (click.ClickException, click.exceptions.Exit, click.Abort):
+        raise
+    except ExceptionGroup as group:
+        leaves = list(_flatten(group))
+        if all(isinstance(leaf, BrokenPipeError) for leaf in leaves):
+            raise leaves[0] from None  # click exits quietly on a closed pipe
+        if not all(_is_expected(leaf) for leaf in leaves):
+            raise
+        raise _to_failure(leaves[0]) from None
+    except Exception as error:
+        if not _is_expected(error):
+            raise
+        raise _to_failure(error) from None
+
+
+def _to_failure(error: Exception) -> Failure:
+    if isinstance(error, OSError):
+        return Failure(f"the output cannot be written: {error.strerror}")
+    return Failure(str(error))
+
+
+def _flatten(error: Exception) -> Iterator[Exception]:
+    if isinstance(error, ExceptionGroup):
+        for inner in error.exceptions:
+            yield from _flatten(inner)
+    else:
+        yield error
+
+
+def _is_expected(error: Exception) -> bool:
+    if isinstance(error, OSError) and error.errno in DISK_ERRNOS:
+        return True
+    # Only a loaded module can have raised, and importing these would slow down `--help`.
+    names = (
+        ("unmoor.kube.rest_config", "ConfigError"),
+        ("unmoor.kube.auth.types", "AuthError"),
+        ("unmoor.runtime.ports", "PortError"),
+    )
+    error_types = tuple(
+        getattr(sys.modules[module], name) for module, name in names if module in sys.modules
+    )
+    return isinstance(error, (*error_types, click.ClickException))

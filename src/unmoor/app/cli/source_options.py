@@ -1,0 +1,201 @@
+"""Options that select a live cluster or a dump, and the code that reads it.
+
+The reader is imported only when a command runs, and the HTTP client only for a live cluster.
+"""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from unmoor.app.cli.options import cluster_options
+from unmoor.app.errors import Failure
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+
+if TYPE_CHECKING:
+    from unmoor.app.snapshot.types import ClusterSnapshot, Inventory
+
+TERMINAL_INTERVAL_S = 0.25
+LOG_INTERVAL_S = 5.0
+
+
+class SourceOptions(NamedTuple):
+    """The values of :func:`source_options`; empty ``paths`` select a live cluster."""
+
+    paths: tuple[str, ...] = ()
+    kubeconfig: str = ""
+    context: str = ""
+    prices: str = ""
+    keep_rest: bool = False
+    cloud: str = ""
+    cluster_name: str = ""
+    namespace: str = NAMESPACE
+    settings_name: str = CONFIG_MAP_NAME
+
+
+_OPTIONS: tuple[Callable[[Any], Any], ...] = (
+    click.option(
+        "--from",
+        "paths",
+        multiple=True,
+        metavar="PATH",
+        help="Read a dump, not a live cluster: JSON or YAML, a directory, .gz, .tar.gz, or - for "
+        "standard input. May be repeated.",
+    ),
+    cluster_options,
+    click.option(
+        "--prices",
+        default="",
+        metavar="FILE|PERCENT",
+        help="In place of the catalogue's prices: a percentage or price book as for `unmoor run`, "
+        "or a JSON list of instance types with their offerings.",
+    ),
+    click.option(
+        "--keep-rest", is_flag=True, help="Use the catalogue for what the price file does not name."
+    ),
+    click.option(
+        "--cloud",
+        default="",
+        metavar="NAME",
+        help="In place of the catalogue: read the instance types and prices of the cluster's "
+        "region from this cloud provider, such as aws, with your credentials. Changes nothing.",
+    ),
+    click.option(
+        "--cluster-name",
+        default="",
+        metavar="NAME",
+        help="As given to `unmoor run`; by default from the settings, then from the Machines.",
+    ),
+    click.option(
+        "--namespace", default=NAMESPACE, show_default=True, help="The namespace of the settings."
+    ),
+    click.option(
+        "--settings-name",
+        default=CONFIG_MAP_NAME,
+        show_default=True,
+        metavar="NAME",
+        help="The name of the settings ConfigMap.",
+    ),
+)
+
+
+set_option = click.option(
+    "--set",
+    "edits",
+    multiple=True,
+    metavar="KIND/NAME.PATH=VALUE",
+    help="What if this field had this value (JSON or text; null removes it)? Also "
+    "settings.KEY=VALUE. May be repeated.",
+)
+
+
+def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the shared options; the command receives them as one parameter, ``source``."""
+
+    @functools.wraps(function)
+    def command(*args: Any, **kwargs: Any) -> Any:
+        source = SourceOptions(*(kwargs.pop(name) for name in SourceOptions._fields))
+        if source.paths and (source.kubeconfig or source.context):
+            raise click.UsageError("give either --from or --kubeconfig and --context, not both")
+        return function(*args, source=source, **kwargs)
+
+    for option in reversed(_OPTIONS):
+        option(command)
+    return command
+
+
+def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the same options except ``--from``, as separate parameters."""
+    for option in reversed(_OPTIONS[1:]):
+        option(function)
+    return function
+
+
+def read_snapshot(
+    source: SourceOptions, *, keeps_raw: bool = False, edits: Sequence[str] = ()
+) -> ClusterSnapshot:
+    """Read the cluster, with progress on stderr. The caller prints the snapshot's warnings.
+
+    ``keeps_raw`` is needed for an export. ``edits`` are the values of ``set_option``. Raises
+    Failure and API client errors.
+    """
+    from unmoor.app.snapshot import instance_types  # noqa: PLC0415
+    from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
+
+    prices = instance_types.PriceSource(
+        source.prices, keep_rest=source.keep_rest, cloud=source.cloud
+    )
+    with read_inventory(source, keeps_raw=keeps_raw) as objects:
+        snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name)
+    if not edits:
+        return snapshot
+    from unmoor.analysis.plan.what_if import WhatIfError  # noqa: PLC0415
+    from unmoor.app.snapshot import overrides  # noqa: PLC0415
+
+    try:
+        return overrides.apply_edits(snapshot, edits)
+    except WhatIfError as error:
+        raise click.BadParameter(str(error), param_hint="--set") from None
+
+
+@contextmanager
+def read_inventory(source: SourceOptions, *, keeps_raw: bool) -> Iterator[Inventory]:
+    """Yield the unconverted objects; progress is shown until the block ends."""
+    from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
+    from unmoor.app.snapshot import types as snapshot_types  # noqa: PLC0415
+    from unmoor.app.snapshot.sources import files  # noqa: PLC0415 - heavy
+
+    with status_line() as progress, snapshot_loader.without_gc():
+        key = (source.namespace, source.settings_name)
+        objects = snapshot_types.Inventory(key, keeps_raw=keeps_raw, progress=progress)
+        if source.paths:
+            files.read_paths(source.paths, objects)
+        else:
+            import asyncio  # noqa: PLC0415 - for a live cluster only
+
+            asyncio.run(_read_live(source, objects))
+        yield objects
+
+
+async def _read_live(source: SourceOptions, objects: Inventory) -> None:
+    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
+    from unmoor.app.snapshot.sources import live  # noqa: PLC0415
+    from unmoor.kube.rest_config import ConfigError  # noqa: PLC0415
+    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
+
+    clock = SystemClock()
+    objects.source = f"context {source.context}" if source.context else "the live cluster"
+    try:
+        async with connect(source.kubeconfig, source.context, clock) as api:
+            await live.read_cluster(api, clock, objects)
+    except ConfigError as error:
+        raise Failure(f"{error}; or read a dump with --from FILE") from None
+
+
+@contextmanager
+def status_line() -> Iterator[Callable[[str], None]]:
+    """Yield a rate-limited function that prints progress to stderr; fast work prints none."""
+    from unmoor.runtime.clock import monotonic_s  # noqa: PLC0415 - imports asyncio
+
+    is_terminal = sys.stderr.isatty()
+    interval_s = TERMINAL_INTERVAL_S if is_terminal else LOG_INTERVAL_S
+    next_update_s = monotonic_s() + interval_s
+
+    def progress(text: str) -> None:
+        nonlocal next_update_s
+        if (now := monotonic_s()) >= next_update_s:
+            next_update_s = now + interval_s
+            click.echo(
+                f"\r\x1b[K{text[-79:]}" if is_terminal else text, err=True, nl=not is_terminal
+            )
+
+    try:
+        yield progress
+    finally:
+        if is_terminal:
+            click.echo("\r\x1b[K", err=True, nl=False)

@@ -1,0 +1,64 @@
+"""Connects to a cluster and checks that the required CRDs are installed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
+from http import HTTPStatus
+from random import Random
+from typing import Any
+
+from unmoor.app.errors import Failure
+from unmoor.kube.client import CredentialsUnavailable, KubeApi
+from unmoor.kube.config import loader as config_loader
+from unmoor.model.kinds import Resource
+from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
+
+
+@asynccontextmanager
+async def connect(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[KubeApi]:
+    """Open a client for the selected kubeconfig context. Raises ConfigError."""
+    rest_config = config_loader.load(path=kubeconfig, context=context)
+    async with KubeApi(rest_config, clock=clock, random=Random()) as api:
+        try:
+            yield api
+        except CredentialsUnavailable as error:
+            raise Failure(str(error)) from None  # the error already names the source and the remedy
+        except Unreachable as error:
+            raise Failure(
+                f"{rest_config.server}: {error}; check the server's address in {rest_config.origin}"
+            ) from None
+
+
+async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
+    """Raise Failure, with a remedy, if the API server does not serve one of these kinds."""
+    required = sorted(resources, key=lambda resource: resource.plural)
+    served = await asyncio.gather(*(_is_served(api, resource) for resource in required))
+    missing = [r for r, is_served in zip(required, served, strict=True) if not is_served]
+    if missing:
+        missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
+        raise Failure(
+            f"the API server does not serve {missing_names}: apply the definitions with "
+            "`unmoor crds | kubectl apply -f -`"
+        )
+
+
+async def _is_served(api: Api, resource: Resource[Any]) -> bool:
+    try:
+        await api.list(resource.raw(), limit=1)
+    except ApiError as error:
+        if error.code == HTTPStatus.NOT_FOUND:
+            return False
+        if error.code == HTTPStatus.UNAUTHORIZED:
+            raise Failure(
+                f"the API server does not accept our credentials ({error.message}): check the "
+                "user in the kubeconfig"
+            ) from None
+        if error.code == HTTPStatus.FORBIDDEN:
+            raise Failure(
+                f"we may not list {resource.plural} ({error.message}): grant what "
+                "deploy/rbac.yaml lists"
+            ) from None
+        raise
+    return True

@@ -1,0 +1,1 @@
+"""``unmoor demo``: scripted runs of a simulated cluster."""

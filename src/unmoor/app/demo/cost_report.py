@@ -1,0 +1,128 @@
+"""Tracks and reports the cost of the instances in a simulation.
+
+An instance with an unknown price is never treated as free: it is excluded from the sums and counted
+separately.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model.formatting import MAX_LISTED_NAMES, UNKNOWN, format_usd, pluralize, round_usd
+
+SECONDS_PER_HOUR = 3600.0
+MAX_UNPRICED_NAMES = 1_000
+"""All unpriced machines are counted, but only this many are named."""
+
+
+class CostSum(msgspec.Struct, frozen=True):
+    """A total in ``usd``, and the number of ``unpriced`` machines that it excludes."""
+
+    usd: float = 0.0
+    unpriced: int = 0
+
+    @property
+    def known_usd(self) -> float | None:
+        """A lower bound on the total; None if no price is known."""
+        return None if self.unpriced and not self.usd else round_usd(self.usd)
+
+    def describe(self, unit: str) -> str:
+        """Format the total, with the number of unpriced machines."""
+        if not self.unpriced:
+            return f"{format_usd(self.usd)} {unit}"
+        amount = f"at least {format_usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} sum"
+        return f"{amount} ({pluralize(self.unpriced, 'machine')} without a price)"
+
+
+class CostReport(msgspec.Struct, frozen=True, kw_only=True):
+    """Cost before, after and in total, according to the price book ``prices``.
+
+    Each sum covers the machines with a known price and is None if there are none. The
+    ``unpriced_*`` fields count the other machines, and ``unpriced`` names the first of them.
+    """
+
+    prices: str
+    usd_per_h_before: float | None
+    unpriced_before: int
+    usd_per_h_after: float | None
+    unpriced_after: int
+    spent_usd: float | None
+    unpriced_spent: int
+    unpriced: tuple[str, ...]
+
+    def format_lines(self, baseline_label: str, spent_label: str) -> tuple[str, ...]:
+        """Format the report. The labels introduce the baseline cost and the total spent."""
+        before = CostSum(self.usd_per_h_before or 0.0, self.unpriced_before).describe("USD/h")
+        after = CostSum(self.usd_per_h_after or 0.0, self.unpriced_after).describe("USD/h")
+        spent = CostSum(self.spent_usd or 0.0, self.unpriced_spent).describe("USD")
+        text = (
+            f"the fleet costs {after}, and {baseline_label} it cost {before}; {spent_label} "
+            f"{spent} "
+        )
+        text += f"(prices: {self.prices})"
+        return (text, f"without a price: {self._unpriced_names}") if self.unpriced else (text,)
+
+    @property
+    def _unpriced_names(self) -> str:
+        names = self.unpriced[:MAX_LISTED_NAMES]
+        omitted = self.unpriced_spent - len(names)
+        return ", ".join(names) + (f" and {omitted:,} more" if omitted else "")
+
+
+class CostTracker:
+    """Accumulates the cost of running machines."""
+
+    def __init__(self) -> None:
+        """Start with no machines."""
+        self.running: dict[str, tuple[float, float | None]] = {}
+        """The start time and hourly price of each running machine."""
+        self._spent_usd = 0.0
+        self._unpriced: list[str] = []
+        self._unpriced_spent = 0
+
+    def start(self, machine: str, at_s: float, usd_per_h: float | None) -> None:
+        """Start billing a machine."""
+        if machine in self.running:
+            return
+        self.running[machine] = (at_s, usd_per_h)
+        if usd_per_h is None:
+            self._record_unpriced(machine)
+
+    def stop(self, machine: str, at_s: float) -> None:
+        """Stop billing a machine."""
+        since, usd_per_h = self.running.pop(machine, (at_s, None))
+        self._spent_usd += (at_s - since) * (usd_per_h or 0.0) / SECONDS_PER_HOUR
+
+    def reset(self, at_s: float) -> None:
+        """Discard the cost accumulated so far."""
+        running, self.running = self.running, {}
+        self._spent_usd, self._unpriced, self._unpriced_spent = 0.0, [], 0
+        for machine, (_, usd_per_h) in running.items():
+            self.start(machine, at_s, usd_per_h)
+
+    def hourly_cost(self) -> CostSum:
+        """Return the hourly cost of all running machines."""
+        prices = [price for _, price in self.running.values()]
+        known_prices = [price for price in prices if price is not None]
+        return CostSum(sum(known_prices), len(prices) - len(known_prices))
+
+    def report(self, prices: str, before: CostSum, at_s: float) -> CostReport:
+        """Build the report. ``before`` is the hourly cost before any node was removed."""
+        after = self.hourly_cost()
+        running = sum((at_s - since) * (price or 0.0) for since, price in self.running.values())
+        spent = CostSum(self._spent_usd + running / SECONDS_PER_HOUR, self._unpriced_spent)
+        return CostReport(
+            prices=prices,
+            usd_per_h_before=before.known_usd,
+            unpriced_before=before.unpriced,
+            usd_per_h_after=after.known_usd,
+            unpriced_after=after.unpriced,
+            spent_usd=spent.known_usd,
+            unpriced_spent=spent.unpriced,
+            unpriced=tuple(self._unpriced),
+        )
+
+    def _record_unpriced(self, machine: str) -> None:
+        self._unpriced_spent += 1
+        if len(self._unpriced) < MAX_UNPRICED_NAMES:
+            self._unpriced.append(machine)

@@ -1,0 +1,465 @@
+"""The deprovisioning demo: applies manifests to a simulated cluster, then removes nodes.
+
+The stages are startup, deletion of the busiest node, removal of empty nodes, scale-down with
+consolidation, image drift, a spot interruption, and the final checks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+import msgspec
+
+from unmoor.app.demo import stages
+from unmoor.app.demo.cost_report import CostReport
+from unmoor.app.demo.pdb_violations import PdbViolationTracker
+from unmoor.app.demo.timeline import Timeline, TimelineEntry
+from unmoor.app.errors import Failure
+from unmoor.app.manifests.reader import ManifestList, ManifestReport, infer_cluster_name
+from unmoor.app.manifests.seed import INFRASTRUCTURE_KINDS, missing_namespaces
+from unmoor.app.pricing import PricedCatalog
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, instance_id
+from unmoor.model.cluster import SPOT_WARNING
+from unmoor.model.config import settings
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.runtime.cache.informer import Informer
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.runtime.ports import ApiError, get_interruptions
+from unmoor.runtime.trace import StepRecord
+from unmoor.sim.apiserver import LENIENT_ALL_KINDS
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.fixtures import settings_config_map as settings_manifest
+from unmoor.sim.node.kubelet import RUN_SECONDS
+from unmoor.sim.swarm import interruptions
+
+STARTUP_TIMEOUT_S = 600.0
+DRAIN_TIMEOUT_S = 1800.0
+EMPTINESS_TIMEOUT_S = 3600.0
+ROLLOUT_TIMEOUT_S = 7200.0
+"""Timeouts of the stages, in simulated seconds."""
+POLL_INTERVAL_S = 1.0
+STUCK_S = 60.0
+"""After this long without a change, pending pods are considered stuck."""
+QUIET_S = 20.0
+"""After this long without a change, the cluster is considered stable."""
+SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
+"""Deployment annotation: the replicas for the last stage, whose spot node is interrupted."""
+NO_MACHINES = (
+    "there is neither a Provisioner nor a Machine among the manifests, so no node that could be "
+    "taken out of service: add one, as examples/shop/1-provisioners.yaml does"
+)
+WATCHED = (
+    kinds.NODES,
+    kinds.PODS,
+    kinds.MACHINES,
+    kinds.PROVISIONERS,
+    kinds.PDBS,
+    kinds.DISRUPTIONS,
+    kinds.INSTANCES,
+)
+
+
+class DemoCheck(msgspec.Struct, frozen=True):
+    """One pass/fail check of the demo."""
+
+    description: str = msgspec.field(name="what")
+    passed: bool = msgspec.field(name="held")
+    detail: str = ""
+
+
+class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a demo. Times are in simulated seconds.
+
+    ``unused_machines`` were launched but never ran a pod.
+    """
+
+    lines: list[TimelineEntry]
+    checks: list[DemoCheck]
+    cost: CostReport
+    consolidation: stages.ConsolidationSummary = msgspec.field(name="saved")
+    other_methods: tuple[stages.MethodSummary, ...] = msgspec.field(name="done")
+    unused_machines: list[str] = msgspec.field(name="unused")
+    evictions: int
+    blocked_evictions: int = msgspec.field(name="refusals")
+    nodes_removed: list[str]
+    duration_s: float = msgspec.field(name="lasted_s")
+
+
+class Demo:
+    """One demo run. ``on_stage`` and ``on_entry`` receive its progress."""
+
+    def __init__(
+        self,
+        objects: ManifestList,
+        *,
+        catalog: PricedCatalog,
+        seed: int,
+        manifest_report: ManifestReport,
+        on_entry: Callable[[TimelineEntry], None],
+        on_stage: Callable[[str], None],
+    ) -> None:
+        """Build the environment; requires a virtual-time event loop."""
+        self._objects = objects
+        self._manifest_report = manifest_report
+        self._prices = catalog.prices
+        self._env = Environment(
+            seed,
+            cloud=lambda api: SimulatedCloud(api, catalog.types),
+            types=catalog.types_by_name,
+            manners=LENIENT_ALL_KINDS,
+        )
+        self._store = Store()
+        self._timeline = Timeline(self._env.clock, catalog.types_by_name, self._record_entry)
+        self._entries: list[TimelineEntry] = []
+        self._on_entry = on_entry
+        self._on_stage = on_stage
+        self._pdb_tracker = PdbViolationTracker()
+        self._changed_at = 0.0
+
+    async def run(self) -> DemoResult:
+        """Run all stages in virtual time."""
+        async with self._env as env:
+            informer = Informer(env.api, self._store, env.clock, jitter=Random(0).random)
+            self._store.subscribe(self._on_change)
+            informer_task = asyncio.create_task(informer.run(WATCHED))
+            unmoor = ControllerProcess(
+                env,
+                OperatorOptions(cluster=infer_cluster_name(self._objects, "demo"), lease=None),
+                observers=[self._on_step],
+            )
+            unmoor.interruptions = get_interruptions(env.cloud, env.clock)
+            await unmoor.start()
+            try:
+                return await self._run_stages()
+            finally:
+                await unmoor.stop()
+                informer_task.cancel()
+                await asyncio.gather(informer_task, return_exceptions=True)
+
+    async def _run_stages(self) -> DemoResult:
+        timeline, costs = self._timeline, self._timeline.costs
+        self._on_stage("The cluster comes up")
+        timeline.add("cluster", f"prices of machines: {self._prices}")
+        await self._create_namespaces()
+        machines = await self._apply(is_workload=False)
+        await self._wait_until(lambda: self._are_initialized(machines), STARTUP_TIMEOUT_S)
+        await self._apply(is_workload=True)
+        if not machines and not any(ref.kind == "Provisioner" for ref, _ in self._objects):
+            raise Failure(NO_MACHINES)
+        await self._wait_for_scheduling()
+        await self._wait_until_quiet()
+        before = costs.hourly_cost()
+        checks = await self._delete_busiest_node()
+        checks += await self._remove_empty_nodes()
+        checks += await self._scale_down()
+        checks += await self._roll_image()
+        checks += await self._interrupt_spot_node()
+        await self._wait_for_scheduling()
+        checks = [*self._check_scheduling(), *checks, *self._run_final_checks()]
+        return DemoResult(
+            lines=self._entries,
+            checks=checks,
+            cost=costs.report(self._prices, before, timeline.at_s),
+            consolidation=stages.summarize_consolidation(self._store),
+            other_methods=stages.summarize_other_methods(self._store),
+            unused_machines=timeline.machine_usage.list_unused(),
+            evictions=timeline.counts["evictions"],
+            blocked_evictions=timeline.counts["refusals"],
+            nodes_removed=sorted(timeline.removed_at),
+            duration_s=round(timeline.at_s, 1),
+        )
+
+    # Stage 1: startup.
+
+    async def _create_namespaces(self) -> None:
+        for ref, body in missing_namespaces(self._objects):
+            if await self._get_or_none(ref) is None:
+                await self._create(ref, body)
+
+    async def _apply(self, *, is_workload: bool) -> list[str]:
+        """Apply either the workloads or the other manifests; return the Machine names."""
+        for ref, body in self._objects:
+            if (ref.kind not in INFRASTRUCTURE_KINDS) is is_workload:
+                await self._create(ref, body)
+        return sorted(ref.name for ref, _ in self._objects if ref.kind == "Machine")
+
+    async def _create(self, ref: Ref, body: JSON) -> None:
+        try:
+            await self._env.api.create(ref, body)
+        except ApiError as error:
+            raise Failure(
+                f"{self._manifest_report.describe(ref)} cannot be created: {error.message}"
+            ) from None
+        self._timeline.add("you", f"kubectl apply: {ref}")
+
+    def _are_initialized(self, machines: list[str]) -> bool:
+        stored = [self._store.machine(name) for name in machines]
+        return all(m is not None and m.is_initialized for m in stored)
+
+    def _pending_pods(self) -> list[Pod]:
+        pods = self._store.sorted(kinds.PODS)
+        return [pod for pod in pods if not (pod.node_name or pod.is_terminal)]
+
+    def _are_all_initialized(self) -> bool:
+        return all(machine.is_initialized for machine in self._store.sorted(kinds.MACHINES))
+
+    async def _wait_for_scheduling(self) -> None:
+        """Wait until every pod is scheduled or the cluster stops making progress."""
+        await self._wait_until(
+            lambda: self._is_fully_scheduled() or self._is_stuck(), STARTUP_TIMEOUT_S
+        )
+        if pending := format_names(tuple("/".join(pod.key) for pod in self._pending_pods())):
+            quiet = f"nothing has changed for {self._timeline.at_s - self._changed_at:.0f} s"
+            text = f"{quiet}; without a place: {pending}"
+            self._timeline.add("cluster", text, is_warning=True)
+
+    def _is_stuck(self) -> bool:
+        """Return True if nothing has changed for a while and no machine is in flight."""
+        return self._timeline.at_s - self._changed_at >= STUCK_S and self._are_all_initialized()
+
+    def _check_scheduling(self) -> list[DemoCheck]:
+        """Runs at the end, since pods that were pending at first may have been scheduled since."""
+        pending = ", ".join("/".join(pod.key) for pod in self._pending_pods())
+        machines = self._store.sorted(kinds.MACHINES)
+        missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
+        return [
+            DemoCheck("every machine has a node that is ready for pods", not missing, missing),
+            DemoCheck("every pod has a place", not pending, pending),
+        ]
+
+    def _is_fully_scheduled(self) -> bool:
+        """Return True if all pods are scheduled and no more are being created."""
+        is_quiet = self._timeline.at_s - self._changed_at >= POLL_INTERVAL_S
+        return is_quiet and not self._pending_pods() and self._are_all_initialized()
+
+    # Stage 2: node deletion.
+
+    async def _delete_busiest_node(self) -> list[DemoCheck]:
+        self._on_stage("A node is deleted")
+        if not self._store.sorted(kinds.PODS):
+            self._timeline.add("cluster", "there are no pods, so there is nothing to drain")
+            return []
+        busiest = stages.find_busiest_node(self._store)
+        if busiest is None:
+            return [DemoCheck("a node of ours carries pods that can move", passed=False)]
+        before = stages.count_ready_by_owner(self._store)
+        self._timeline.add("you", f"kubectl delete node {busiest.name}")
+        await self._env.api.delete(kinds.NODES.ref(busiest.name))
+        is_gone = await self._wait_until(
+            lambda: self._store.node(busiest.name) is None, DRAIN_TIMEOUT_S
+        )
+        is_recovered = await self._wait_until(
+            lambda: not stages.describe_unrecovered(self._store, before), DRAIN_TIMEOUT_S
+        )
+        missing = ", ".join(stages.describe_unrecovered(self._store, before))
+        return [
+            DemoCheck(f"node {busiest.name} was drained, ended and released", is_gone),
+            DemoCheck("every workload has as many ready pods as before", is_recovered, missing),
+        ]
+
+    # Stage 3: emptiness.
+
+    async def _remove_empty_nodes(self) -> list[DemoCheck]:
+        self._on_stage("Nodes that fall empty")
+        ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.PROVISIONERS)}
+        if not any(ttl is not None for ttl in ttls.values()):
+            self._timeline.add("unmoor", "no Provisioner sets ttlSecondsAfterEmpty: all stay")
+            return []
+        is_done = await self._wait_until(self._is_emptiness_done, EMPTINESS_TIMEOUT_S)
+        await self._wait_until_quiet()
+        timeline = self._timeline
+        early = [
+            f"{node} after {timeline.deletion_requested_at[node] - since:.0f} s"
+            for node, since in sorted(timeline.empty_since.items())
+            if node in timeline.deletion_requested_at
+            and timeline.deletion_requested_at[node] - since
+            < (ttls.get(timeline.provisioner_by_node[node]) or 0)
+        ]
+        emptied = sorted(timeline.empty_since)
+        return [
+            DemoCheck("every node that fell empty is gone", is_done, ", ".join(emptied)),
+            DemoCheck("none of them went before its time", not early, "; ".join(early)),
+        ]
+
+    def _is_emptiness_done(self) -> bool:
+        """Return True if no pod will finish, no node is empty and no command is running."""
+        has_finishing_pods = any(
+            RUN_SECONDS in pod.metadata.annotations and not pod.is_terminal
+            for pod in self._store.sorted(kinds.PODS)
+        )
+        has_empty_nodes = any(machine.is_empty for machine in self._store.sorted(kinds.MACHINES))
+        return self._is_idle() and not (has_finishing_pods or has_empty_nodes)
+
+    def _is_idle(self) -> bool:
+        is_running = any(
+            disruption.is_running for disruption in self._store.sorted(kinds.DISRUPTIONS)
+        )
+        return self._timeline.at_s - self._changed_at >= QUIET_S and not is_running
+
+    # Stage 4: consolidation.
+
+    async def _scale_down(self) -> list[DemoCheck]:
+        scale_targets = stages.find_scale_targets(self._objects)
+        if not scale_targets:
+            return []
+        # Scale just after a disruption pass, so that the next pass sees the surplus pods gone.
+        poll_s, clock = self._store.settings.cadence.deprovisioning_poll_s, self._env.clock
+        await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
+        self._on_stage("The bill falls")
+        timeline, before = self._timeline, stages.summarize_consolidation(self._store)
+        cost_before = timeline.costs.hourly_cost()
+        timeline.add("cluster", f"the machines cost {cost_before.describe('USD/h')}")
+        for ref, replicas in scale_targets:
+            timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
+            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
+        self._changed_at = timeline.at_s
+        is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
+        timeline.add(
+            "cluster", f"the machines cost {timeline.costs.hourly_cost().describe('USD/h')}"
+        )
+        summary = stages.summarize_consolidation(self._store)
+        has_fallen = timeline.costs.hourly_cost().usd < cost_before.usd
+        return [
+            DemoCheck("no command is half done", is_done),
+            DemoCheck(
+                "the bill has fallen",
+                summary.commands > before.commands and has_fallen,
+                str(summary),
+            ),
+        ]
+
+    # Stage 5: drift.
+
+    async def _roll_image(self) -> list[DemoCheck]:
+        if not (images := stages.find_new_images(self._objects)):
+            return []
+        self._on_stage("A newer image")
+        ready = stages.count_ready_by_owner(self._store)
+        self._timeline.add("you", stages.describe_new_images(images))
+        ref, body = stages.build_image_config_map(images)
+        if await self._get_or_none(ref) is None:
+            await self._env.api.create(ref, body)
+        else:
+            await self._env.api.patch(ref, {"data": body["data"]})
+        is_done = await self._wait_until(
+            lambda: not stages.find_outdated_instances(self._store, images) and self._is_idle(),
+            ROLLOUT_TIMEOUT_S,
+        )
+        outdated = stages.find_outdated_instances(self._store, images)
+        missing = ", ".join(stages.describe_unrecovered(self._store, ready))
+        return [
+            DemoCheck("every machine has the newer image", is_done, ", ".join(outdated)),
+            DemoCheck("every workload is as ready as before it came", not missing, missing),
+        ]
+
+    # Stage 6: spot interruption.
+
+    async def _interrupt_spot_node(self) -> list[DemoCheck]:
+        scaled = stages.find_scale_targets(self._objects, SPOT_INTERRUPTION)
+        if not scaled:
+            return []
+        self._on_stage("A spot interruption")
+        timeline, store = self._timeline, self._store
+        await self._enable_interruptions()
+        for ref, replicas in scaled:
+            timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
+            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
+        self._changed_at = timeline.at_s
+        await self._wait_for_scheduling()
+        await self._wait_until_quiet()
+        spot = [m for m in store.sorted(kinds.MACHINES) if m.capacity_type == names.SPOT]
+        if not spot:
+            return [DemoCheck("there is a spot node to interrupt", passed=False)]
+        machine = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
+        ready, name = stages.count_ready_by_owner(store), machine.node_name
+        timeline.add("cluster", f"spot warning: {name} is reclaimed in 2 minutes", is_warning=True)
+        await self._env.machines.send_notice(instance_id(machine.provider_id), SPOT_WARNING)
+        is_in_time = await self._wait_until(
+            lambda: store.node(name) is None and not stages.describe_unrecovered(store, ready),
+            SPOT_NOTICE_S - POLL_INTERVAL_S,
+        )
+        description = f"the pods of node {name} were ready elsewhere before it was reclaimed"
+        return [
+            DemoCheck(description, is_in_time, ", ".join(stages.describe_unrecovered(store, ready)))
+        ]
+
+    async def _enable_interruptions(self) -> None:
+        data = interruptions.SETTINGS
+        ref, body = settings_manifest(settings.CONFIG_MAP_NAME, settings.NAMESPACE, data)
+        for needed, manifest in (*missing_namespaces([(ref, body)]), (ref, body)):
+            if await self._get_or_none(needed) is None:
+                await self._env.api.create(needed, manifest)
+        await self._env.api.patch(ref, {"data": data})
+        self._timeline.add("you", f"set {', '.join(data)} in {ref}")
+
+    # Stage 7: final checks.
+
+    def _run_final_checks(self) -> list[DemoCheck]:
+        self._on_stage("What came of it")
+        store = self._store
+        annotated_nodes = [
+            n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
+        ]
+        cordoned = [n.name for n in annotated_nodes if n.is_cordoned]
+        provider_ids = {machine.provider_id for machine in store.sorted(kinds.MACHINES)}
+        leaked = [
+            instance.name
+            for instance in store.sorted(kinds.INSTANCES)
+            if instance.status.phase not in {"ShuttingDown", "Terminated"}
+            and not instance.spec.is_terminating
+            and instance.provider_id not in provider_ids
+        ]
+        crashes = self._timeline.counts["crashes"]
+        violations = "; ".join(self._pdb_tracker.violations)
+        return [
+            DemoCheck("no disruption budget was overrun", not violations, violations),
+            DemoCheck("no cordon of ours is left", not cordoned, ", ".join(cordoned)),
+            DemoCheck("no machine runs without a node", not leaked, ", ".join(leaked)),
+            DemoCheck(
+                "no step of unmoor crashed",
+                crashes == 0,
+                f"{pluralize(crashes, 'step')} did" * bool(crashes),
+            ),
+        ]
+
+    def _record_entry(self, entry: TimelineEntry) -> None:
+        self._entries.append(entry)
+        self._on_entry(entry)
+
+    # Observers and wait helpers.
+
+    def _on_change(self, kind: str, old: Any | None, new: Any | None) -> None:
+        self._changed_at = self._timeline.at_s
+        self._timeline.on_change(old, new)
+        if kind in {"Pod", "PodDisruptionBudget"}:
+            self._pdb_tracker.check(self._store)
+
+    def _on_step(self, record: StepRecord) -> None:
+        self._timeline.on_step(record)
+
+    async def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        deadline_s = self._timeline.at_s + timeout_s
+        while not condition():
+            if self._timeline.at_s >= deadline_s:
+                return False
+            await self._env.clock.sleep(POLL_INTERVAL_S)
+        return True
+
+    async def _wait_until_quiet(self) -> None:
+        await self._wait_until(
+            lambda: self._timeline.at_s - self._changed_at >= QUIET_S, STARTUP_TIMEOUT_S
+        )
+
+    async def _get_or_none(self, ref: Ref) -> JSON | None:
+        try:
+            return await self._env.api.get(ref)
+        except ApiError:
+            return None

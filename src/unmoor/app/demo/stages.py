@@ -1,0 +1,192 @@
+"""Helpers for the demo's stages: scale-down, workload readiness and image rollout.
+
+The annotation ``sim.unmoor.dev/evening-replicas`` gives a Deployment's size after the scale-down.
+``sim.unmoor.dev/evening-image`` gives the image that is later published for an AWSNodeTemplate's
+family.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+import msgspec
+
+from unmoor.app.manifests.reader import ManifestList
+from unmoor.model import kinds, names
+from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import format_usd_per_h, pluralize, round_usd
+from unmoor.model.karpenter.node_template import DEFAULT_AMI_FAMILY
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.state.snapshot import View
+from unmoor.policy.methods.registry import get_method_spec
+
+REPLICAS_ANNOTATION = "sim.unmoor.dev/evening-replicas"
+
+
+class ConsolidationSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Totals over the consolidation commands that succeeded."""
+
+    commands: int = 0
+    usd_per_h: float = 0.0
+    moved_pods: int = 0
+
+    def __str__(self) -> str:
+        """Format the summary as one line."""
+        verb = "saves" if self.commands == 1 else "save"
+        effect = (
+            f"{verb} {format_usd_per_h(self.usd_per_h)} and moved "
+            f"{pluralize(self.moved_pods, 'pod')}"
+        )
+        return f"consolidation: {pluralize(self.commands, 'command')} {effect}"
+
+
+def find_scale_targets(
+    objects: ManifestList, key: str = REPLICAS_ANNOTATION
+) -> tuple[tuple[Ref, int], ...]:
+    """Return the annotated Deployments with their target replicas, ignoring non-numbers."""
+    targets = []
+    for ref, body in objects:
+        value = str((body["metadata"].get("annotations") or {}).get(key, ""))
+        if ref.kind == "Deployment" and value.isdecimal():
+            targets.append((ref, int(value)))
+    return tuple(targets)
+
+
+def is_cost_saving(command: Disruption) -> bool:
+    """Return True if the command was chosen to reduce cost."""
+    spec = get_method_spec(command)
+    return spec is not None and spec.is_cost_driven and bool(command.spec.saving_per_hour)
+
+
+def summarize_consolidation(view: View) -> ConsolidationSummary:
+    """Sum up the cost-saving commands that succeeded."""
+    succeeded = [
+        command
+        for command in view.sorted(DISRUPTIONS)
+        if command.phase is DisruptionPhase.SUCCEEDED
+    ]
+    commands = [command for command in succeeded if is_cost_saving(command)]
+    return ConsolidationSummary(
+        commands=len(commands),
+        usd_per_h=round_usd(sum(float(command.spec.saving_per_hour) for command in commands)),
+        moved_pods=sum(command.spec.moved_pods for command in commands),
+    )
+
+
+def find_busiest_node(view: View) -> Node | None:
+    """Return the managed node with the most movable pods, or None if no node has any."""
+    managed = [
+        node
+        for node in view.sorted(kinds.NODES)
+        if names.TERMINATION_FINALIZER in node.metadata.finalizers
+        and _count_movable_pods(view, node)
+    ]
+    return max(managed, key=lambda node: (_count_movable_pods(view, node), node.name), default=None)
+
+
+def _count_movable_pods(view: View, node: Node) -> int:
+    return sum(not (pod.is_of_its_node or pod.is_terminal) for pod in view.pods_on(node.name))
+
+
+def count_ready_by_owner(view: View) -> Counter[str]:
+    """Count the ready pods of each owner, except DaemonSets and Jobs."""
+    owners = (
+        f"{owner.kind} {pod.namespace}/{owner.name}"
+        for pod in view.sorted(kinds.PODS)
+        if pod.is_ready and not pod.is_deleting and (owner := pod.metadata.controller)
+    )
+    return Counter(owner for owner in owners if not owner.startswith(("DaemonSet", "Job")))
+
+
+def describe_unrecovered(view: View, before: Counter[str]) -> list[str]:
+    """Describe each owner that has fewer ready pods than before."""
+    current = count_ready_by_owner(view)
+    return [
+        f"{owner}: {current[owner]} of {count} ready"
+        for owner, count in sorted(before.items())
+        if current[owner] < count
+    ]
+
+
+IMAGE_ANNOTATION = "sim.unmoor.dev/evening-image"
+
+
+class MethodSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Totals over the commands of one disruption method that succeeded."""
+
+    method: str
+    commands: int = 0
+    nodes: int = 0
+    moved_pods: int = 0
+
+    def __str__(self) -> str:
+        """Format the summary as one line."""
+        nodes, pods = pluralize(self.nodes, "node"), pluralize(self.moved_pods, "pod")
+        effect = f"took {nodes} out of service and moved {pods}"
+        return f"{self.method}: {pluralize(self.commands, 'command')} {effect}"
+
+
+def find_new_images(objects: ManifestList) -> dict[str, str]:
+    """Return the image to publish for each AMI family."""
+    images = {}
+    for ref, body in objects:
+        image = str((body["metadata"].get("annotations") or {}).get(IMAGE_ANNOTATION, ""))
+        if ref.kind == kinds.NODE_TEMPLATES.kind and len(image.split()) == 1:
+            images[str((body.get("spec") or {}).get("amiFamily") or DEFAULT_AMI_FAMILY)] = image
+    return images
+
+
+def describe_new_images(images: dict[str, str]) -> str:
+    """Announce the new images, and the polling interval that delays the reaction."""
+    interval_s = Settings().cadence.node_template_refresh_s
+    newer = ", ".join(sorted(images.values()))
+    return f"a newer image is published: {newer}; unmoor looks for one every {interval_s:g} seconds"
+
+
+def build_image_config_map(images: dict[str, str]) -> tuple[Ref, JSON]:
+    """Return the ConfigMap that makes the simulated account list these images."""
+    lines = "\n".join(f"{image} family={family}" for family, image in sorted(images.items()))
+    meta = {"name": SIMULATED_CLOUD_CONFIG.name, "namespace": SIMULATED_CLOUD_CONFIG.namespace}
+    body: JSON = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta}
+    return SIMULATED_CLOUD_CONFIG, {**body, "data": {"images": lines}}
+
+
+def find_outdated_instances(view: View, images: dict[str, str]) -> list[str]:
+    """Return the running instances that use none of these images."""
+    return [
+        instance.name
+        for instance in view.sorted(kinds.INSTANCES)
+        if instance.status.phase in {"Pending", "Running"}
+        and not instance.spec.is_terminating
+        and instance.spec.image
+        and instance.spec.image not in images.values()
+    ]
+
+
+def summarize_other_methods(view: View) -> tuple[MethodSummary, ...]:
+    """Sum up, by method, the successful commands that were not chosen to reduce cost."""
+    succeeded = [
+        command
+        for command in view.sorted(kinds.DISRUPTIONS)
+        if command.phase is DisruptionPhase.SUCCEEDED and not is_cost_saving(command)
+    ]
+    return tuple(
+        _summarize_method(
+            method, [command for command in succeeded if command.spec.method == method]
+        )
+        for method in sorted({command.spec.method for command in succeeded})
+    )
+
+
+def _summarize_method(method: str, commands: Sequence[Disruption]) -> MethodSummary:
+    return MethodSummary(
+        method=method,
+        commands=len(commands),
+        nodes=sum(len(command.nodes) for command in commands),
+        moved_pods=sum(command.spec.moved_pods for command in commands),
+    )

@@ -1,0 +1,396 @@
+"""Turns a simulation into a human-readable timeline.
+
+It observes changes in the store and the records of the controller's steps, and keeps the counts for
+the final summary.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Callable, Hashable
+from typing import Any
+
+import msgspec
+
+from unmoor.app.demo import stages
+from unmoor.app.demo.cost_report import CostTracker
+from unmoor.app.demo.unused_machines import UnusedMachineTracker
+from unmoor.app.observability.logging import Deduplicator
+from unmoor.lifecycle.effects import Create, Evict, Nominate
+from unmoor.lifecycle.machine.registration import STARTUP_TAINTS_EXIST
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.cluster import Instance
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_INITIALIZED, Machine
+from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
+from unmoor.policy.verdict import Method, Verdict
+from unmoor.runtime.ports import ApiError, Clock
+from unmoor.runtime.trace import EffectOutcome, StepRecord
+
+TOO_MANY_REQUESTS = 429
+REPEAT_INTERVAL_S = 300.0
+"""An ongoing wait is reported again after this long, so that it does not look forgotten."""
+_NUMBER = re.compile(r"\d+")
+MAX_REMOVED_NODES = 1_000
+_NODE_COUNT_PREFIX = re.compile(r"^(0/\d+ nodes are available: )?(\d+ )?")
+"""The node counts in kube-scheduler's FailedScheduling message."""
+DEDUPE_HISTORY = 8
+"""Alternating messages are reported once each."""
+
+
+class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One event, ``at_s`` seconds after the start.
+
+    ``is_provisioning`` marks the creation or launch of a machine for pending pods.
+    """
+
+    at_s: float
+    actor: str = msgspec.field(name="who")
+    text: str
+    is_warning: bool = False
+    is_provisioning: bool = msgspec.field(default=False, name="is_purchase")
+
+
+def unschedulable_message(pod: Pod) -> str:
+    """Return the scheduler's message for an unschedulable pod, or "" for any other pod."""
+    condition = find_condition(pod.status.conditions, "PodScheduled")
+    is_pending = not pod.node_name and not pod.is_deleting
+    return (
+        condition.message
+        if is_pending and condition is not None and condition.status == "False"
+        else ""
+    )
+
+
+class Timeline:
+    """Builds the timeline. Subscribe ``on_change`` to a store, and ``on_step`` to a process."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        types: dict[str, InstanceType],
+        on_entry: Callable[[TimelineEntry], None],
+    ) -> None:
+        """``on_entry`` receives each entry. The timeline starts at 0 on ``clock``."""
+        self.costs = CostTracker()
+        self.machine_usage = UnusedMachineTracker()
+        self.counts: Counter[str] = Counter()
+        self.empty_since: dict[str, float] = {}
+        self.deletion_requested_at: dict[str, float] = {}
+        self.removed_at: dict[str, float] = {}
+        self.provisioner_by_node: dict[str, str] = {}
+        self._clock = clock
+        self._types = types
+        self._on_entry = on_entry
+        self._blocked_pods: set[str] = set()
+        self._warnings = Deduplicator(DEDUPE_HISTORY)
+        self._scheduling_failures = Deduplicator(DEDUPE_HISTORY)
+        """Deduplicates the scheduler's messages per workload."""
+        self._crashes: set[str] = set()
+
+    @property
+    def at_s(self) -> float:
+        """Seconds since the start."""
+        return self._clock.now().mono
+
+    def add(self, actor: str, text: str, *, is_warning: bool = False) -> None:
+        """Add an entry."""
+        self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_warning))
+
+    def _add_provisioning(self, text: str, *, is_for_pods: bool = True) -> None:
+        self._on_entry(
+            TimelineEntry(round(self.at_s, 1), "unmoor", text, is_provisioning=is_for_pods)
+        )
+
+    # Changes in the cluster.
+
+    def on_change(self, old: Any | None, new: Any | None) -> None:
+        """Handle a change to an object."""
+        match new or old:
+            case Node():
+                self._on_node_change(old, new)
+            case Pod():
+                self._on_pod_change(old, new)
+            case Machine():
+                self._on_machine_change(old, new)
+            case Disruption():
+                self._on_disruption_change(old, new)
+            case Instance():
+                self._on_instance_change(old, new)
+            case _:
+                return
+
+    def _on_machine_change(self, old: Machine | None, new: Machine | None) -> None:
+        if new is None:
+            if old is not None:
+                self.machine_usage.machine_deleted(old.name)
+            return
+        is_awaiting_pods = self.machine_usage.is_awaiting_pods(new.name)
+        if new.node_name and (old is None or not old.node_name):
+            self.machine_usage.machine_registered(new.name, new.node_name)
+        if new.provider_id and (old is None or not old.provider_id):
+            price, book = self._look_up_price(new)
+            self.costs.start(new.provider_id, self.at_s, price)
+            offering = f"{new.instance_type} in {new.zone}, {new.capacity_type}"
+            text = f"launched {new.name}: {offering}, {format_usd_per_h(price, book)}"
+            self._add_provisioning(text, is_for_pods=is_awaiting_pods)
+        self._report_startup_taints(new)
+        drifted = new.condition(MACHINE_DRIFTED)
+        if drifted is not None and drifted.is_true and not (old and old.has(MACHINE_DRIFTED)):
+            subject = f"node {new.node_name}" if new.node_name else f"machine {new.name}"
+            self.add("unmoor", f"{subject} has drifted, {drifted.reason}: {drifted.message}")
+        if new.is_empty and (old is None or not old.is_empty):
+            self.empty_since[new.node_name] = self.at_s
+            self.provisioner_by_node[new.node_name] = new.provisioner_name
+            detail = "" if self.machine_usage.is_used(new.node_name) else " (no pod has come)"
+            self.add("unmoor", f"node {new.node_name} is empty{detail}; its time begins to run")
+        if old is not None and old.is_empty and not new.is_empty:
+            self.empty_since.pop(new.node_name, None)
+
+    def _report_startup_taints(self, machine: Machine) -> None:
+        """Warn that startup taints keep pods off the node, unless the machine is being deleted."""
+        if machine.is_deleting:
+            return
+        condition = find_condition(machine.status.conditions, MACHINE_INITIALIZED)
+        if condition is None or condition.reason != STARTUP_TAINTS_EXIST:
+            return
+        if self._is_due((machine.name, condition.reason), condition.message):
+            text = f"{machine.name} takes no pods yet: {condition.message}"
+            self.add("unmoor", text, is_warning=True)
+
+    def _on_node_change(self, old: Node | None, new: Node | None) -> None:
+        if new is None:
+            if old is not None:
+                self._record_removal(old.name)
+                self.machine_usage.node_deleted(old.name)
+                self.add("cluster", f"node {old.name} is gone")
+            return
+        if new.is_initialized and (old is None or not old.is_initialized):
+            zone = new.metadata.labels.get(names.ZONE, "?")
+            self.add("cluster", f"node {new.name} in {zone} is ready for pods")
+        elif old is not None and old.is_initialized and old.is_ready != new.is_ready:
+            state = "is ready again" if new.is_ready else "is not ready: nothing is heard from it"
+            self.add("cluster", f"node {new.name} {state}", is_warning=not new.is_ready)
+        if old is not None:
+            self._report_out_of_service(old, new)
+        if new.is_deleting and (old is None or not old.is_deleting):
+            self.deletion_requested_at[new.name] = self.at_s
+        if new.is_cordoned and old is not None and not old.is_cordoned:
+            is_own_cordon = names.CORDONED in new.metadata.annotations
+            text = f"cordoned {new.name}" if is_own_cordon else f"node {new.name} is cordoned"
+            self.add("unmoor" if is_own_cordon else "cluster", f"{text}: no new pods go there")
+
+    def _report_out_of_service(self, old: Node, new: Node) -> None:
+        if get_out_of_service_taints(old) and not get_out_of_service_taints(new):
+            self.add("cluster", f"node {new.name} is no longer tainted out-of-service")
+        elif get_out_of_service_taints(new) and not get_out_of_service_taints(old):
+            if (record := read_taint_record(new)) and record != read_taint_record(old):
+                self.add("unmoor", f"tainted {new.name} out-of-service: {record.proof}")
+            else:
+                self.add("cluster", f"node {new.name} is tainted out-of-service")
+
+    def _record_removal(self, node: str) -> None:
+        """Record a removed node, and drop the oldest one once there are too many."""
+        self.counts["nodes removed"] += 1
+        self.removed_at.pop(node, None)  # A reused name moves to the end of the order.
+        self.removed_at[node] = self.at_s
+        if len(self.removed_at) > MAX_REMOVED_NODES:
+            oldest = next(iter(self.removed_at))
+            for table in (
+                self.removed_at,
+                self.deletion_requested_at,
+                self.empty_since,
+                self.provisioner_by_node,
+            ):
+                table.pop(oldest, None)
+
+    def _on_pod_change(self, old: Pod | None, new: Pod | None) -> None:
+        pod = new or old
+        if pod is None or pod.is_of_its_node:
+            return
+        name = f"{pod.namespace}/{pod.name}"
+        if new is None:
+            self.add("cluster", f"pod {name} is gone from {pod.node_name or 'the queue'}")
+        elif new.is_ready and (old is None or not old.is_ready):
+            self.add("cluster", f"pod {name} is ready on {new.node_name}")
+        elif new.is_terminal and not new.is_deleting and (old is None or not old.is_terminal):
+            self.add("cluster", f"pod {name} has finished: {new.status.phase}")
+        elif message := unschedulable_message(new):
+            before = unschedulable_message(old) if old is not None else ""
+            if not before:
+                self.report_unschedulable(new)
+            elif message != before and not self.machine_usage.is_nominated(new.key):
+                self._report_new_reason(new, message)
+        if new is None or new.node_name:
+            self._report_unneeded_machines(pod, is_gone=new is None)
+
+    def report_unschedulable(self, pod: Pod) -> None:
+        """Report that a pod is unschedulable, and why."""
+        message = unschedulable_message(pod)
+        self._is_new_reason(pod, message)
+        self.add("cluster", f"pod {pod.namespace}/{pod.name} finds no place: {message}")
+
+    def _report_new_reason(self, pod: Pod, message: str) -> None:
+        """Report a changed reason, once per workload."""
+        if self._is_new_reason(pod, message):
+            self.add("cluster", f"pod {pod.namespace}/{pod.name} still finds no place: {message}")
+
+    def _is_new_reason(self, pod: Pod, message: str) -> bool:
+        """Return True if the message has a reason not yet seen for this workload.
+
+        Each joining node briefly fails for reasons of its own, so reasons come and go.
+        """
+        parts = [
+            _NODE_COUNT_PREFIX.sub("", reason) for reason in message.removesuffix(".").split(", ")
+        ]
+        key = _workload_key(pod)
+        return bool(
+            self._scheduling_failures.filter_new(key, parts, now_s=self.at_s, repeat_s=math.inf)
+        )
+
+    def _report_unneeded_machines(self, pod: Pod, *, is_gone: bool) -> None:
+        """Report unused machines whose nominated pods are all bound elsewhere or deleted."""
+        usage = self.machine_usage
+        for machine in (
+            usage.pod_deleted(pod.key) if is_gone else usage.pod_bound(pod.key, pod.node_name)
+        ):
+            detail = "the pods that it was ordered for are elsewhere, or gone"
+            self.add("unmoor", f"nobody waits for {machine}: {detail}")
+
+    def _on_disruption_change(self, old: Disruption | None, new: Disruption | None) -> None:
+        if new is None or (old is not None and old.phase == new.phase):
+            return
+        nodes = ", ".join(node.name for node in new.spec.nodes)
+        detail = f": {new.status.message}" if new.status.message else ""
+        if old is None and new.spec.reason:
+            detail = f": {_describe_command(new)}"
+        elif new.phase is DisruptionPhase.SUCCEEDED and new.spec.moved_pods and not detail:
+            detail = f": {pluralize(new.spec.moved_pods, 'pod')} moved"
+        self.add("unmoor", f"disruption {new.name} ({nodes}) is {new.phase}{detail}")
+        if stages.is_cost_saving(new) and new.phase is DisruptionPhase.SUCCEEDED:
+            self.add(
+                "cluster", f"the machines cost {self.costs.hourly_cost().describe('USD/h')} now"
+            )
+
+    def _on_instance_change(self, old: Instance | None, new: Instance | None) -> None:
+        """Stop billing an instance that is terminating, has died or was deleted."""
+        instance = new or old
+        if instance is None or instance.provider_id not in self.costs.running:
+            return
+        if new is not None and new.spec.is_terminating:
+            self.costs.stop(new.provider_id, self.at_s)
+            self.add("unmoor", f"told the cloud to end {new.provider_id}")
+        elif new is None or new.status.phase == "Terminated":
+            self.costs.stop(instance.provider_id, self.at_s)
+            self.add("cluster", f"machine {instance.provider_id} has died")
+
+    def _look_up_price(self, machine: Machine) -> tuple[float | None, str]:
+        """Return the hourly price, if known, and the name of its price book."""
+        instance_type = self._types.get(machine.instance_type)
+        if instance_type is None:
+            return None, ""
+        book = instance_type.book_of(machine.capacity_type)
+        for offering in instance_type.offerings:
+            if (offering.zone, offering.capacity_type) == (machine.zone, machine.capacity_type):
+                return offering.price_usd_per_h, book
+        return None, book
+
+    # Steps of the controller.
+
+    def on_step(self, record: StepRecord) -> None:
+        """Handle the record of one controller step."""
+        if record.crash:
+            self.counts["crashes"] += 1
+            if record.crash not in self._crashes:
+                self._crashes.add(record.crash)
+                text = f"a step of {record.reconciler} crashed: {record.crash}"
+                self.add("unmoor", text, is_warning=True)
+        groups: dict[str, list[Verdict]] = {}
+        for verdict in record.step.verdicts:
+            if verdict.is_warning and self._should_report(record, verdict):
+                groups.setdefault(_grouping_key(verdict), []).append(verdict)
+        for first, *others in groups.values():
+            suffix = (
+                f"; so it is with {format_names(tuple(map(_subject_name, others)))}"
+                if others
+                else ""
+            )
+            self.add("unmoor", f"{first.message}{suffix}", is_warning=True)
+        for outcome in record.outcomes:
+            self._on_outcome(outcome)
+
+    def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
+        if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
+            self.machine_usage.clear_nomination((verdict.subject.namespace, verdict.subject.name))
+        key = (record.reconciler, verdict.subject, verdict.reason)
+        return self._is_due(key, verdict.message)
+
+    def _is_due(self, key: Hashable, message: str) -> bool:
+        """Return True if the message is new, changed or due for a repeat. Numbers are ignored."""
+        normalized = (_NUMBER.sub("#", message),)
+        return bool(
+            self._warnings.filter_new(key, normalized, now_s=self.at_s, repeat_s=REPEAT_INTERVAL_S)
+        )
+
+    def _on_outcome(self, outcome: EffectOutcome) -> None:
+        effect = outcome.effect
+        if isinstance(effect, Create) and effect.ref.kind == "Machine" and not outcome.problem:
+            self.machine_usage.machine_created(effect.ref.name)
+            self._add_provisioning(f"ordered {effect.ref.name} {effect.cause}")
+        if isinstance(effect, Nominate):
+            self.machine_usage.set_nominations(effect.nominations)
+        if isinstance(effect, Evict):
+            ref, problem = effect.ref, outcome.problem
+            self.report_eviction("unmoor", f"{ref.namespace}/{ref.name}", problem)
+
+    def report_eviction(self, actor: str, pod: str, problem: Problem | ApiError | None) -> None:
+        """Report an eviction attempt; repeated PDB rejections are reported once."""
+        if problem is None:
+            self.counts["evictions"] += 1
+            self._blocked_pods.discard(pod)
+            self.add(actor, f"asked {pod} to go: the server admits it")
+        elif _is_blocked_by_pdb(problem):
+            self.counts["refusals"] += 1
+            if pod not in self._blocked_pods:
+                self.add(actor, f"asked {pod} to go: its budget says not yet")
+            self._blocked_pods.add(pod)
+
+
+def _describe_command(command: Disruption) -> str:
+    """Describe the command's reason, savings and replacements."""
+    spec = command.spec
+    saving = 0.0 if "saves" in spec.reason else float(spec.saving_per_hour or 0.0)
+    saves = (
+        f", {'saves' if saving > 0 else 'adds'} {format_usd_per_h(abs(saving))}" if saving else ""
+    )
+    replacements = f"; first comes {spec.replacement_summary}" if spec.replacements else ""
+    return f"{spec.reason}{saves}{replacements}"
+
+
+def _subject_name(verdict: Verdict) -> str:
+    subject = verdict.subject
+    return f"{subject.namespace}/{subject.name}" if subject.namespace else subject.name
+
+
+def _grouping_key(verdict: Verdict) -> str:
+    """Equal for verdicts that differ only in their subject, which are reported together."""
+    return f"{verdict.reason} {verdict.message.replace(_subject_name(verdict), '')}"
+
+
+def _workload_key(pod: Pod) -> tuple[str, str]:
+    owner = pod.metadata.controller
+    return pod.namespace, pod.name if owner is None else owner.uid
+
+
+def _is_blocked_by_pdb(problem: Problem | ApiError) -> bool:
+    if isinstance(problem, ApiError):
+        return problem.code == TOO_MANY_REQUESTS
+    return problem.kind is ProblemKind.TOO_MANY_REQUESTS

@@ -1,0 +1,113 @@
+"""Tracks the pods that each machine was created for, to find machines that go unused.
+
+Deleted objects are dropped, except for the names of machines that never ran a pod.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sized
+
+from unmoor.model.core.meta import Key
+from unmoor.model.kinds import MACHINES
+
+MAX_DELETED_UNUSED = 1_000
+
+
+class UnusedMachineTracker:
+    """Follows each machine that unmoor creates until it runs its first pod."""
+
+    def __init__(self) -> None:
+        """Start with no machines."""
+        self._expected: dict[str, set[Key]] = {}
+        """The pods still expected on each machine that has not run a pod yet."""
+        self._node_by_machine: dict[str, str] = {}
+        self._deleted_unused: dict[str, None] = {}
+        """The most recently deleted machines that never ran a pod."""
+        self._used_nodes: set[str] = set()
+        self._nominated: set[Key] = set()
+        self._bound: set[Key] = set()
+
+    def machine_created(self, machine: str) -> None:
+        """Start tracking a machine."""
+        self._expected.setdefault(machine, set())
+
+    def is_awaiting_pods(self, machine: str) -> bool:
+        """Return True if the machine is tracked and has not run a pod yet."""
+        return machine in self._expected
+
+    def set_nominations(self, nominations: Mapping[str, Iterable[Key]]) -> None:
+        """Replace all nominations. Keys have the form ``machine/general-a``."""
+        self._nominated = {pod for pods in nominations.values() for pod in pods}
+        for target, pods in nominations.items():
+            kind, _, name = target.partition("/")
+            if kind == MACHINES.kind.lower() and name in self._expected:
+                # A bound pod will not move itself; its replacement pod will come instead.
+                self._expected[name].update(set(pods) - self._bound)
+
+    def is_nominated(self, pod: Key) -> bool:
+        """Return True if the pending pod is nominated to a node or machine."""
+        return pod in self._nominated
+
+    def clear_nomination(self, pod: Key) -> None:
+        """Drop the pod's nomination."""
+        self._nominated.discard(pod)
+
+    def machine_registered(self, machine: str, node: str) -> None:
+        """Record that the machine has registered as this node."""
+        self._node_by_machine[machine] = node
+        if node in self._used_nodes:
+            self._expected.pop(machine, None)
+
+    def pod_bound(self, pod: Key, node: str) -> list[str]:
+        """Record a binding; return the machines that no longer expect any pod."""
+        self._bound.add(pod)
+        if node not in self._used_nodes:
+            self._used_nodes.add(node)
+            for machine in [
+                name for name, node_name in self._node_by_machine.items() if node_name == node
+            ]:
+                self._expected.pop(machine, None)
+        return self._stop_expecting(pod)
+
+    def pod_deleted(self, pod: Key) -> list[str]:
+        """Record a pod deletion; return the machines that no longer expect any pod."""
+        self._bound.discard(pod)
+        self._nominated.discard(pod)
+        return self._stop_expecting(pod)
+
+    def machine_deleted(self, machine: str) -> None:
+        """Record a machine deletion."""
+        is_expected = self._expected.pop(machine, None) is not None
+        if self._node_by_machine.pop(machine, None) is not None and is_expected:
+            self._deleted_unused[machine] = None
+            if len(self._deleted_unused) > MAX_DELETED_UNUSED:
+                del self._deleted_unused[next(iter(self._deleted_unused))]
+
+    def node_deleted(self, node: str) -> None:
+        """Record a node deletion."""
+        self._used_nodes.discard(node)
+
+    @property
+    def size(self) -> int:
+        """The total number of tracked entries."""
+        tables: list[Sized] = [self._expected, self._node_by_machine, self._deleted_unused]
+        tables += [self._used_nodes, self._nominated, self._bound]
+        return sum(len(table) for table in tables)
+
+    def is_used(self, node: str) -> bool:
+        """Return True if the node still exists and has ever run a pod."""
+        return node in self._used_nodes
+
+    def _stop_expecting(self, pod: Key) -> list[str]:
+        unneeded = []
+        for machine, pods in self._expected.items():
+            if pod in pods:
+                pods.discard(pod)
+                if not pods:
+                    unneeded.append(machine)
+        return unneeded
+
+    def list_unused(self) -> list[str]:
+        """Return the machines that registered as nodes but never ran a pod."""
+        registered = (machine for machine in self._expected if machine in self._node_by_machine)
+        return sorted({*registered, *self._deleted_unused})

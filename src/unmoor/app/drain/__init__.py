@@ -1,0 +1,1 @@
+"""``unmoor drain``: drains a node and reports progress."""

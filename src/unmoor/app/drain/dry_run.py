@@ -1,0 +1,181 @@
+"""``unmoor drain --dry-run``: predicts a drain pod by pod, without writing.
+
+Pods are classified by the same policy as in a real drain, then checked with a dry-run eviction,
+which also covers admission webhooks and RBAC. A dry run does not consume a PDB, so each result
+applies to that pod alone.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import TypeVar
+
+import msgspec
+
+from unmoor.analysis.explain import outage
+from unmoor.app.errors import Failure
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import NODES, PDBS, PODS, Resource
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.termination import drain, drain_warnings
+from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
+
+T = TypeVar("T")
+
+TOO_MANY_REQUESTS = 429
+MAX_CONCURRENT_EVICTIONS = 20
+PAGE_SIZE = 500
+
+
+class PodDryRun(msgspec.Struct, frozen=True, kw_only=True):
+    """The prediction for one pod. ``action`` is evicted, held, awaited or stays."""
+
+    pod: str
+    action: str = msgspec.field(name="what")
+    reason: str = msgspec.field(name="why")
+
+
+class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
+    """The prediction for one node."""
+
+    node: str
+    is_cordoned: bool
+    pods: tuple[PodDryRun, ...]
+    notes: tuple[str, ...] = ()
+
+    @property
+    def is_drainable(self) -> bool:
+        """Whether no pod's eviction is currently blocked."""
+        return all(pod.action != "held" for pod in self.pods)
+
+
+async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
+    """Predict the drain of one node. Raises Failure if it does not exist."""
+    node = await get_node(api, name)
+    on_node, broken = await _list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
+    pdbs, _ = await _list_all(api, PDBS, Query())
+    view = View.from_objects(node, *on_node, *pdbs)
+    semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
+
+    async def predict(pod: Pod) -> PodDryRun:
+        async with semaphore:
+            return await _dry_run_pod(api, view, pod, moment)
+
+    predictions = await asyncio.gather(*(predict(pod) for pod in view.pods_on(name)))
+    unreadable = [
+        PodDryRun(
+            pod=f"{entry.ref.namespace}/{entry.ref.name}",
+            action="held",
+            reason=pods.describe_unreadable(entry.ref.key, entry.problem),
+        )
+        for entry in broken
+    ]
+    return NodeDryRun(
+        node=name,
+        is_cordoned=node.is_cordoned,
+        pods=(*predictions, *unreadable),
+        notes=outage.get_drain_notes(node)
+        + _describe_limiting_pdbs(view, view.pods_on(name), moment),
+    )
+
+
+async def get_node(api: Api, name: str) -> Node:
+    """Read one node. Raises Failure if it does not exist."""
+    ref = NODES.ref(name)
+    try:
+        body = await api.get(ref)
+    except ApiError as error:
+        if not error.is_not_found(ref):
+            raise
+        raise Failure(f"node/{name}: no such node; `kubectl get nodes` lists them") from None
+    return msgspec.convert(body, Node, strict=False)
+
+
+async def _list_all(
+    api: Api, resource: Resource[T], query: Query
+) -> tuple[list[T], list[Undecodable]]:
+    items: list[T] = []
+    broken: list[Undecodable] = []
+    continue_token = ""
+    while True:
+        page = await api.list(resource, query, limit=PAGE_SIZE, continue_token=continue_token)
+        items += page.items
+        broken += page.undecodable
+        continue_token = page.next
+        if not continue_token:
+            return items, broken
+
+
+async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDryRun:
+    name = f"{pod.namespace}/{pod.name}"
+    drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
+    if not drain_class.is_evicted:
+        return PodDryRun(
+            pod=name,
+            action="awaited" if drain_class.is_waited_for else "stays",
+            reason=drain_class.description,
+        )
+    pdbs = drain.get_pdbs(view, pod)
+    problem = await _try_eviction(api, pod)
+    if problem is None:
+        return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs))
+    if pdbs and (len(pdbs) > 1 or problem.code == TOO_MANY_REQUESTS):
+        reason = drain.describe_pdb_block(pod, pdbs)
+    else:
+        reason = f"the server refuses: {problem.message}"
+    return PodDryRun(pod=name, action="held", reason="; ".join((reason, *_describe_warnings(pod))))
+
+
+def _describe_warnings(pod: Pod) -> list[str]:
+    return [
+        drain_warnings.SINGLE_POD_MESSAGES[caveat] for caveat in drain_warnings.get_warnings(pod)
+    ]
+
+
+async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
+    body: JSON = {
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": pod.name, "namespace": pod.namespace},
+        "deleteOptions": {"dryRun": ["All"], "preconditions": {"uid": pod.uid}},
+    }
+    ref = PODS.ref(pod.name, pod.namespace)
+    try:
+        await api.create(ref, body, subresource="eviction", dry_run=True)
+    except ApiError as error:
+        return None if error.is_not_found(ref) else error
+    return None
+
+
+def _describe_eviction(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
+    parts = [f"grace {pod.grace_s} s"]
+    if tier := drain.TIERS[drain.get_tier(pod)]:
+        parts.append(f"after the others ({tier})")
+    parts += _describe_warnings(pod)
+    parts += [f"budget {pdb.namespace}/{pdb.name}" for pdb in pdbs]
+    return ", ".join(parts)
+
+
+def _describe_limiting_pdbs(view: View, on_node: Iterable[Pod], moment: Moment) -> tuple[str, ...]:
+    """Describe the PDBs that allow fewer disruptions than they have pods on this node."""
+    pod_counts: dict[tuple[str, str], int] = {}
+    allowed: dict[tuple[str, str], int] = {}
+    for pod in on_node:
+        if not pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view)).is_evicted:
+            continue
+        for pdb in drain.get_pdbs(view, pod):
+            pod_counts[pdb.key] = pod_counts.get(pdb.key, 0) + 1
+            allowed[pdb.key] = pdb.status.disruptions_allowed
+    return tuple(
+        f"budget {namespace}/{name} lets {pluralize(allowed[namespace, name], 'pod')} go at once, "
+        f"and this node has {count} under it"
+        for (namespace, name), count in sorted(pod_counts.items())
+        if count > allowed[namespace, name]
+    )

@@ -1,0 +1,174 @@
+"""Prints the progress of a drain as text lines, JSON lines or a live table."""
+
+from __future__ import annotations
+
+import json
+from types import TracebackType
+from typing import Protocol, Self
+
+import click
+import msgspec
+
+from unmoor.app.drain.runner import DrainEvent, DrainResult
+from unmoor.model.formatting import pluralize
+
+STYLES = {
+    "held": "yellow",
+    "stuck": "red",
+    "terminating": "cyan",
+    "gone": "green",
+    "finished": "green",
+    "waiting": "dim",
+}
+FINAL_STATES = {"gone", "finished"}
+"""States of a pod that the drain no longer waits for."""
+
+
+class DrainPrinter(Protocol):
+    """Prints the events of consecutive drains; entered once around all of them."""
+
+    def __enter__(self) -> Self:
+        """Start printing."""
+        ...
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Stop printing."""
+        ...
+
+    def print_event(self, event: DrainEvent) -> None:
+        """Print one event."""
+        ...
+
+    def print_result(self, result: DrainResult) -> None:
+        """Print the result of one node's drain."""
+        ...
+
+
+class _StatelessPrinter:
+    """Base for printers without setup or teardown."""
+
+    def __enter__(self) -> Self:
+        """Do nothing."""
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Do nothing."""
+
+
+class LinePrinter(_StatelessPrinter):
+    """Prints a line per event, for non-interactive output."""
+
+    def print_event(self, event: DrainEvent) -> None:
+        """Print the event with its time."""
+        click.echo(format_event(event))
+
+    def print_result(self, result: DrainResult) -> None:
+        """Print the outcome."""
+        click.echo(format_result(result))
+
+
+class JsonLinePrinter(_StatelessPrinter):
+    """Prints a JSON object per event."""
+
+    def print_event(self, event: DrainEvent) -> None:
+        """Print the event's non-empty fields."""
+        fields = {key: value for key, value in msgspec.to_builtins(event).items() if value}
+        click.echo(json.dumps(fields))
+
+    def print_result(self, result: DrainResult) -> None:
+        """Print nothing: the final summary has the result."""
+
+
+class LiveTablePrinter:
+    """Shows a live table of the remaining pods on a terminal."""
+
+    def __init__(self) -> None:
+        """Set up the console without drawing."""
+        from rich.console import Console  # noqa: PLC0415 - `unmoor --help` must not import it
+        from rich.live import Live  # noqa: PLC0415
+
+        self._console = Console(highlight=False)
+        self._live = Live(console=self._console, auto_refresh=False, transient=True)
+        self._rows: dict[str, DrainEvent] = {}
+
+    def __enter__(self) -> Self:
+        """Start the live display."""
+        self._live.start()
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        """Stop the live display."""
+        self._live.stop()
+
+    def print_event(self, event: DrainEvent) -> None:
+        """Redraw the table; node events and finished pods scroll up as lines."""
+        if not event.pod or event.state in FINAL_STATES:
+            self._console.print(format_event(event), markup=False)
+        if event.pod:
+            self._rows.pop(event.pod, None)
+            if event.state not in FINAL_STATES:
+                self._rows[event.pod] = event
+        self._draw()
+
+    def print_result(self, result: DrainResult) -> None:
+        """Print the result and clear the table."""
+        self._rows.clear()
+        self._draw()
+        self._console.print(format_result(result), markup=False)
+
+    def _draw(self) -> None:
+        from rich.table import Table as Grid  # noqa: PLC0415
+        from rich.text import Text  # noqa: PLC0415
+
+        grid = Grid(box=None, padding=(0, 2, 0, 0))
+        for title in ("POD", "STATE", "SINCE", "WHY"):
+            grid.add_column(title, overflow="fold")
+        for pod, event in sorted(self._rows.items()):
+            style = STYLES.get(event.state, "")
+            grid.add_row(
+                Text(pod),
+                Text(event.state, style=style),
+                Text(f"{event.at:%H:%M:%S}"),
+                Text(event.message),
+            )
+        self._live.update(grid if self._rows else "", refresh=True)
+
+
+def format_event(event: DrainEvent) -> str:
+    """Format one event as a line."""
+    subject = f"pod/{event.pod}" if event.pod else f"node/{event.node}"
+    if event.state == "note":
+        return f"{event.at:%H:%M:%S} {subject}: {event.message}"
+    # The line already names the pod and its state.
+    message = event.message.removeprefix(f"pod {event.pod} ").removeprefix("is held ")
+    suffix = f": {message}" if message else ""
+    return f"{event.at:%H:%M:%S} {subject} {event.state}{suffix}"
+
+
+def format_result(result: DrainResult) -> str:
+    """Format the result of a drain as a line."""
+    if result.is_drained:
+        summary = (
+            f"node/{result.node} drained: {pluralize(result.moved, 'pod')} in "
+            f"{result.duration_s:g} s"
+        )
+        abandoned = result.abandoned
+        suffix = f", but for {pluralize(len(abandoned), 'pod')} given up: {', '.join(abandoned)}"
+        return summary + (suffix if abandoned else "")
+    remaining = "not known" if result.remaining is None else ", ".join(result.remaining) or "none"
+    return f"node/{result.node} not drained after {result.duration_s:g} s; pods left: {remaining}"

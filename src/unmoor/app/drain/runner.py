@@ -1,0 +1,330 @@
+"""Runs ``unmoor drain``: the controller's drain step on a view of a single node.
+
+Each node gets its own watches (the node, its pods, all PDBs), store and loop. Nothing is labelled,
+deleted or terminated. A node that is not fully drained stays cordoned: some pods may have moved
+already, and the user must decide how to continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Hashable
+from datetime import datetime
+from math import inf
+from random import Random
+from typing import Any
+
+import msgspec
+
+from unmoor.analysis.explain import outage
+from unmoor.app.api_availability import ApiAvailabilityMonitor
+from unmoor.app.errors import Failure
+from unmoor.app.observability.logging import Deduplicator
+from unmoor.lifecycle.effects import Patch
+from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.termination import drain
+from unmoor.lifecycle.termination.events import describe_stuck_pod
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model.kinds import NODES, PDBS, PODS, Resource
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import ProblemKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.pods import filter_awaited, filter_stuck, get_stuck_timeouts
+from unmoor.policy.termination import drain_warnings
+from unmoor.policy.termination.drain import DrainDeadline
+from unmoor.policy.termination.drain_warnings import DrainWarning
+from unmoor.policy.verdict import Reason, Verdict
+from unmoor.runtime.cache.informer import Informer
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.ports import Api, Clock, Query, Recorder
+from unmoor.runtime.reconcile.interpreter import Interpreter
+from unmoor.runtime.reconcile.loop import InlineExecutor, ReconcileLoop
+from unmoor.runtime.reconcile.reconciler import Reconciler, WatchSpec
+from unmoor.runtime.trace import StepRecord, Trace, format_trace
+
+PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
+"""Errors that a retry of the patch cannot fix."""
+BLOCKING_REASONS = frozenset(
+    {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REFUSED, Reason.UNREADABLE_POD}
+)
+ROUTINE_REASONS = frozenset({Reason.PODS_LEFT, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
+"""Reasons that are shown per pod or at the end, not as a note on the node."""
+
+
+class DrainEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """One progress event. An empty ``pod`` means the node itself."""
+
+    at: datetime
+    node: str
+    pod: str = ""
+    state: str
+    message: str = ""
+
+
+class DrainResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one node's drain."""
+
+    node: str
+    is_drained: bool
+    is_cordoned: bool | None
+    """None if unknown."""
+    moved: int
+    remaining: tuple[str, ...] | None = msgspec.field(default=(), name="left")
+    """Pods that the drain was still waiting for; None if pods were never listed."""
+    abandoned: tuple[str, ...] = msgspec.field(default=(), name="given_up")
+    """Pods that are still on the node and that the drain stopped waiting for."""
+    blockers: tuple[str, ...] = ()
+    """Messages that explain why the node is not drained."""
+    warnings: dict[DrainWarning, tuple[str, ...]] = msgspec.field(default={}, name="caveats")
+    """Pods (namespace/name) whose eviction may surprise the user, by kind of warning."""
+    duration_s: float = msgspec.field(name="took_s")
+
+
+class DrainPorts(msgspec.Struct, frozen=True):
+    """The external dependencies of a drain."""
+
+    api: Api
+    clock: Clock
+    recorder: Recorder
+
+
+class NodeDrainer:
+    """Drains one node. Call ``run`` once; ``states`` holds the progress meanwhile."""
+
+    def __init__(
+        self,
+        ports: DrainPorts,
+        node: str,
+        on_event: Callable[[DrainEvent], None],
+        abort_reason: Callable[[View, Moment], str] = lambda _view, _moment: "",
+    ) -> None:
+        """``on_event`` receives every event. A non-empty ``abort_reason`` stops the drain."""
+        self.node = node
+        self.states: dict[str, str] = {}
+        """The state of each remaining pod, by namespace/name."""
+        self.is_cordoned: bool | None = None
+        """None until the node has been read."""
+        self.may_have_written = False
+        self.moved = 0
+        self._ports = ports
+        self._on_event = on_event
+        self._abort_reason = abort_reason
+        self._store = Store()
+        self._trace = Trace()
+        self._deduplicator = Deduplicator()
+        self._warnings: dict[DrainWarning, tuple[str, ...]] = {}
+        self._blocking_reasons: tuple[str, ...] = ()
+        self._monitored_api = ApiAvailabilityMonitor(
+            ports.api, ports.clock, lambda text: self._emit("note", text)
+        )
+        self._started = ports.clock.now()
+        self._finished: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+
+    async def run(self, *, deadline_s: float | None, timeout_s: float | None) -> DrainResult:
+        """Drain the node; return when it is drained, has failed or has timed out."""
+        self._started = self._ports.clock.now()
+        at = None if deadline_s is None else self._started.plus(deadline_s)
+        loop_task = asyncio.create_task(self._run_loop(DrainDeadline(at=at, length_s=deadline_s)))
+        try:
+            futures: set[asyncio.Future[Any]] = {loop_task, self._finished}
+            await asyncio.wait(futures, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            if loop_task.done():
+                await loop_task
+            is_drained = self._finished.result() if self._finished.done() else False
+        finally:
+            loop_task.cancel()
+        await asyncio.wait({loop_task})
+        return self.current_result(is_drained=is_drained)
+
+    def current_result(self, *, is_drained: bool = False) -> DrainResult:
+        """Return the result so far; also valid while the drain is running."""
+        pods = sorted(self.states)
+        # A pod still present on a drained node is either stuck or keeps being recreated.
+        abandoned = [pod for pod in pods if is_drained or self.states[pod] == "stuck"]
+        remaining = tuple(pod for pod in pods if pod not in abandoned)
+        return DrainResult(
+            node=self.node,
+            is_drained=is_drained,
+            is_cordoned=self.is_cordoned,
+            moved=self.moved,
+            remaining=None if self.is_cordoned is None else remaining,
+            abandoned=tuple(abandoned),
+            blockers=() if is_drained else self._list_blockers(),
+            warnings=self._warnings,
+            duration_s=round(self._ports.clock.now().mono - self._started.mono, 1),
+        )
+
+    async def _run_loop(self, deadline: DrainDeadline) -> None:
+        api, clock = self._monitored_api, self._ports.clock
+        informer = Informer(
+            api, self._store, clock, jitter=Random().random, report=self._on_watch_error
+        )
+        loop = ReconcileLoop(
+            self._store,
+            Interpreter(api, self._store, clock, cloud=None, recorder=self._ports.recorder),
+            clock,
+            executor=InlineExecutor(),
+            observers=(self._trace, self._on_step),
+        )
+        queries = {
+            NODES.kind: Query(fields=f"metadata.name={self.node}"),
+            PODS.kind: Query(fields=f"spec.nodeName={self.node}"),
+        }
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(informer.run((NODES, PODS, PDBS), queries))
+            await informer.wait_synced()
+            self._report_warnings()
+            self.may_have_written = True
+            await loop.run((self._build_reconciler(deadline),))
+
+    def _build_reconciler(self, deadline: DrainDeadline) -> Reconciler:
+        wakes = tuple(
+            WatchSpec(resource.kind, lambda _view, _old, _new: (self.node,))
+            for resource in (NODES, PODS, PDBS)
+        )
+        reconcile = drain.manual_drain_step(deadline)
+
+        def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+            if reason := self._abort_reason(view, moment):
+                self._fail(reason)
+                return Step()
+            return reconcile(view, key, memory, moment)
+
+        return Reconciler(name="drain", step=step, watches=wakes)
+
+    def _on_watch_error(self, resource: Resource[Any], problem: str) -> None:
+        if (
+            problem != self._monitored_api.last_error
+        ):  # an unreachable server is reported once, not per kind
+            self._emit_note_once(resource.kind, f"{resource.plural} cannot be followed: {problem}")
+
+    # Progress reporting.
+
+    def _on_step(self, record: StepRecord) -> None:
+        if record.crash:
+            self._fail(f"this is a bug of unmoor, please report it:\n{self._format_trace(record)}")
+            return
+        node = self._store.node(self.node)
+        if node is None:
+            self._emit("gone", "somebody deleted the node while it was being drained")
+            self._finish(is_drained=False, reason="the node does not exist any more")
+            return
+        self._report_cordon(record, is_cordoned=node.is_cordoned)
+        self._update_pod_states(record)
+        verdicts = record.step.verdicts
+        self._blocking_reasons = tuple(
+            verdict.message
+            for verdict in verdicts
+            if verdict.reason in BLOCKING_REASONS or verdict.reason not in ROUTINE_REASONS
+        )
+        for verdict in verdicts:
+            self._handle_verdict(verdict)
+
+    def _report_warnings(self) -> None:
+        timeouts = get_stuck_timeouts(self._store)
+        on_node = self._store.pods_on(self.node)
+        self._warnings = drain_warnings.group_by_warning(on_node, self._ports.clock.now(), timeouts)
+        if self._warnings:
+            self._emit("note", drain_warnings.describe_warnings(self._warnings))
+        for note in outage.get_drain_notes(self._store.node(self.node)):
+            self._emit("note", note)
+
+    def _report_cordon(self, record: StepRecord, *, is_cordoned: bool) -> None:
+        for outcome in record.outcomes:
+            if isinstance(outcome.effect, Patch) and outcome.problem is not None:
+                problem = outcome.problem
+                if problem.kind in PERMANENT_ERRORS:
+                    self._fail(f"node/{self.node} cannot be cordoned: {problem.message}")
+        was_cordoned, self.is_cordoned = self.is_cordoned, is_cordoned
+        if is_cordoned and not was_cordoned:
+            was_patched = any(isinstance(outcome.effect, Patch) for outcome in record.outcomes)
+            self._emit("cordoned", "" if was_patched else "it was cordoned before")
+
+    def _update_pod_states(self, record: StepRecord) -> None:
+        blocked = {
+            str(verdict.evidence.get("pod")): verdict.message
+            for verdict in record.step.verdicts
+            if verdict.reason in BLOCKING_REASONS
+        }
+        memory = record.step.memory
+        seen = memory.terminating if isinstance(memory, Memory) else {}
+        timeouts = get_stuck_timeouts(self._store, seen)
+        on_node = self._store.pods_on(self.node)
+        states = dict.fromkeys(blocked, "held")
+        for pod in filter_awaited(on_node, record.moment, timeouts):
+            name = "/".join(pod.key)
+            if pod.is_deleting:
+                states[name] = "terminating"
+            else:
+                # A blocked pod stays blocked while its retry is in flight, to avoid flapping.
+                is_blocked = name in blocked or self.states.get(name) == "held"
+                states[name] = "held" if is_blocked else "waiting"
+        messages = {name: message for name, message in blocked.items() if states[name] == "held"}
+        for pod in filter_stuck(on_node, record.moment, timeouts):
+            name = "/".join(pod.key)
+            states[name], messages[name] = "stuck", describe_stuck_pod(pod)
+        self._report_pod_changes(states, messages)
+
+    def _report_pod_changes(self, states: dict[str, str], messages: dict[str, str]) -> None:
+        for pod in sorted(self.states.keys() - states.keys()):
+            self.moved += 1
+            self._emit(*self._final_state(pod), pod=pod)
+        for pod, state in states.items():
+            if self.states.get(pod) != state:
+                self._emit(state, messages.get(pod, ""), pod=pod)
+        self.states = states
+
+    def _final_state(self, pod: str) -> tuple[str, str]:
+        """Return the state and message of a pod that the drain no longer waits for."""
+        namespace, _, name = pod.partition("/")
+        stored = self._store.get(PODS, name, namespace)
+        if stored is None or not stored.is_terminal:
+            return "gone", ""
+        finalizers = ", ".join(stored.metadata.finalizers)
+        if not stored.is_deleting:
+            return "finished", ""
+        return ("finished", f"its finalizers keep it: {finalizers}") if finalizers else ("gone", "")
+
+    def _handle_verdict(self, verdict: Verdict) -> None:
+        is_about_node = verdict.subject.kind == NODES.kind
+        if is_about_node and verdict.reason is Reason.DRAINED:
+            self._finish(is_drained=True)
+        elif is_about_node and verdict.reason is Reason.CUT_OFF:
+            self._finish(is_drained=False)
+        elif verdict.reason not in ROUTINE_REASONS:
+            owner = verdict.evidence.get("owner", "")
+            self._emit_note_once((verdict.subject, verdict.reason, owner), verdict.message)
+
+    def _emit_note_once(self, key: Hashable, message: str) -> None:
+        now_s = self._ports.clock.now().mono
+        for text in self._deduplicator.filter_new(key, (message,), now_s=now_s, repeat_s=inf):
+            self._emit("note", text)
+
+    def _finish(self, *, is_drained: bool, reason: str = "") -> None:
+        if reason:
+            self._blocking_reasons = (reason,)
+        if not self._finished.done():
+            self._finished.set_result(is_drained)
+
+    def _fail(self, reason: str) -> None:
+        self._blocking_reasons = (reason,)
+        if not self._finished.done():
+            self._finished.set_exception(Failure(reason))
+
+    def _emit(self, state: str, message: str = "", *, pod: str = "") -> None:
+        at = self._ports.clock.now().wall
+        self._on_event(DrainEvent(at=at, node=self.node, pod=pod, state=state, message=message))
+
+    def _list_blockers(self) -> tuple[str, ...]:
+        reasons = [*self._blocking_reasons]
+        if self.is_cordoned is None:
+            reasons.append("nobody had looked yet which pods are on it")
+        if self._monitored_api.problem:
+            reasons.append(self._monitored_api.problem)
+        terminating = [pod for pod, state in sorted(self.states.items()) if state == "terminating"]
+        if terminating:
+            reasons.append(f"still terminating: {', '.join(terminating)}")
+        return tuple(reasons)
+
+    def _format_trace(self, record: StepRecord) -> str:
+        return format_trace(self._trace.for_key(record.reconciler, record.key))

@@ -1,0 +1,1 @@
+"""``unmoor dump`` and anonymization."""

@@ -1,0 +1,123 @@
+"""The allowlist of fields in a dump: those that the model reads or a replay needs.
+
+Environment variables, commands, probes, managed fields, third-party annotations and any future
+Kubernetes field are dropped implicitly.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any, TypeAlias
+
+import msgspec
+from msgspec import inspect
+
+from unmoor.app.snapshot.types import INPUT_KINDS, Inventory
+from unmoor.model import names
+from unmoor.model.config import settings
+from unmoor.model.core.meta import JSON, Object
+from unmoor.model.core.storage import PersistentVolumeClaim
+from unmoor.model.core.workload import PodTemplate
+from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
+
+FieldTree: TypeAlias = "dict[str, FieldTree] | None"
+"""The fields to keep of an object or of each list item; None keeps the whole value."""
+
+ANNOTATION_PREFIXES = (
+    f"{names.KARPENTER_GROUP}/",
+    f"{names.AWS_GROUP}/",
+    f"{names.UNMOOR_GROUP}/",
+    f"converted.{names.UNMOOR_GROUP}/",
+    f"{names.SIM_GROUP}/",
+    "cluster-autoscaler.kubernetes.io/",
+    "deployment.kubernetes.io/",
+    names.MIRROR_POD,
+    names.POD_DELETION_COST,
+    names.SELECTED_NODE,
+    names.BIND_COMPLETED,
+    names.DEFAULT_STORAGE_CLASS,
+)
+_AWS_SETTINGS = {
+    "aws.clusterName",
+    "aws.enableENILimitedPodDensity",
+    "aws.enablePodENI",
+    "aws.reservedENIs",
+    "aws.vmMemoryOverheadPercent",
+}
+"""The other ``aws.*`` settings identify the account, and no plan depends on them."""
+_SETTINGS = {
+    setting.key
+    for setting in settings.SETTINGS
+    if setting.key in _AWS_SETTINGS or not setting.key.startswith("aws.")
+} - settings.UNUSED_KEYS
+_REPLAY_FIELDS: dict[str, dict[str, Any]] = {
+    "Container": {"image": Any},
+    "PodSpec": {"restartPolicy": Any, "preemptionPolicy": Any},
+    "ConditionState": {"lastTransitionTime": Any},
+    "WorkloadSpec": {
+        "template": PodTemplate,
+        "volumeClaimTemplates": PersistentVolumeClaim,
+        **dict.fromkeys(("strategy", "serviceName", "podManagementPolicy", "minReadySeconds"), Any),
+    },
+    "JobSpec": {"template": PodTemplate, "selector": Any, "suspend": Any},
+    "ClaimSpec": {"resources": Any},
+    "PersistentVolumeClaim": {"status": {"phase": None}},
+    "PersistentVolume": {"status": {"phase": None}},
+    "PersistentVolumeSpec": dict.fromkeys(("capacity", "accessModes", "claimRef"), Any),
+    "ProvisionerSpec": {"provider": AWSNodeTemplateSpec},
+}
+"""Extra fields by struct name, each with its type or its field tree."""
+
+
+def prune_object(inventory: Inventory, kind: str, obj: Object) -> JSON:
+    """Return an object as it is stored in a dump. The inventory must keep raw JSON."""
+    full = _FULL_DECODER.decode(inventory.raw[kind, obj.key])
+    struct: type = INPUT_KINDS[kind].type
+    body = _prune(full, _field_tree(struct))
+    body["metadata"]["uid"] = obj.uid
+    if obj.namespace:
+        body["metadata"]["namespace"] = obj.namespace
+    if kind == "ConfigMap":
+        body["data"] = {key: item for key, item in body.get("data", {}).items() if key in _SETTINGS}
+    return {
+        "apiVersion": full.get("apiVersion", INPUT_KINDS[kind].api_version),
+        "kind": kind,
+        **body,
+    }
+
+
+_FULL_DECODER = msgspec.json.Decoder(float_hook=float)
+
+
+@cache
+def _field_tree(kind: Any) -> FieldTree:
+    return _build_field_tree(inspect.type_info(kind))
+
+
+def _build_field_tree(info: inspect.Type) -> FieldTree:
+    if isinstance(info, inspect.UnionType):
+        return _build_field_tree(info.types[0])
+    if isinstance(info, inspect.CollectionType):
+        return _build_field_tree(info.item_type)
+    if not isinstance(info, inspect.StructType):
+        return None
+    tree = {field.encode_name: _build_field_tree(field.type) for field in info.fields}
+    tree.pop("userData", None)  # often holds a bootstrap token
+    for name, extra in _REPLAY_FIELDS.get(info.cls.__name__, {}).items():
+        tree[name] = extra if isinstance(extra, dict) else _field_tree(extra)
+    return tree
+
+
+def _prune(value: Any, tree: FieldTree) -> Any:
+    if tree is None:
+        return value
+    if isinstance(value, list):
+        return [_prune(item, tree) for item in value if item is not None]
+    if not isinstance(value, dict):
+        return value
+    kept = {k: _prune(v, tree[k]) for k, v in value.items() if k in tree and v is not None}
+    if isinstance(annotations := kept.get("annotations"), dict):
+        kept["annotations"] = {
+            key: item for key, item in annotations.items() if key.startswith(ANNOTATION_PREFIXES)
+        }
+    return kept

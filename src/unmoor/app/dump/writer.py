@@ -1,0 +1,116 @@
+"""Serializes ``unmoor dump``: a Kubernetes List, one item per line, with an unmoor header.
+
+Objects keep their original API version; they are converted when the dump is read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.app.dump.anonymize import Anonymizer
+from unmoor.app.dump.field_allowlist import prune_object
+from unmoor.app.snapshot.conversion.node_groups import minimum_sizes
+from unmoor.app.snapshot.loader import FALLBACK_TIME
+from unmoor.app.snapshot.sources.documents import DumpHeader
+from unmoor.app.snapshot.types import INPUT_KINDS, PROGRESS_OBJECTS, Inventory, SkippedInput
+from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import JSON, Ref, without_nulls
+from unmoor.model.karpenter.hash import provisioner_hash, template_hash
+from unmoor.runtime.ports import Undecodable
+
+WITHHELD = "not used when the dump was taken; the details are withheld"
+_HASH_FUNCTIONS: dict[str, Callable[[Any], str]] = {
+    kinds.PROVISIONERS.kind: provisioner_hash,
+    kinds.NODE_TEMPLATES.kind: template_hash,
+}
+
+
+def build_anonymizer(
+    inventory: Inventory, cluster_name: str = "", types: Iterable[InstanceType] = ()
+) -> Anonymizer:
+    """Return an anonymizer that covers every name in an inventory that keeps raw JSON."""
+    broken = (text for entry in inventory.broken for text in (*entry.ref.key, entry.node))
+    in_header = {"names": [cluster_name, *inventory.settings_key, *broken]}
+    return Anonymizer(
+        inventory, chain([in_header], _pruned_objects(inventory, "collecting names")), types
+    )
+
+
+def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> bytes:
+    """Return the dump of an inventory that keeps raw JSON."""
+    hashes, lines = _changed_hashes(inventory, anonymizer), []
+    for pruned in _pruned_objects(inventory, "writing"):
+        body = anonymizer.anonymize_object(pruned) if anonymizer else pruned
+        annotations = body["metadata"].get("annotations", {})
+        for key in (names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH):
+            if annotations.get(key) in hashes:
+                annotations[key] = hashes[annotations[key]]
+        if hashes:
+            annotations.pop(names.STATIC_FIELDS, None)  # records the fields that were just removed
+        lines.append(msgspec.json.encode(body, order="sorted"))
+    header = msgspec.json.encode(_build_header(inventory, anonymizer))
+    prefix = b'{"apiVersion":"v1","kind":"List","unmoor":%b,"items":[\n' % header
+    return prefix + b",\n".join(lines) + b"\n]}\n"
+
+
+def _pruned_objects(inventory: Inventory, activity: str) -> Iterator[JSON]:
+    objects = (
+        (kind, obj) for kind, resource in INPUT_KINDS.items() for obj in inventory.sorted(resource)
+    )
+    minimums = minimum_sizes(inventory)  # the status itself is free text, full of names
+    for count, (kind, obj) in enumerate(objects):
+        if count % PROGRESS_OBJECTS == 0:
+            inventory.progress(f"{activity}: {count:,} of {len(inventory):,} objects")
+        body = prune_object(inventory, kind, obj)
+        if kind == kinds.NODES.kind and obj.name in minimums:
+            body["metadata"].setdefault("annotations", {})[names.MIN_NODES] = minimums[obj.name]
+        yield body
+
+
+def _changed_hashes(inventory: Inventory, anonymizer: Anonymizer | None) -> dict[str, str]:
+    """Map old drift hashes to new ones, so that pruning or renaming does not cause drift."""
+    hashes = {}
+    for kind, compute_hash in _HASH_FUNCTIONS.items():
+        for obj in inventory.sorted(INPUT_KINDS[kind]):
+            body = prune_object(inventory, kind, obj)
+            body = anonymizer.anonymize_object(body) if anonymizer else body
+            hashes[compute_hash(obj)] = compute_hash(
+                msgspec.convert(without_nulls(body), type(obj))
+            )
+    return {old: new for old, new in hashes.items() if old != new}
+
+
+def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHeader:
+    header = DumpHeader(
+        taken_at=inventory.taken_at or inventory.newest or FALLBACK_TIME,
+        listed=tuple(sorted(inventory.listed)),
+        list_errors=inventory.list_errors,
+        skipped=tuple(inventory.skipped),
+        broken=tuple(inventory.broken),
+        settings=inventory.settings_key,
+    )
+    if anonymizer is None:
+        return header
+    name = anonymizer.anonymize_name
+    return replace(
+        header,
+        skipped=tuple(
+            SkippedInput("", "", "", WITHHELD, entry.is_safe) for entry in inventory.skipped
+        ),
+        broken=tuple(
+            Undecodable(
+                Ref(entry.ref.kind, name(entry.ref.name), name(entry.ref.namespace)),
+                "",
+                WITHHELD,
+                node=name(entry.node),
+            )
+            for entry in inventory.broken
+        ),
+        settings=tuple(map(name, inventory.settings_key)),
+    )

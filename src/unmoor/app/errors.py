@@ -1,0 +1,27 @@
+"""The error that ends a command with a one-line message and exit code 1."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+
+class Failure(click.ClickException):
+    """The command failed: prints one line to stderr and exits with 1.
+
+    ``details`` are printed below it, one per line.
+    """
+
+    def __init__(self, message: str, details: Sequence[str] = ()) -> None:
+        """``message`` must make sense without ``details``."""
+        super().__init__(message)
+        self.details = details
+
+    def show(self, file: Any = None) -> None:
+        """Print the error, prefixed with the program name."""
+        for prefix, text in (("unmoor: ", self.message), *(("  ", line) for line in self.details)):
+            line = " ".join(text.splitlines())  # server errors can span several lines
+            click.echo(f"{prefix}{line}", file=file or sys.stderr)

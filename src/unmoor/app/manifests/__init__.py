@@ -1,0 +1,1 @@
+"""Loads manifests into a simulated cluster."""

@@ -1,0 +1,344 @@
+"""Reads manifests from files, directories or standard input.
+
+Accepts YAML and JSON, multi-document files and lists. An error names the file, document, field,
+value and remedy. Kinds that are not served are skipped and counted; a CRD in the input serves its
+kind. An object with a UID came from an API server, so only its metadata is validated.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, ClassVar, TypeAlias
+
+import msgspec
+import yaml
+
+import unmoor
+from unmoor.app.errors import Failure
+from unmoor.app.manifests import validation
+from unmoor.model import names
+from unmoor.model.core.meta import JSON, Ref, without_nulls
+from unmoor.model.kinds import Resource
+from unmoor.model.validation import truncate_text
+from unmoor.sim.apiserver.crd.controller import CRD_RESOURCE, resource_from_crd
+from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
+
+ManifestList: TypeAlias = list[tuple[Ref, JSON]]
+
+SUFFIXES = (".yaml", ".yml", ".json")
+MAX_BYTES = 100_000_000
+MAX_VALUES = 10_000_000
+"""YAML aliases can expand a small file beyond the available memory."""
+MAX_DEPTH = 100
+MAX_ERRORS_SHOWN = 5
+"""Per object."""
+POD_COUNT_FIELDS = ("replicas", "parallelism", "completions")
+MAX_PODS_PER_OBJECT = 10_000
+INFINITIES = (float("inf"), float("-inf"))
+CREATED_FIRST = (
+    CRD_RESOURCE.kind,
+    "Namespace",
+    "PriorityClass",
+    "ConfigMap",
+    "Provisioner",
+    "AWSNodeTemplate",
+)
+"""Kinds that other objects refer to."""
+STDIN = "-"
+YAML_SOURCE_PREFIX = '"<unicode string>", '
+"""PyYAML's placeholder for the file name in its error messages."""
+LIST = "List"
+
+
+def find_example(name: str) -> Path:
+    """Return the directory of a bundled example."""
+    package = Path(unmoor.__file__).parent
+    for examples in (package / "examples", package.parents[1] / "examples"):
+        if (examples / name).is_dir():
+            return examples / name
+    raise Failure("the shipped example is missing: name a folder with manifests")
+
+
+def infer_cluster_name(objects: ManifestList, default: str) -> str:
+    """Return the most common managed-by annotation of the Machines, or ``default``."""
+    counts = Counter(
+        str((body["metadata"].get("annotations") or {}).get(names.MANAGED_BY, ""))
+        for ref, body in objects
+        if ref.kind == "Machine"
+    )
+    del counts[""]
+    return max(sorted(counts), key=counts.__getitem__, default=default)
+
+
+class ManifestReport(msgspec.Struct):
+    """By-products of reading: the number of ``skipped`` objects per kind, and source files."""
+
+    skipped: Counter[str] = msgspec.field(default_factory=Counter)
+    files: dict[Ref, str] = msgspec.field(default_factory=dict)
+
+    @property
+    def warning(self) -> str:
+        """One line about the skipped objects, or "" if there are none."""
+        if not self.skipped:
+            return ""
+        kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(self.skipped.items()))
+        return f"left out, as the cluster does not serve them: {kinds}"
+
+    def describe(self, ref: Ref) -> str:
+        """Format an object reference with its source file."""
+        return f"{self.files[ref]}: {ref}" if ref in self.files else str(ref)
+
+
+def read_manifests(*paths: Path, report: ManifestReport | None = None) -> ManifestList:
+    """Read all objects from files, directories (not recursively) or ``-`` for stdin.
+
+    Objects are returned in creation order. ``report`` receives the skipped kinds and the source
+    files.
+    """
+    served, documents = dict(SERVED_KINDS), []
+    report = ManifestReport() if report is None else report
+    for path in paths:
+        from_path = list(_read_objects(path))
+        if not from_path:
+            raise Failure(_empty_input_message(path))
+        documents += from_path
+    for _, body in documents:
+        if (defined := _crd_resource(body)) is not None:
+            served.setdefault(defined.kind, defined)
+    served[CRD_RESOURCE.kind] = CRD_RESOURCE
+    objects: ManifestList = []
+    for location, body in documents:
+        if _is_unserved(body, served):
+            report.skipped[str(body["kind"])] += 1
+        elif (defined := _crd_resource(body)) is None or defined != SERVED_KINDS.get(defined.kind):
+            ref, validated = _validate_object(body, location, served)
+            report.files[ref] = location
+            objects.append((ref, validated))
+    objects.sort(
+        key=lambda item: (
+            CREATED_FIRST.index(item[0].kind)
+            if item[0].kind in CREATED_FIRST
+            else len(CREATED_FIRST)
+        )
+    )
+    return objects
+
+
+def _read_objects(path: Path) -> Iterator[tuple[str, Any]]:
+    """Yield each unvalidated object with its location."""
+    if str(path) == STDIN:
+        yield from _parse(sys.stdin.buffer.read(MAX_BYTES + 1), "standard input")
+        return
+    for file in _list_files(path):
+        try:
+            with file.open("rb") as stream:
+                text = stream.read(MAX_BYTES + 1)
+        except OSError as error:
+            raise Failure(f"{file}: {error.strerror}: check the path and its mode") from None
+        yield from _parse(text, str(file))
+
+
+def _empty_input_message(folder: Path) -> str:
+    if str(folder) == STDIN:
+        return "standard input holds no objects: pipe manifests in, or `kubectl get -A -o json`"
+    if folder.is_dir():
+        return f"{folder} holds no manifests: put files ending in .yaml or .json there"
+    return f"{folder} holds no manifests: every object has an apiVersion, a kind and a name"
+
+
+def _list_files(folder: Path) -> list[Path]:
+    if not folder.exists():
+        raise Failure(f"{folder} does not exist: name a folder or file with manifests")
+    try:
+        if not folder.is_dir():
+            return [folder]
+        return sorted(file for file in folder.iterdir() if file.suffix in SUFFIXES)
+    except OSError as error:
+        raise Failure(f"{folder}: {error.strerror}: check the path and its mode") from None
+
+
+def _parse(text: bytes, file: str) -> Iterator[tuple[str, Any]]:
+    if len(text) > MAX_BYTES:
+        raise Failure(f"{file} has over {MAX_BYTES:,} bytes: split it")
+    try:
+        documents = _try_json(text) or list(yaml.load_all(text.decode(), Loader=_Loader))
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        reason = truncate_text(" ".join(str(error).replace(YAML_SOURCE_PREFIX, "").split()))
+        raise Failure(f"{file} is neither YAML nor JSON: {reason}") from None
+    counter = ValueCounter()
+    for number, document in enumerate(documents, start=1):
+        location = f"{file}, document {number}"
+        _check_json_compatible(document, location, counter)
+        for body in _expand_list(document, location):
+            yield location, body
+
+
+def _try_json(text: bytes) -> list[Any]:
+    """Return the single document of a JSON file, or [] so that YAML reports the error."""
+    try:
+        return [msgspec.json.decode(text)]
+    except (msgspec.DecodeError, RecursionError):
+        return []
+
+
+_Base: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+
+
+class _Loader(_Base):  # type: ignore[misc]  # the base class depends on libyaml
+    """The safe loader, except that timestamps stay strings, as in JSON."""
+
+    yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {
+        first: [(tag, regexp) for tag, regexp in resolvers if tag != "tag:yaml.org,2002:timestamp"]
+        for first, resolvers in _Base.yaml_implicit_resolvers.items()
+    }
+
+
+class ValueCounter(msgspec.Struct):
+    """Counts the values in a file, with aliases expanded."""
+
+    values: int = 0
+
+
+def _check_json_compatible(
+    value: Any, location: str, counter: ValueCounter, depth: int = 0
+) -> None:
+    """Reject values that JSON cannot represent, and excessive depth or size."""
+    counter.values += 1
+    if depth > MAX_DEPTH or counter.values > MAX_VALUES:
+        raise Failure(f"{location} is too deep or too large: split it, and use aliases sparingly")
+    if isinstance(value, dict):
+        for key, inner in value.items():
+            if not isinstance(key, str):
+                raise Failure(
+                    f"{location}: the key {truncate_text(repr(key))} is no text: put it in quotes"
+                )
+            _check_json_compatible(inner, location, counter, depth + 1)
+    elif isinstance(value, list):
+        for inner in value:
+            _check_json_compatible(inner, location, counter, depth + 1)
+    elif not (value is None or isinstance(value, str | int | float)) or value in INFINITIES:
+        raise Failure(
+            f"{location}: {truncate_text(repr(value))} cannot be said in JSON: put it in quotes"
+        )
+    elif value != value:  # noqa: PLR0124 - not a number
+        raise Failure(f"{location}: nan is no number in JSON: put it in quotes")
+
+
+def _expand_list(document: Any, location: str) -> list[Any]:
+    if document is None:
+        return []
+    kind = document.get("kind") if isinstance(document, dict) else None
+    if not isinstance(kind, str) or not (
+        kind == LIST or (kind.endswith(LIST) and "items" in document)
+    ):
+        return [document]
+    items = document.get("items")
+    if not isinstance(items, list):
+        raise Failure(
+            f"{location}: items of a {kind} is {truncate_text(repr(items))}: write a list"
+        )
+    if kind == LIST:
+        return items
+    # The items of a typed list such as PodList may omit their kind.
+    type_meta = {"apiVersion": document.get("apiVersion"), "kind": kind.removesuffix(LIST)}
+    return [{**type_meta, **item} if isinstance(item, dict) else item for item in items]
+
+
+def _crd_resource(body: Any) -> Resource[Any] | None:
+    """Return the resource that a valid CRD defines, or None for any other object."""
+    if not isinstance(body, dict) or body.get("kind") != CRD_RESOURCE.kind:
+        return None
+    if body.get("apiVersion") != CRD_RESOURCE.api_version or not isinstance(body.get("spec"), dict):
+        return None
+    if any(validation.validate_manifest(CRD_RESOURCE, {"spec": body["spec"]})):
+        return None
+    is_stored = any(version.get("storage") for version in body["spec"]["versions"])
+    return resource_from_crd(body["spec"]) if is_stored else None
+
+
+def _is_unserved(body: Any, served: dict[str, Resource[Any]]) -> bool:
+    """Return True for a well-formed object of a kind that is not served."""
+    if not isinstance(body, dict) or not isinstance(kind := body.get("kind"), str) or not kind:
+        return False
+    version = str(body.get("apiVersion") or "")
+    resource = served.get(kind)
+    if resource is None:
+        return not _suggest_kind(kind, version)
+    if kind not in SERVED_KINDS and resource != CRD_RESOURCE:
+        return version != resource.api_version
+    group = version.rpartition("/")[0]
+    return group not in {resource.group, ""}
+
+
+def _suggest_kind(kind: str, version: str) -> str:
+    """Return the served kind of this apiVersion that ``kind`` is a typo of, or ""."""
+    similar = [
+        resource for resource in SERVED_KINDS.values() if abs(len(resource.kind) - len(kind)) <= 1
+    ]
+    return names.closest_match(
+        kind, (resource.kind for resource in similar if resource.api_version == version)
+    )
+
+
+def _resolve_resource(body: Any, location: str, served: dict[str, Resource[Any]]) -> Resource[Any]:
+    if not isinstance(body, dict):
+        raise Failure(
+            f"{location} is {type(body).__name__}, not an object: every object has a kind"
+        )
+    kind = body.get("kind")
+    if not kind:
+        raise Failure(
+            f"{location} is no Kubernetes object: it has no kind; give it one, or remove it"
+        )
+    if not isinstance(kind, str):
+        raise Failure(
+            f"{location}: kind {truncate_text(repr(kind))} is no text: write one, as in Pod"
+        )
+    resource = served.get(kind)
+    if resource is None:
+        version = str(body.get("apiVersion"))
+        suggestion = _suggest_kind(kind, version)
+        raise Failure(
+            f"{location}: kind {truncate_text(repr(kind))} is none of {version}: write {suggestion}"
+        )
+    return resource
+
+
+def _validate_object(
+    body: Any, location: str, served: dict[str, Resource[Any]]
+) -> tuple[Ref, JSON]:
+    resource = _resolve_resource(body, location, served)
+    kind = resource.kind
+    if body.get("apiVersion") != resource.api_version:
+        raise Failure(
+            f"{location}: apiVersion {truncate_text(repr(body.get('apiVersion')))} of {kind}: "
+            f"write {resource.api_version}"
+        )
+    metadata = body.get("metadata")
+    name = metadata.get("name") if isinstance(metadata, dict) else None
+    if not isinstance(metadata, dict) or not isinstance(name, str) or not name:
+        raise Failure(f"{location}: {kind} without metadata.name: give it one")
+    namespace = metadata.get("namespace") or ("default" if resource.is_namespaced else "")
+    if resource.is_namespaced:
+        body = {**body, "metadata": {**metadata, "namespace": namespace}}
+    is_metadata_only = bool(metadata.get("uid")) or kind not in (*SERVED_KINDS, CRD_RESOURCE.kind)
+    checked = {"metadata": metadata} if is_metadata_only else body
+    errors = list(validation.validate_manifest(resource, checked))
+    if errors:
+        suffix = (
+            f"; and {len(errors) - MAX_ERRORS_SHOWN} more" if len(errors) > MAX_ERRORS_SHOWN else ""
+        )
+        raise Failure(
+            f"{location}: {kind} {truncate_text(name)}: "
+            f"{'; '.join(errors[:MAX_ERRORS_SHOWN])}{suffix}"
+        )
+    for field in POD_COUNT_FIELDS:
+        if (count := (body.get("spec") or {}).get(field) or 0) > MAX_PODS_PER_OBJECT:
+            raise Failure(
+                f"{location}: {kind} {truncate_text(name)}: spec.{field} is {count}: a rehearsal "
+                f"plays at most {MAX_PODS_PER_OBJECT}"
+            )
+    return resource.ref(name, str(namespace)), without_nulls(body)

@@ -1,0 +1,231 @@
+"""Maps effects, their failures and verdicts to log lines.
+
+A line is a constant message plus fields. Actions are logged at info, waits at debug, and failures
+at warning or error. Object bodies are never logged, and effects carry no secrets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from unmoor.lifecycle.effects import (
+    Acknowledge,
+    AnyEffect,
+    Avoid,
+    Create,
+    Delete,
+    Evict,
+    Launch,
+    Nominate,
+    Observe,
+    Patch,
+    Publish,
+    Suppose,
+    Terminate,
+)
+from unmoor.model import names
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import LEASES
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Reason, Verdict
+from unmoor.runtime.trace import EffectOutcome, StepRecord, describe_effect
+
+ERROR_REASONS = frozenset(
+    (
+        Reason.UNPLACEABLE,
+        Reason.CREATION_REFUSED,
+        Reason.TYPES_UNKNOWN,
+        Reason.INSUFFICIENT_CAPACITY,
+        Reason.INCONSISTENT,
+    )
+)
+"""Warning verdicts that are logged at error level."""
+
+QUEUE_DEPTH = "provisioner_scheduling_queue_depth"
+"""The metric in which a provisioning pass reports its pending pods."""
+
+Fields = dict[str, Any]
+LogLine = tuple[str, str, Fields]
+"""Level, message, fields."""
+
+
+def format_verdict(verdict: Verdict) -> LogLine:
+    """Return a verdict's line: debug for a wait, info for a decision, higher for a warning."""
+    if not verdict.is_refusal:
+        level, message = "info", "decided"
+    elif verdict.is_warning:
+        level = "error" if verdict.reason in ERROR_REASONS else "warning"
+        message = "needs attention"
+    else:
+        level, message = "debug", "waiting"
+    fields = {
+        verdict.subject.kind.lower(): _qualified_name(verdict.subject),
+        "method": str(verdict.method),
+        "reason": str(verdict.reason),
+        "because": verdict.message,
+    }
+    return level, message, fields
+
+
+def format_outcome(outcome: EffectOutcome, view: View | None = None) -> Iterator[LogLine]:
+    """Yield the lines for an executed effect; some effects have none."""
+    line = (
+        _format_failure(outcome)
+        if outcome.problem is not None
+        else _format_success(outcome.effect, view)
+    )
+    if line is not None:
+        yield line
+    if outcome.problem is None:
+        return
+    for offering in outcome.problem.unavailable_offerings:
+        fields = {
+            "reason": str(outcome.problem.kind),
+            "instance-type": offering.instance_type,
+            "zone": offering.zone,
+            "capacity-type": offering.capacity_type,
+            "ttl_s": offerings.get_unavailable_duration_s(view, str(offering))
+            if view is not None
+            else None,
+        }
+        yield "debug", "offering marked unavailable", fields
+
+
+def format_pending_pods(record: StepRecord) -> LogLine | None:
+    """Return a line if the step found pending pods, else None."""
+    for sample in record.step.metrics:
+        if sample.name == QUEUE_DEPTH and sample.value:
+            return "info", "pods without a place", {"pods": int(sample.value)}
+    return None
+
+
+def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
+    match effect:
+        case Patch():
+            return _format_patch(effect, view)
+        case Create() | Delete():
+            level, verb = (
+                ("info", "created")
+                if isinstance(effect, Create)
+                else _deletion_level_and_verb(effect)
+            )
+            return level, f"{verb} {effect.ref.kind.lower()}", _object_fields(effect, effect.ref)
+        case Evict():
+            return "info", "evicted pod", _object_fields(effect, effect.ref)
+        case Launch():
+            fields = {"token": effect.request.token, **_object_fields(effect, effect.machine)}
+            return "debug", "asked the cloud for an instance", fields
+        case Terminate():
+            return (
+                "info",
+                "terminated instance",
+                {
+                    "provider-id": effect.provider_id,
+                    **(
+                        _object_fields(effect, effect.machine)
+                        if effect.machine
+                        else _reason_field(effect)
+                    ),
+                },
+            )
+        case Acknowledge(notice=notice):
+            fields = {"id": notice.id, "kind": str(notice.kind), "detail": notice.detail}
+            return "debug", "handled interruption notice", fields
+        case Avoid(kind=QueryKind.UNAVAILABLE_OFFERING):
+            fields = {"offering": effect.subject, **_reason_field(effect)}
+            return "debug", "offering marked unavailable", fields
+        case Avoid():
+            offering = effect.subject.partition(" ")[2]
+            return "debug", "offering left alone", {"offering": offering, **_reason_field(effect)}
+        case Observe() | Publish() | Nominate() | Suppose():
+            return None
+
+
+def _deletion_level_and_verb(effect: Delete) -> tuple[str, str]:
+    """Deleting an orphaned Lease is routine, so it is logged at debug."""
+    return ("debug" if effect.ref.kind == LEASES.kind else "info"), "deleted"
+
+
+def _format_patch(effect: Patch, view: View | None) -> LogLine:
+    kind, object_fields = effect.ref.kind.lower(), _object_fields(effect, effect.ref)
+    spec, meta = effect.body.get("spec") or {}, effect.body.get("metadata") or {}
+    sample_names = {sample.name for sample in effect.metrics}
+    if "machines_launched" in sample_names:
+        machine = view.machine(effect.ref.name) if view is not None else None
+        return (
+            "info",
+            "launched machine",
+            {
+                "machine": effect.ref.name,
+                **_launch_fields(effect, machine),
+            },
+        )
+    for sample_name, message in _MILESTONES.items():
+        if sample_name in sample_names:
+            return "debug", message, object_fields
+    if "unschedulable" in spec:
+        verb = "cordoned" if spec["unschedulable"] else "uncordoned"
+        return "info", f"{verb} {kind}", object_fields
+    if "finalizers" in meta and names.TERMINATION_FINALIZER not in meta["finalizers"]:
+        return "info", f"released {kind}", object_fields
+    summary = f"updated status of {kind}" if effect.subresource == "status" else f"patched {kind}"
+    return "debug", summary, object_fields
+
+
+_MILESTONES = {
+    "machines_registered": "machine registered",
+    "machines_initialized": "machine initialized",
+    "machines_disrupted": "machine qualifies for a disruption",
+}
+"""Metric samples that identify a patch with a more specific message."""
+
+
+def _launch_fields(effect: Patch, machine: Machine | None) -> Fields:
+    status = effect.body.get("status") or {}
+    labels = {} if machine is None else machine.metadata.labels
+    return {
+        "provider-id": status.get("providerID"),
+        "instance-type": labels.get(names.INSTANCE_TYPE),
+        "zone": labels.get(names.ZONE),
+        "capacity-type": labels.get(names.CAPACITY_TYPE),
+        "allocatable": status.get("allocatable"),
+    }
+
+
+def _format_failure(outcome: EffectOutcome) -> LogLine | None:
+    effect, problem = outcome.effect, outcome.problem
+    assert problem is not None
+    if isinstance(effect, Publish):
+        return None
+    fields = {
+        "effect": describe_effect(effect),
+        "problem": str(problem.kind),
+        "error": problem.message,
+    }
+    match problem.kind:
+        case ProblemKind.TOO_MANY_REQUESTS if isinstance(effect, Evict):
+            return "debug", "eviction must wait", fields
+        case ProblemKind.TOO_MANY_REQUESTS:
+            return "warning", "asked to slow down", fields
+        case ProblemKind.NOT_FOUND | ProblemKind.CONFLICT:
+            return "debug", "somebody else was first", fields
+        case ProblemKind.UNKNOWN:
+            return "warning", "effect without an answer", fields
+        case _:
+            message = "eviction failed" if isinstance(effect, Evict) else "effect failed"
+            return "error", message, fields
+
+
+def _object_fields(effect: AnyEffect, ref: Any) -> Fields:
+    return {ref.kind.lower(): _qualified_name(ref), **_reason_field(effect)}
+
+
+def _reason_field(effect: AnyEffect) -> Fields:
+    return {"why": effect.cause} if effect.cause else {}
+
+
+def _qualified_name(ref: Any) -> str:
+    return f"{ref.namespace}/{ref.name}" if ref.namespace else str(ref.name)

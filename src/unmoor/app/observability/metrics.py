@@ -1,0 +1,318 @@
+"""Records metrics under Karpenter's names and renders them for a scrape.
+
+Samples attached to an effect are recorded when the effect succeeds; those of a step are recorded
+immediately. Steps also feed the ``controller_runtime_*`` metrics. Node and pod gauges are computed
+at scrape time. This code runs on every step, so it must not block or raise.
+
+Karpenter's counters have no ``_total`` suffix and its summaries have quantiles. prometheus-client
+supports neither, so both have custom collectors. Quantiles are exact over the last ten minutes, and
+NaN without observations, as in the Go client.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import threading
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+
+from prometheus_client import CollectorRegistry, Gauge, Histogram, disable_created_metrics
+from prometheus_client.exposition import generate_latest
+from prometheus_client.metrics_core import Metric
+from prometheus_client.registry import Collector
+
+from unmoor.app.observability.log_messages import QUEUE_DEPTH
+from unmoor.app.observability.metric_definitions import (
+    CONTROLLER_RUNTIME_METRICS,
+    KARPENTER_METRICS,
+    UNMOOR_METRICS,
+    Labels,
+    MetricDefinition,
+    MetricType,
+)
+from unmoor.app.observability.state_metrics import STATE_METRICS, StateMetricsCollector
+from unmoor.lifecycle.effects import MetricSample
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.ports import Clock, Executor
+from unmoor.runtime.trace import StepRecord
+
+NAMESPACE = "karpenter"
+WINDOW_S = 600.0
+"""The maximum age of an observation in a summary's quantiles."""
+MAX_WINDOW_SIZE = 10_000
+"""Per label combination; beyond this, the oldest observations are dropped early."""
+MAX_SERIES = 10_000
+"""Per metric; further label combinations are recorded with all labels empty."""
+QUANTILES = (0.0, 0.5, 0.9, 0.99, 1.0)
+_BUCKETS = (
+    ".005 .01 .025 .05 .1 .15 .2 .25 .3 .35 .4 .45 .5 .6 .7 .8 .9 1 1.25 1.5 1.75 2 2.5 3 3.5 4 "
+    "4.5 5 6 7 8 9 10 15 20 25 30 40 50 60 120 150 300 450 600"
+)
+BUCKETS_S = tuple(float(text) for text in _BUCKETS.split())
+
+DISRUPTION_RECONCILER = "deprovisioning"
+"""The reconciler that evaluates the whole cluster."""
+ALL_METHODS = "all"
+"""Karpenter times each method; here they share one pass, and the policy has no clock."""
+
+
+class Metrics:
+    """The metrics of a process; observes every step.
+
+    ``view`` supplies the nodes and pods, if set. ``worker_counts`` returns the active and maximum
+    workers of each reconciler.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        """Start at zero."""
+        self.view: View | None = None
+        self.worker_counts: Callable[[], Mapping[str, tuple[int, int]]] = dict
+        disable_created_metrics()  # type: ignore[no-untyped-call]
+        self._clock = clock
+        self._registry = CollectorRegistry()
+        self._state_collector = StateMetricsCollector(NAMESPACE)
+        self._registry.register(self._state_collector)
+        recorded = [
+            definition for definition in KARPENTER_METRICS if definition not in STATE_METRICS
+        ]
+        self._families = {
+            definition.name: self._register(NAMESPACE, definition) for definition in recorded
+        }
+        self._families |= {
+            definition.name: self._register("controller_runtime", definition)
+            for definition in CONTROLLER_RUNTIME_METRICS
+        }
+        self._families |= {
+            definition.name: self._register("unmoor", definition) for definition in UNMOOR_METRICS
+        }
+        self._unsuffixed_counters = {
+            family.name.encode()
+            for family in self._families.values()
+            if isinstance(family, _Counter) and not family.name.endswith("_total")
+        }
+
+    def __call__(self, record: StepRecord) -> None:
+        """Record one step."""
+        duration_s = self._clock.now().mono - record.moment.mono
+        failed = bool(record.crash) or any(outcome.problem for outcome in record.outcomes)
+        controller = {"controller": record.reconciler}
+        self.observe(
+            "reconcile_total", {**controller, "result": _result_label(record, failed=failed)}
+        )
+        self.observe("reconcile_time_seconds", controller, duration_s)
+        if failed:
+            self.observe("reconcile_errors_total", controller)
+        for outcome in record.outcomes:
+            if outcome.problem is None:
+                for sample in outcome.effect.metrics:
+                    self.record_sample(sample)
+        for sample in record.step.metrics:
+            self.record_sample(sample)
+        if any(sample.name == QUEUE_DEPTH for sample in record.step.metrics):
+            self.observe("provisioner_scheduling_duration_seconds", {}, duration_s)
+        if record.reconciler == DISRUPTION_RECONCILER and not record.crash:
+            labels = {"method": ALL_METHODS}
+            self.observe("deprovisioning_evaluation_duration_seconds", labels, duration_s)
+
+    def record_sample(self, sample: MetricSample) -> None:
+        """Record one sample. Unknown names are ignored; a test checks that there are none."""
+        family = self._families.get(sample.name)
+        if family is None:
+            return
+        if sample.value is None:
+            family.drop(sample.labels)
+        else:
+            family.observe(sample.labels, sample.value)
+
+    def observe(self, name: str, labels: dict[str, str], value: float = 1.0) -> None:
+        """Record a value for a defined metric; omitted labels are ""."""
+        self._families[name].observe(labels, value)
+
+    async def scrape(self, executor: Executor) -> bytes:
+        """Render all metrics in the text format, off the event loop."""
+        now_s = self._clock.now().mono
+        for family in self._families.values():
+            if isinstance(family, _Summary):
+                family.expire(now_s)
+        for name, (count, max_workers) in self.worker_counts().items():
+            self.observe("active_workers", {"controller": name}, count)
+            self.observe("max_concurrent_reconciles", {"controller": name}, max_workers)
+        self._state_collector.view = self.view.freeze() if self.view is not None else None
+        try:
+            return await executor.run(self.render)
+        finally:
+            self._state_collector.view = None
+
+    def render(self) -> bytes:
+        """Render all metrics in the text format; safe to call from another thread."""
+        text = generate_latest(self._registry)
+        # The library adds _total to every counter's header, regardless of its sample names.
+        return re.sub(
+            rb"^(# (?:HELP|TYPE) )(\w+)_total ",
+            lambda m: m[1] + m[2] + b" " if m[2] in self._unsuffixed_counters else m[0],
+            text,
+            flags=re.MULTILINE,
+        )
+
+    def _register(self, namespace: str, definition: MetricDefinition) -> _Family:
+        name = f"{namespace}_{definition.name}"
+        match definition.kind:
+            case MetricType.COUNTER:
+                counter = _Counter(name, definition)
+                self._registry.register(counter)
+                return counter
+            case MetricType.SUMMARY:
+                summary = _Summary(name, definition, self._clock)
+                self._registry.register(summary)
+                return summary
+            case MetricType.GAUGE:
+                gauge = Gauge(name, definition.help, definition.labels, registry=self._registry)
+                return _LibraryMetric(name, definition, gauge)
+            case MetricType.HISTOGRAM:
+                histogram = Histogram(
+                    name,
+                    definition.help,
+                    definition.labels,
+                    buckets=BUCKETS_S,
+                    registry=self._registry,
+                )
+                return _LibraryMetric(name, definition, histogram)
+
+
+def _result_label(record: StepRecord, *, failed: bool) -> str:
+    """Return controller-runtime's ``result`` label."""
+    if failed:
+        return "error"
+    return "success" if record.step.wake_at is None else "requeue_after"
+
+
+class _Family:
+    """A metric with ordered labels and a bounded number of series."""
+
+    def __init__(self, name: str, definition: MetricDefinition) -> None:
+        self.name = name
+        self._definition = definition
+        self._seen: set[Labels] = set()
+
+    def observe(self, labels: dict[str, str], value: float) -> None:
+        key = tuple(labels.get(label, "") for label in self._definition.labels)
+        if key not in self._seen:
+            if len(self._seen) >= MAX_SERIES:
+                key = ("",) * len(key)
+            self._seen.add(key)
+        self._observe(key, value)
+
+    def _observe(self, key: Labels, value: float) -> None:
+        raise NotImplementedError
+
+    def drop(self, labels: dict[str, str]) -> None:
+        """Delete the series that have all of these labels. Only gauges support this."""
+
+    def _label_dict(self, key: Labels) -> dict[str, str]:
+        return dict(zip(self._definition.labels, key, strict=True))
+
+
+class _LibraryMetric(_Family):
+    """A prometheus-client gauge or histogram."""
+
+    def __init__(self, name: str, definition: MetricDefinition, metric: Gauge | Histogram) -> None:
+        super().__init__(name, definition)
+        self._metric = metric
+
+    def _observe(self, key: Labels, value: float) -> None:
+        metric = self._metric.labels(*key) if key else self._metric
+        if isinstance(metric, Gauge):
+            metric.set(value)
+        else:
+            metric.observe(value)
+
+    def drop(self, labels: dict[str, str]) -> None:
+        if not isinstance(self._metric, Gauge):
+            return
+        selector = labels.items()
+        for key in [
+            series for series in self._seen if selector <= self._label_dict(series).items()
+        ]:
+            self._metric.remove(*key)
+            self._seen.remove(key)
+
+
+class _Counter(_Family, Collector):
+    """A counter that is exported under its exact name, without an added ``_total``."""
+
+    def __init__(self, name: str, definition: MetricDefinition) -> None:
+        super().__init__(name, definition)
+        self._values: dict[Labels, float] = {}
+        self._lock = threading.Lock()
+
+    def _observe(self, key: Labels, value: float) -> None:
+        with self._lock:
+            self._values[key] = self._values.get(key, 0.0) + value
+
+    def collect(self) -> Iterable[Metric]:
+        with self._lock:
+            values = sorted(self._values.items())
+        if not self._definition.labels and not values:
+            values = [((), 0.0)]
+        metric = Metric(self.name.removesuffix("_total"), self._definition.help, "counter")
+        for key, value in values:
+            metric.add_sample(self.name, self._label_dict(key), value)
+        yield metric
+
+
+class _Observations:
+    """One series of a summary: lifetime count and sum, and the recent observations."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.sum = 0.0
+        self.latest: deque[tuple[float, float]] = deque(maxlen=MAX_WINDOW_SIZE)
+
+
+class _Summary(_Family, Collector):
+    """Count, sum, and exact quantiles over a sliding window."""
+
+    def __init__(self, name: str, definition: MetricDefinition, clock: Clock) -> None:
+        super().__init__(name, definition)
+        self._clock = clock
+        self._observed: dict[Labels, _Observations] = {}
+        self._lock = threading.Lock()
+
+    def _observe(self, key: Labels, value: float) -> None:
+        now_s = self._clock.now().mono
+        with self._lock:
+            observed = self._observed.setdefault(key, _Observations())
+            observed.count += 1
+            observed.sum += value
+            observed.latest.append((now_s, value))
+
+    def expire(self, now_s: float) -> None:
+        """Drop the observations that are older than the window."""
+        with self._lock:
+            for observed in self._observed.values():
+                while observed.latest and observed.latest[0][0] < now_s - WINDOW_S:
+                    observed.latest.popleft()
+
+    def collect(self) -> Iterable[Metric]:
+        metric = Metric(self.name, self._definition.help, "summary")
+        with self._lock:
+            for key, observed in sorted(self._observed.items()):
+                labels = self._label_dict(key)
+                values = sorted(value for _, value in observed.latest)
+                for quantile in QUANTILES:
+                    metric.add_sample(
+                        self.name,
+                        {**labels, "quantile": f"{quantile:g}"},
+                        compute_quantile(values, quantile),
+                    )
+                metric.add_sample(f"{self.name}_sum", labels, observed.sum)
+                metric.add_sample(f"{self.name}_count", labels, float(observed.count))
+        yield metric
+
+
+def compute_quantile(values: list[float], quantile: float) -> float:
+    """Return the nearest-rank quantile of sorted values, or NaN if there are none."""
+    if not values:
+        return math.nan
+    return values[max(math.ceil(quantile * len(values)), 1) - 1]

@@ -1,0 +1,275 @@
+"""Wires up ``unmoor run``: ports, controller, HTTP servers, logging, metrics, systemd."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
+from random import Random
+from typing import Any
+
+import msgspec
+import structlog
+
+from unmoor import __version__
+from unmoor.app.connect import check_served, connect
+from unmoor.app.errors import Failure
+from unmoor.app.observability.cloud_metrics import MeteredCloud
+from unmoor.app.observability.logging import LogObserver
+from unmoor.app.observability.metrics import Metrics
+from unmoor.app.observability.pod_startup import PodStartupObserver
+from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.cloud.plugins import CloudContext, CloudFactory
+from unmoor.host.systemd import SystemdNotifier
+from unmoor.model import kinds
+from unmoor.model.cloudprovider.pricing import PriceBook
+from unmoor.model.config import settings
+from unmoor.model.config.settings import Settings
+from unmoor.model.kinds import Resource
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import check_cluster_name
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
+from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
+from unmoor.runtime.operator import OnLeadership, Operator, OperatorOptions, OperatorPorts
+from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, get_interruptions
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.runtime.reconcile.reconciler import Reconciler
+from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS, RECONCILERS
+from unmoor.runtime.recorder import EventRecorder
+
+REQUIRED_CRDS: tuple[Resource[Any], ...] = (
+    kinds.PROVISIONERS,
+    kinds.NODE_TEMPLATES,
+    kinds.MACHINES,
+    kinds.DISRUPTIONS,
+)
+"""The kinds that ``unmoor crds`` installs."""
+
+log = structlog.get_logger()
+
+
+class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The command-line options of ``unmoor run``.
+
+    ``observe`` records decisions without acting on them. ``provider`` connects to the cloud named
+    ``cloud``. ``price_book`` replaces its prices, and ``price_warning`` is logged at startup.
+    """
+
+    kubeconfig: str = ""
+    context: str = ""
+    cloud: str = "none"
+    provider: CloudFactory | None = None
+    fencing: Fencing | None = None
+    cluster_name: str = ""
+    namespace: str = settings.NAMESPACE
+    settings_name: str = settings.CONFIG_MAP_NAME
+    identity: str = "unmoor"
+    has_lease: bool = True
+    observe: bool = False
+    address: str = "0.0.0.0"  # noqa: S104  # probes and scrapes come from outside the pod
+    metrics_port: int = 8000
+    health_port: int = 8081
+    price_book: PriceBook | None = None
+    price_warning: str = ""
+
+
+class _LiveSettings:
+    """The settings for the cloud provider, which is connected before the controller exists."""
+
+    def __init__(self, initial: Settings, cluster: str) -> None:
+        self.view: View | None = None
+        self._initial = initial
+        self._cluster = cluster or initial.aws.cluster_name
+
+    def settings(self) -> Settings:
+        return self._initial if self.view is None else self.view.settings
+
+    def cluster(self) -> str:
+        return self._cluster if self.view is None else self.view.identity.cluster
+
+
+async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> None:
+    """Run until cancelled. ``on_bound`` receives the bound ports."""
+    clock, notifier = SystemClock(), SystemdNotifier()
+    metrics, log_observer = Metrics(clock), LogObserver(clock)
+    async with AsyncExitStack() as stack:
+        api = await stack.enter_async_context(connect(options.kubeconfig, options.context, clock))
+        api.clock_skew.on_skew = log_observer.log_clock_skew
+        await check_served(api, _required_kinds(options))
+        initial_settings = await _read_initial_settings(api, options)
+        recorder = EventRecorder(api, clock, instance=options.identity)
+        live = _LiveSettings(initial_settings, options.cluster_name)
+        cloud = await _connect_cloud(stack, options, live, api, clock)
+        gc_tuner = GcTuner()
+        controller = Operator(
+            OperatorPorts(
+                api=api,
+                clock=clock,
+                executor=ThreadExecutor(gc_tuner=gc_tuner),
+                urgent_executor=ThreadExecutor("unmoor-provisioning", gc_tuner),
+                interruptions=get_interruptions(cloud, clock),
+                recorder=recorder,
+                cloud=cloud and MeteredCloud(cloud, metrics, clock),
+                fencing=options.fencing,
+                jitter=Random().random,
+            ),
+            OperatorOptions(
+                identity=options.identity,
+                namespace=options.namespace,
+                settings_name=options.settings_name,
+                cluster=options.cluster_name,
+                lease=_lease_times(initial_settings) if options.has_lease else None,
+                settings=initial_settings,
+                is_observing=options.observe,
+            ),
+            observers=(log_observer, metrics),
+            report=log_observer.log_informer_error,
+            on_leadership=_make_leadership_callback(
+                notifier, "observing" if options.observe else "acting"
+            ),
+            on_lease_problem=log_observer.log_lease_error,
+        )
+        live.view = log_observer.view = controller.store
+        log_observer.trace = controller.trace
+        metrics.view, metrics.worker_counts = controller.store, controller.loop.worker_usage
+        controller.store.subscribe(PodStartupObserver(metrics, clock))
+        _log_startup(options, controller)
+        scrape_executor = ThreadExecutor("unmoor-metrics")
+        handlers = ProbeHandlers(
+            lambda: _not_ready_reason(controller), lambda: metrics.scrape(scrape_executor)
+        )
+        async with serve_probes(
+            handlers,
+            address=options.address,
+            metrics_port=options.metrics_port,
+            health_port=options.health_port,
+        ) as bound:
+            on_bound(bound)
+            reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
+            await _run_controller(controller, recorder, notifier, reconcilers)
+
+
+async def _run_controller(
+    controller: Operator,
+    recorder: EventRecorder,
+    notifier: SystemdNotifier,
+    reconcilers: Sequence[Reconciler],
+) -> None:
+    try:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(recorder.run())
+            tasks.create_task(notifier.keep_alive(controller.ports.clock))
+            tasks.create_task(pause_gc_until_synced(controller.informer))
+            tasks.create_task(_warn_on_cluster_name_mismatch(controller))
+            await controller.run(reconcilers)
+    finally:
+        notifier.stopping()
+        log.info("stopped")
+
+
+def _make_leadership_callback(notifier: SystemdNotifier, leader_status: str) -> OnLeadership:
+    """Return a callback that reports readiness once, and every change of leadership."""
+    is_ready = False
+
+    def announce(is_leader: bool) -> None:  # noqa: FBT001 - a state, not an option
+        nonlocal is_ready
+        if not is_ready:
+            is_ready = True
+            log.info("ready")
+            notifier.ready()
+        message = leader_status if is_leader else "waiting for the lease"
+        log.info(message)
+        notifier.status(message)
+
+    return announce
+
+
+def _log_startup(options: RunOptions, controller: Operator) -> None:
+    cluster = controller.store.identity.cluster
+    log.info(
+        "starting",
+        version=__version__,
+        cluster=cluster,
+        cloud=options.cloud,
+        prices=options.price_book.full_name if options.price_book else options.cloud,
+        identity=options.identity,
+        lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
+    )
+    if options.observe:
+        log.warning("observes only: no node, pod or machine is touched", remedy="omit --observe")
+    if not cluster:
+        log.warning(
+            "no cluster name, so no machine is ours",
+            remedy="give --cluster-name, or set aws.clusterName in the settings",
+        )
+    if options.cloud == "none":
+        log.warning(
+            "no cloud provider, so no machine is ours", remedy="start with --cloud aws or simulated"
+        )
+    if options.price_warning:
+        log.warning("some prices count for nothing", problem=options.price_warning)
+
+
+async def _warn_on_cluster_name_mismatch(controller: Operator) -> None:
+    """After the caches sync, warn if no Machine has this cluster name."""
+    await controller.informer.wait_synced()
+    if problem := check_cluster_name(controller.store):
+        log.warning(
+            "our cluster name is on no machine",
+            problem=problem,
+            remedy="check --cluster-name, or aws.clusterName in the settings",
+        )
+
+
+def _not_ready_reason(controller: Operator) -> str:
+    return "" if controller.is_ready else "waiting for the first list of every kind"
+
+
+def _required_kinds(options: RunOptions) -> tuple[Resource[Any], ...]:
+    return (*REQUIRED_CRDS, kinds.INSTANCES) if options.cloud == "simulated" else REQUIRED_CRDS
+
+
+async def _connect_cloud(
+    stack: AsyncExitStack, options: RunOptions, live: _LiveSettings, api: Api, clock: Clock
+) -> Cloud | None:
+    if options.provider is None:
+        return None
+    context = CloudContext(
+        clock=clock,
+        settings=live.settings,
+        cluster=live.cluster,
+        api=api,
+        price_book=options.price_book,
+    )
+    try:
+        return await stack.enter_async_context(options.provider(context))
+    except CloudError as error:
+        raise Failure(f"--cloud {options.cloud}: {error.message}") from None
+
+
+def _lease_name(options: RunOptions) -> str:
+    return OBSERVER_LEASE_NAME if options.observe else LEASE_NAME
+
+
+def _lease_times(initial_settings: Settings) -> LeaseTimes:
+    timing = initial_settings.cadence
+    return LeaseTimes(
+        duration_s=timing.lease_duration_s,
+        renew_deadline_s=timing.lease_renew_limit_s,
+        retry_s=timing.lease_retry_s,
+    )
+
+
+async def _read_initial_settings(api: Api, options: RunOptions) -> Settings:
+    """Read the settings once; the controller then watches them and reports invalid values."""
+    ref = kinds.CONFIG_MAPS.ref(options.settings_name, options.namespace)
+    try:
+        body = await api.get(ref)
+    except ApiError as error:
+        if not error.is_not_found(ref):
+            raise
+        log.info("no settings, defaults apply", configmap=f"{ref.namespace}/{ref.name}")
+        return Settings()
+    initial_settings, _ = settings.read(body.get("data") or {})
+    return initial_settings

@@ -1,1 +1,0 @@
-"""Renders plans and reports as terminal text or as an HTML page."""

@@ -1,0 +1,91 @@
+"""Resolves ``--prices`` to a price book; the default is the bundled catalog's prices."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import click
+import msgspec
+
+from unmoor.app.errors import Failure
+from unmoor.cloud.catalog.instance_types import SPOT_NOTE, ec2_types, list_name
+from unmoor.model.cloudprovider import price_file, pricing
+from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.formatting import format_names
+
+_NUMBER = re.compile(r"([+-]?)[0-9]+(?:\.[0-9]+)?")
+"""Matches a percentage that lacks its % sign."""
+
+
+class PricedCatalog(msgspec.Struct, frozen=True):
+    """Instance types with prices applied. ``prices`` is the name of the price book."""
+
+    types: tuple[InstanceType, ...]
+    prices: str
+
+    @property
+    def types_by_name(self) -> dict[str, InstanceType]:
+        """The instance types, keyed by name."""
+        return {instance_type.name: instance_type for instance_type in self.types}
+
+
+def load_catalog(spec: str = "", *, keep_rest: bool = False) -> tuple[PricedCatalog, str]:
+    """Return the catalog with the prices of ``spec`` applied, and a warning or "".
+
+    ``spec`` is a file, a percentage or "". With ``keep_rest``, offerings that the file omits keep
+    their catalog price. Raises Failure naming the file, position, value and remedy.
+    """
+    book = load_price_book(spec, keep_rest=keep_rest)
+    return PricedCatalog(book.apply(ec2_types()), book.full_name), describe_unused(book, spec)
+
+
+def describe_unused(book: PriceBook, file: str) -> str:
+    """Name the entries of a price file that match no simulated offering; "" if there are none."""
+    unused = book.unused_entries(ec2_types())
+    return f"{file} prices what is not on sale: {format_names(unused)}" if unused else ""
+
+
+def load_price_book(
+    spec: str, *, keep_rest: bool = False, base: PriceBook | None = None
+) -> PriceBook:
+    """Return only the price book; parameters and errors are as for :func:`load_catalog`.
+
+    ``base`` names the prices that the types already have, by default the catalog's.
+    """
+    if keep_rest and (not spec or pricing.is_percentage(spec)):
+        raise click.UsageError(
+            "--keep-rest is about what a file does not name: give a file with --prices, or leave "
+            "it out"
+        )
+    base = base or pricing.identity_book(list_name(), SPOT_NOTE)
+    try:
+        if not spec:
+            book = base
+        elif pricing.is_percentage(spec):
+            book = pricing.adjusted_book(base.name, spec, base.spot_note)
+        else:
+            book = _read_price_file(spec, base if keep_rest else None)
+    except PriceError as error:
+        raise Failure(f"--prices: {error}") from None
+    return book
+
+
+def _read_price_file(file: str, fallback: PriceBook | None) -> PriceBook:
+    path = Path(file)
+    try:
+        with path.open("rb") as stream:
+            data = stream.read(price_file.MAX_BYTES + 1)
+    except (OSError, ValueError) as error:  # a NUL byte in the path raises ValueError
+        reason = error.strerror if isinstance(error, OSError) else str(error)
+        if number := _NUMBER.fullmatch(file):
+            remedy = f"write {file if number[1] else f'+{file}'}% for a percentage"
+            raise Failure(f"--prices: there is no file {file}: {remedy}") from None
+        raise Failure(f"--prices: {file}: {reason}: check the path and its mode") from None
+    name = "".join(char if char.isprintable() else "?" for char in path.name)
+    book = price_file.read(name, data, fallback_factor=1.0 if fallback else None)
+    if not fallback:
+        return book
+    name = f"{book.name}, the rest {fallback.name}"
+    return msgspec.structs.replace(book, name=name, spot_note=fallback.spot_note)

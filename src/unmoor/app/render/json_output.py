@@ -1,0 +1,12 @@
+"""JSON output of commands."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+
+def print_json(value: object) -> None:
+    """Print one JSON document on one line, keys in a stable order."""
+    click.echo(json.dumps(value, sort_keys=True))

@@ -1,0 +1,114 @@
+"""Renders a plan as one self-contained HTML page.
+
+Input strings never reach the markup: the plan is embedded as JSON, and the script inserts it as
+text. A content security policy allows only the page's own script and style sheet, by hash.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+from importlib.resources import files
+from string import Template
+
+from unmoor.analysis.plan.schema import PlanCommand, PlanDocument, PlanNode
+from unmoor.app.render import plan_summary
+from unmoor.model.formatting import HOURS_PER_MONTH
+
+MAX_DETAILS = 50
+"""Entries per list of a command. Every move is also shown with its node."""
+
+
+def render_page(plan: PlanDocument) -> str:
+    """Return the whole page, in ASCII. The same plan gives the same page."""
+    template, style, script = (
+        files(__package__).joinpath(f"page.{suffix}").read_text("ascii")
+        for suffix in ("html", "css", "js")
+    )
+    # Without "<" nothing in the data can end its script element or open a comment.
+    data = json.dumps(_page_data(plan), separators=(",", ":")).replace("<", "\\u003c")
+    return Template(template).substitute(
+        style=style,
+        script=script,
+        data=data,
+        style_hash=_csp_hash(style),
+        script_hash=_csp_hash(script),
+        about_blockers=plan_summary.describe_blocker_estimates(plan),
+    )
+
+
+def _csp_hash(text: str) -> str:
+    return "sha256-" + base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
+
+
+def _page_data(plan: PlanDocument) -> dict[str, object]:
+    return {
+        "title": plan_summary.format_title(plan),
+        "headline": plan_summary.format_headline(plan),
+        "cautions": plan_summary.list_cautions(plan),
+        "answers": plan_summary.summarize(plan),
+        "estimates": plan_summary.ESTIMATES_NOTE,
+        "isSafe": plan.is_safe,
+        "before": plan.before.price_per_month,
+        "after": plan.after.price_per_month,
+        "bound": _per_month(plan.bound.price_per_hour) if plan.bound else None,
+        "boundNote": plan_summary.describe_bound(plan),
+        "commands": [_command_data(plan, command) for command in plan.commands],
+        "nodes": [_node_data(node) for node in plan.nodes],
+        "blockers": [
+            {
+                "name": f"{blocker.kind} {blocker.name}",
+                "worth": plan_summary.describe_blocker_saving(plan, blocker),
+                "reason": blocker.reason,
+                "remedy": blocker.remedy,
+                "nodes": blocker.nodes,
+            }
+            for blocker in plan.blockers
+        ],
+        "warnings": [
+            *plan.warnings,
+            *(
+                f"Left out: {plan_summary.describe_skipped_input(skipped)}"
+                for skipped in plan.left_out
+            ),
+        ],
+    }
+
+
+def _per_month(usd_per_h: float | None) -> float | None:
+    return None if usd_per_h is None else round(usd_per_h * HOURS_PER_MONTH, 4)
+
+
+def _command_data(plan: PlanDocument, command: PlanCommand) -> dict[str, object]:
+    return {
+        "action": plan_summary.describe_action(command),
+        "saving": plan_summary.format_saving(plan, command.saving_per_hour),
+        "details": plan_summary.describe_command(plan, command, MAX_DETAILS),
+        "isEstimate": command.is_estimate,
+        "moves": [(move.pod, move.source, move.to) for move in command.moves],
+    }
+
+
+def _first_step(node: PlanNode) -> int:
+    if node.added_by is not None:
+        return node.added_by + 1
+    return 0 if node.arrives_before is None else max(node.arrives_before, 1)
+
+
+def _node_data(node: PlanNode) -> dict[str, object]:
+    """Describe a node for the script, in which step n is the cluster after n commands."""
+    return {
+        "name": node.name,
+        "group": node.provisioner,
+        "type": node.instance_type,
+        "zone": node.zone,
+        "capacityType": node.capacity_type,
+        "price": _per_month(node.price_per_hour),
+        "cpu": node.cpu,
+        "memory": node.memory,
+        "pods": [(pod.name, pod.cpu, pod.memory) for pod in node.pods],
+        "comes": _first_step(node),
+        "goes": None if node.removed_by is None else node.removed_by + 1,
+        "stays": ": ".join(plan_summary.pick_stay_reason(node)) if node.removed_by is None else "",
+    }

@@ -1,0 +1,392 @@
+"""The wording of a plan, shared by the terminal and HTML renderers.
+
+Commands are numbered from 1. The strings are plain text and may contain anything from the input, so
+renderers must escape them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC
+
+from unmoor.analysis.plan.blockers import BLOCKING_SETTINGS, is_cooldown
+from unmoor.analysis.plan.schema import (
+    BudgetUse,
+    PlanBaseline,
+    PlanBlocker,
+    PlanCommand,
+    PlanDocument,
+    PlanIgnoredInput,
+    PlanNode,
+    PlanReplacement,
+)
+from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, format_names, pluralize
+from unmoor.policy.disruption.savings import sum_usd
+from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.verdict import Method, Reason
+
+LabeledText = tuple[str, str]
+"""A label and its text."""
+
+ESTIMATES_NOTE = (
+    "Commands after the first are estimates: the cluster's own scheduler places the moved pods."
+)
+UNSAFE_WARNING = (
+    "NOT SAFE TO ACT ON: the input lacks something that could forbid these commands,"
+    " so every saving is unverified."
+)
+ROLLOUT_LABELS = {
+    spec.method: f"{spec.method.capitalize()} roll" for spec in METHODS if spec.is_rolling
+}
+NOT_APPLICABLE_REASONS = {
+    Reason.NOT_CONFIGURED,
+    Reason.NOT_EMPTY,
+    Reason.NOT_EXPIRED,
+    Reason.NOT_DRIFTED,
+}
+"""Reasons that only mean that a method does not apply to a node."""
+BLOCKING_REASONS = {
+    Reason.PDB_BLOCKED,
+    Reason.MULTIPLE_PDBS,
+    Reason.BUDGET_EXHAUSTED,
+    Reason.DO_NOT_EVICT,
+    Reason.DO_NOT_DISRUPT,
+    Reason.PAUSED,
+    Reason.POOL_LIMIT,
+}
+"""Reasons for which a budget or an annotation blocks an otherwise eligible node."""
+BOUND_METHODS = {"linear-program": "a linear program", "resources": "the plain resource bound"}
+
+
+def join_names(names: Sequence[str], limit: int | None) -> str:
+    """Join the first ``limit`` names, or all of them for None, and count the rest."""
+    shown = names[:limit]
+    omitted = len(names) - len(shown)
+    return ", ".join(shown) + (f" and {omitted:,} more" if omitted else "")
+
+
+def format_approx_duration(seconds: int) -> str:
+    """Format a duration no more precisely than a plan can predict it."""
+    hours, minutes = divmod(max(1, round(seconds / 60)), 60)
+    days, hours = divmod(hours, 24)
+    parts = [(days, "d"), (hours, "h"), (0 if days else minutes, "min")]
+    return "about " + " ".join(f"{number} {unit}" for number, unit in parts if number)
+
+
+def format_title(plan: PlanDocument) -> str:
+    """Name the plan's cluster and time."""
+    return (
+        f"Plan for {plan.source or 'the cluster'} at {plan.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
+    )
+
+
+def format_saving(
+    plan: PlanDocument, usd_per_h: float | None, total_usd_per_h: float | None = None
+) -> str:
+    """Format a saving, or a cost if negative; with ``total_usd_per_h``, also as a share."""
+    if usd_per_h is None:
+        return "saving unknown (no price)"
+    if not round(usd_per_h, 5):
+        return "no change in price"
+    change = abs(usd_per_h)
+    detail = f"{change / total_usd_per_h:.1%}" if total_usd_per_h else f"{change:,.4f} USD/h"
+    amount = f"{format_monthly(change * HOURS_PER_MONTH)} ({detail})"
+    if usd_per_h < 0:
+        return f"costs an extra {amount}"
+    return f"saves {amount}" if plan.is_safe else f"might save {amount}, unverified"
+
+
+def format_headline(plan: PlanDocument) -> str:
+    """Summarize the plan in one sentence, and flag prices from another region."""
+    if isinstance(region := plan.substitute_price_region, str):
+        return f"{_format_outcome(plan)} Uses {region} prices, not those of the cluster's region."
+    return _format_outcome(plan)
+
+
+def _format_outcome(plan: PlanDocument) -> str:
+    before, after = plan.before, plan.after
+    if not plan.commands:
+        growth = f" and gets {after.nodes - before.nodes:,} more" * (after.nodes > before.nodes)
+        return f"No command: the cluster keeps its {pluralize(before.nodes, 'node')}{growth}."
+    savings = [
+        command.saving_per_hour for command in plan.commands if command.saving_per_hour is not None
+    ]
+    text = format_saving(plan, sum(savings) if savings else None, before.price_per_hour)
+    if savings and len(savings) < len(plan.commands):
+        text += (
+            f", not counting {pluralize(len(plan.commands) - len(savings), 'command')} of no price"
+        )
+    estimate = " (estimate)" * any(command.is_estimate for command in plan.commands)
+    nodes = f"from {before.nodes:,} to {pluralize(after.nodes, 'node')}"
+    return f"{pluralize(len(plan.commands), 'command')}, {nodes}{estimate}: {text}."
+
+
+def summarize(plan: PlanDocument) -> list[LabeledText]:
+    """Return the summary rows: the first command, rollouts and the top blocker."""
+    rows = [("What if", "; ".join(plan.what_if))] if plan.what_if else []
+    rows += _what_if_rows(plan)
+    if plan.commands:
+        first = plan.commands[0]
+        moves = sum(len(command.moves) for command in plan.commands)
+        risks = sum(len(command.risks) for command in plan.commands)
+        effort = f"{pluralize(moves, 'pod move')}, {pluralize(risks, 'risk note')}"
+        rows.append(("Goes first", f"{format_names(first.nodes)} ({first.method})"))
+        rows.append(("Takes", f"{format_approx_duration(_span_s(plan.commands))}, {effort}"))
+    for label, commands in group_rollouts(plan).items():
+        nodes = tuple(name for command in commands for name in command.nodes)
+        size = f"{pluralize(len(nodes), 'node')} in {format_approx_duration(_span_s(commands))}"
+        if not plan.is_complete and commands[-1] is plan.commands[-1]:
+            size = f"the first {size}"
+        rows.append((label, f"{size}, in this order: {format_names(nodes)}"))
+    if not group_rollouts(plan) and any(flag.startswith("--image") for flag in plan.what_if):
+        rows.append(("Roll", "no node rolls in this plan"))
+    rows += _blocked_rollout_rows(plan)
+    rows += _scale_up_rows(plan)
+    if top := next((blocker for blocker in plan.blockers if not is_cooldown(blocker)), None):
+        if_lifted = " if lifted" * ((top.saving_per_month or 0) > 0)
+        rows.append(
+            (
+                "Top blocker",
+                f"{top.kind} {top.name}: {describe_blocker_saving(plan, top)}{if_lifted}",
+            )
+        )
+        rows.append(("To lift it", top.remedy))
+    rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
+    return rows
+
+
+def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
+    """Compare a what-if with its baseline plan; ``--at`` does not count as an edit."""
+    if not isinstance(base := plan.baseline, PlanBaseline):
+        if any(not flag.startswith("--at") for flag in plan.what_if):
+            yield "Its effect", "not known, as this plan or the one without the edit is cut short"
+        return
+    old, new = base.after.price_per_hour, plan.after.price_per_hour
+    if old is None or new is None or base.after.unpriced_nodes != plan.after.unpriced_nodes:
+        baseline_end, change = pluralize(base.after.nodes, "node"), None
+    else:
+        baseline_end, change = format_monthly(old * HOURS_PER_MONTH), old - new
+    text = (
+        f"against the same plan without the edit, which ends at {baseline_end}: "
+        f"{format_saving(plan, change)}"
+    )
+    if extra_pods := base.more_pods_without_node:
+        pods = pluralize(abs(extra_pods), "more pod" if extra_pods > 0 else "fewer pod")
+        text += f"; leaves {pods} without a node"
+    yield "Its effect", text + "; a longer --wait may change that" * (not base.is_final)
+
+
+def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
+    if launched := [machine for arrival in plan.arrivals for machine in arrival.launched]:
+        price = format_saving(
+            plan,
+            sum_usd(machine.price_per_hour and -machine.price_per_hour for machine in launched),
+        )
+        description = f"{pluralize(len(launched), 'node')}, starting now or needed by pending pods"
+        yield (
+            "Comes anyway",
+            f"{description}: {price}; counted in the total after, not in the saving",
+        )
+
+
+def _blocked_rollout_rows(plan: PlanDocument) -> Iterator[LabeledText]:
+    for method in ROLLOUT_LABELS:
+        blocked = {
+            node.name: f"{node.name} ({stay.reason})"
+            for node in plan.nodes
+            for stay in node.stays
+            if stay.method == method and stay.reason in BLOCKING_REASONS
+        }
+        if blocked:
+            due = f"{pluralize(len(blocked), 'node')} due for {method}"
+            yield "Held back", f"{due}: {format_names(tuple(blocked.values()))}"
+
+
+def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
+    """Group the rolling replacement commands, in order, by their label."""
+    groups = {
+        label: [command for command in plan.commands if command.method == method]
+        for method, label in ROLLOUT_LABELS.items()
+    }
+    return {label: commands for label, commands in groups.items() if commands}
+
+
+def _span_s(commands: Sequence[PlanCommand]) -> int:
+    end_s = max(command.start_seconds + command.duration_seconds for command in commands)
+    return end_s - min(command.start_seconds for command in commands)
+
+
+def list_cautions(plan: PlanDocument) -> list[str]:
+    """List the caveats that qualify the headline."""
+    messages = [] if plan.is_safe else [UNSAFE_WARNING]
+    if plan.controller != "unmoor":
+        suffix = "" if plan.controller == "none" else f": {plan.controller} does"
+        messages.append(f"This predicts unmoor, which does not run this cluster{suffix}.")
+    for number, command in enumerate(plan.commands, 1):
+        exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
+        if exhausted and command.method == Method.TERMINATION:
+            messages.append(
+                f"Command {number} hangs until {format_names(exhausted)} allows an eviction; its "
+                "time and saving assume that this is so at once."
+            )
+    if unpriced := plan.before.unpriced_nodes:
+        messages.append(
+            f"Price unknown for {unpriced:,} of {pluralize(plan.before.nodes, 'node')}:"
+            " totals leave them out. Give a price book with --prices FILE."
+        )
+    return messages
+
+
+def describe_bound(plan: PlanDocument) -> str:
+    """Describe how the lower bound was computed, and the plan's gap to it."""
+    if plan.bound is None:
+        return f"There is no lower bound. Prices: {plan.prices}."
+    monthly_bound = plan.bound.price_per_hour * HOURS_PER_MONTH
+    text = (
+        f"Lower bound: {format_monthly(monthly_bound)}, by "
+        f"{BOUND_METHODS.get(plan.bound.how, plan.bound.how)}."
+    )
+    if (after := plan.after.price_per_month) is not None and after >= monthly_bound:
+        text += f" The plan ends {format_monthly(after - monthly_bound)} above it."
+    if plan.blockers:
+        text += " Lifting a blocker may lower the bound."
+    if note := plan.bound.note.rstrip("."):
+        text += f" {note[0].upper()}{note[1:]}."
+    return f"{text} Prices: {plan.prices}."
+
+
+def describe_action(command: PlanCommand) -> str:
+    """Describe a command without naming its nodes."""
+    nodes, new = pluralize(len(command.nodes), "node"), len(command.replacements)
+    change = f"replace {nodes} with {new:,}" if new else f"delete {nodes}"
+    return f"{command.method}: {change}{' (estimate)' * command.is_estimate}"
+
+
+def describe_start(command: PlanCommand) -> str:
+    """Describe when a command starts."""
+    return (
+        f"after {format_approx_duration(command.start_seconds)}" if command.start_seconds else "now"
+    )
+
+
+def describe_command(
+    plan: PlanDocument, command: PlanCommand, limit: int | None
+) -> list[LabeledText]:
+    """Describe a command in full, with at most ``limit`` entries per list (None: all)."""
+    cost = f"{pluralize(len(command.moves), 'pod')}, disruption cost {command.disruption_cost:,.1f}"
+    rows = [
+        ("nodes", join_names(command.nodes, limit and limit * 4)),
+        ("why", command.reason),
+        ("price", format_saving(plan, command.saving_per_hour)),
+        *_worst_case_rows(plan, command),
+        (
+            "time",
+            (
+                f"starts {describe_start(command)}, takes "
+                f"{format_approx_duration(command.duration_seconds)}"
+            ),
+        ),
+        ("disrupts", cost),
+    ]
+    lists = {
+        "launches": [
+            _describe_replacement(replacement, limit) for replacement in command.replacements
+        ],
+        "first out": [
+            f"{owner.kind} {owner.namespace}/{owner.name}" for owner in command.evict_first
+        ],
+        "risks": [f"{risk.kind}: {risk.pod}: {risk.message}" for risk in command.risks],
+        "budgets": [_describe_budget(budget) for budget in command.budgets],
+        "moves": [f"{move.pod} -> {move.to}" for move in command.moves],
+    }
+    for label, texts in lists.items():
+        shown = texts[:limit]
+        rows += [("" if index else label, text) for index, text in enumerate(shown)]
+        if omitted := len(texts) - len(shown):
+            kinds = sorted({risk.kind for risk in command.risks[limit:] if label == "risks"})
+            rows.append(("", f"and {omitted:,} more" + (f": {', '.join(kinds)}" if kinds else "")))
+    return rows
+
+
+def _worst_case_rows(plan: PlanDocument, command: PlanCommand) -> Iterator[LabeledText]:
+    amount = command.saving_at_dearest_per_hour
+    if amount is not None and (text := format_saving(plan, amount)) != format_saving(
+        plan, command.saving_per_hour
+    ):
+        yield "", f"in the dearest zone, which explain and history assume: {text}"
+
+
+def _describe_replacement(replacement: PlanReplacement, limit: int | None) -> str:
+    price = (
+        "price unknown"
+        if replacement.price_per_hour is None
+        else f"{replacement.price_per_hour:.4f} USD/h"
+    )
+    attributes = ", ".join(
+        filter(
+            None,
+            (*replacement.instance_types[:1], replacement.capacity_type, replacement.zone, price),
+        )
+    )
+    alternatives = join_names(replacement.instance_types[1:], limit)
+    return f"{replacement.name}: {attributes}" + (f" (or {alternatives})" if alternatives else "")
+
+
+def _describe_budget(budget: BudgetUse) -> str:
+    suffix = ", so in turns" * (budget.used > budget.allowed > 0)
+    return (
+        f"{budget.kind} {budget.name}: uses {budget.used:,}, allows {budget.allowed:,} at "
+        f"once{suffix}"
+    )
+
+
+def describe_blocker_estimates(plan: PlanDocument) -> str:
+    """Explain the assumptions behind the blockers' savings."""
+    text = "What lifting each one alone would save on top of this plan"
+    if all(blocker.is_replanned for blocker in plan.blockers):
+        return f"{text}: the difference to a whole plan without it, with the same --wait."
+    return (
+        f"{text}. Estimated by lifting it after the last command, once moved workloads may move"
+        " again, as with --wait 1h; a shorter wait may show less. If the plan is not cut short,"
+        " --all-blockers gives the exact figure for lifting it now."
+    )
+
+
+def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
+    """Describe the additional saving from removing only this blocker."""
+    if blocker.saving_per_month is None:
+        return "saving unknown (no price)"
+    if blocker.saving_per_month < 0:
+        return (
+            f"no saving: with it lifted the plan ends {format_monthly(-blocker.saving_per_month)} "
+            "higher"
+        )
+    if blocker.saving_per_month == 0:
+        return "no saving by itself"
+    amount = (
+        f"{'' if blocker.is_simulated else 'at most '}{format_monthly(blocker.saving_per_month)}"
+    )
+    if blocker.is_simulated and not blocker.is_replanned:
+        amount += " (estimate for --wait 1h)"
+    elif not blocker.is_simulated:
+        amount += " (not simulated: the price of its nodes)"
+    return amount if plan.is_safe else f"{amount} (unverified)"
+
+
+def pick_stay_reason(node: PlanNode) -> LabeledText:
+    """Return the most informative reason why a node stays, with its setting, and a message."""
+    relevant = [
+        stay for stay in node.stays if stay.reason not in NOT_APPLICABLE_REASONS
+    ] or node.stays[-1:]
+    if not relevant:
+        return "not-reached", "the plan ended before it decided on this node"
+    reason, message = relevant[0].reason, relevant[0].message
+    setting = next((f", {key}" for key in BLOCKING_SETTINGS if key in message), "")
+    return reason + setting, message
+
+
+def describe_skipped_input(skipped: PlanIgnoredInput) -> str:
+    """Describe a skipped part of the input."""
+    return ": ".join(
+        filter(None, (skipped.file, skipped.position, skipped.object, skipped.problem))
+    )

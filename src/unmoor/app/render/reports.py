@@ -1,0 +1,209 @@
+"""Renders explanations, findings and history as text, with the same content as the JSON."""
+
+from __future__ import annotations
+
+import textwrap
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from itertools import groupby
+
+import click
+import msgspec
+
+from unmoor.analysis.check.finding import Finding
+from unmoor.analysis.explain.schema import (
+    Explanation,
+    GateCheck,
+    GateResult,
+    GateSection,
+    UnschedulablePod,
+)
+from unmoor.analysis.explain.shutdown import ShutdownExplanation
+from unmoor.analysis.history import HistoryEntry, HistoryTotals
+from unmoor.analysis.v1_terms import format_cost
+from unmoor.app.render import shutdown_timeline
+from unmoor.app.render.json_output import print_json
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_names, format_usd, join_limited, pluralize
+from unmoor.model.moment import rfc3339
+from unmoor.policy.verdict import Reason
+
+WIDTH = 100
+MAX_FINDINGS_PER_RULE = 5
+"""Applies unless ``--all`` is given."""
+_NOT_TRIGGERED = {Reason.NOT_CONFIGURED, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED, Reason.NOT_EMPTY}
+
+
+def print_report(
+    snapshot: ClusterSnapshot, output: str, report: object, lines: Iterable[str]
+) -> None:
+    """Print ``report`` as JSON or ``lines`` as text, followed by notes on the input."""
+    if output == "json":
+        print_json(msgspec.to_builtins(report) | {"input": snapshot.summary()})
+        return
+    head = [] if snapshot.is_safe else ["The input is incomplete: see the notes at the end.", ""]
+    prices, warnings = f"; prices: {snapshot.prices}", snapshot.warnings()
+    if isinstance(report, ShutdownExplanation):
+        prices, warnings = (
+            "",
+            [warning for warning in warnings if warning not in snapshot.price_notes],
+        )
+    source = f"As of {rfc3339(snapshot.moment.wall)}, from {snapshot.source}{prices}."
+    notes = [line for warning in warnings for line in _wrap("Note: ", warning)]
+    for line in (*head, *lines, "", source, *notes):
+        click.echo("".join(char if char.isprintable() else "?" for char in line))
+
+
+def _wrap(prefix: str, text: str) -> list[str]:
+    return textwrap.wrap(
+        text,
+        WIDTH,
+        initial_indent=prefix,
+        subsequent_indent=" " * len(prefix),
+        break_long_words=False,
+        break_on_hyphens=False,
+    )
+
+
+def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]:
+    """Yield the lines of an explanation."""
+    yield from _wrap("", explanation.answer)
+    if isinstance(explanation, ShutdownExplanation) and explanation.schedule is not None:
+        yield from ("", *shutdown_timeline.format_timeline(explanation.schedule))
+    if explanation.because:
+        yield from ("", "Why")
+    for gate in explanation.because:
+        yield from _format_gate("  - ", f"{gate.name}: {gate.message}", gate, now)
+    for pod in explanation.unplaced:
+        yield from _format_unschedulable(pod)
+    yield from ("", f"About {explanation.object}") if explanation.facts else ()
+    for name, text in explanation.facts.items():
+        yield from _wrap(f"  {name:<13} ", text)
+    width = max(
+        (len(gate.name) for section in explanation.sections for gate in section.gates), default=0
+    )
+    for section in (section for section in explanation.sections if section.gates):
+        yield from _format_section(section, width, now)
+    if explanation.moves:
+        yield from ("", "Where the pods would go")
+    for destination in sorted(set(explanation.moves.values())):
+        yield f"  {destination}"
+        yield from _wrap(
+            "    ",
+            join_limited(pod for pod, target in explanation.moves.items() if target == destination),
+        )
+
+
+def _format_section(section: GateSection, width: int, now: datetime) -> Iterator[str]:
+    yield from ("", section.title)
+    for result, gates in groupby(section.gates, key=lambda gate: gate.result):
+        if result is GateResult.SKIP:
+            yield from _wrap(
+                "  -       ", f"not reached: {join_limited(gate.name for gate in gates)}"
+            )
+        else:
+            for gate in gates:
+                status = result.upper() if result is GateResult.REFUSE else str(result)
+                status = "no" if gate.reason in _NOT_TRIGGERED else status
+                yield from _format_gate(
+                    f"  {status:<8}{gate.name:<{width}}  ", gate.message, gate, now
+                )
+
+
+def _format_gate(prefix: str, text: str, gate: GateCheck, now: datetime) -> Iterator[str]:
+    yield from _wrap(prefix, text)
+    indent = " " * len(prefix)
+    for label, at in (("Since", gate.since), ("Lapses", gate.until)):
+        if at is not None:
+            span = format_duration(round(abs((at - now).total_seconds())))
+            yield f"{indent}{label}: {rfc3339(at)} ({f'in {span}' if at > now else f'{span} ago'})"
+    yield from _wrap(f"{indent}To lift it: ", gate.remedy)
+
+
+def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
+    if not pod.destinations:
+        yield f"  Closest destinations: unmoor explain pod/{pod.pod}"
+        return
+    yield from ("", f"Closest destinations for {pod.pod}, and what is missing there")
+    for option in pod.destinations:
+        yield f"  {option.destination}"
+        for missing in option.missing:
+            yield from _wrap("    - ", missing.message)
+    counts = (f"{count:,} by {name}" for name, count in pod.nodes_refusing.items())
+    yield from _wrap("  Nodes ruled out: ", join_limited(counts))
+
+
+def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[str]:
+    """Yield a summary, then the findings, which must be grouped by rule."""
+    severities = Counter(finding.severity for finding in findings)
+    summary = join_limited(
+        pluralize(count, str(severity)) for severity, count in severities.items()
+    )
+    yield f"Found {summary}." if findings else "No problems found."
+    groups = [list(group) for _, group in groupby(findings, key=lambda finding: finding.rule)]
+    yield from (f"  {len(group):>5}  {group[0].severity:<8} {group[0].rule}" for group in groups)
+    for group in groups:
+        shown = group if show_all else group[:MAX_FINDINGS_PER_RULE]
+        for finding in shown:
+            yield from ("", f"{finding.severity.upper()} {finding.object} [{finding.rule}]")
+            parts = {
+                "Why:": finding.why,
+                "Cost:": finding.cost,
+                "Nodes:": format_names(finding.nodes),
+            }
+            for label, text in (parts | {"Fix:": finding.fix}).items():
+                yield from _wrap(f"  {label:<7}", text)
+        if omitted := len(group) - len(shown):
+            yield from ("", f"... and {omitted:,} more of {group[0].rule}; --all lists them.")
+
+
+def format_history(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> Iterator[str]:
+    """Yield the totals, then a table of the commands."""
+    if not entries:
+        yield "No commands are recorded. A running unmoor keeps each as a Disruption object."
+        return
+    yield (
+        f"{totals.succeeded} of {pluralize(len(entries), 'command')} succeeded: "
+        f"{pluralize(totals.nodes_removed, 'node')} removed, "
+        f"{pluralize(totals.pods_moved, 'pod')} moved."
+    )
+    if totals.without_real_saving < totals.succeeded:
+        yield f"Real saving: {format_cost(totals.real_saving_per_hour)}."
+    if totals.without_real_saving:
+        yield f"No real saving is recorded for {pluralize(totals.without_real_saving, 'command')}."
+    if totals.compared:
+        yield (
+            f"Where a saving was predicted ({pluralize(totals.compared, 'command')}): "
+            f"{format_usd(totals.compared_predicted_per_hour)} USD/h predicted, "
+            f"{format_usd(totals.compared_real_per_hour)} USD/h real."
+        )
+    header = ("STARTED", "NAME", "PHASE", "TOOK", "NODES", "PODS", "PREDICTED", "REAL")
+    rows = [header, *map(_history_row, entries)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    yield ""
+    yield from ("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows)
+    yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
+    for entry in entries:
+        yield from _wrap(f"{entry.name}: ", entry.message)
+        if entry.unplaced_pods:
+            note = (
+                f"a node launched for {format_names(entry.unplaced_pods)} would not be counted in "
+                "REAL"
+            )
+            yield from _wrap(f"{entry.name}: ", note)
+
+
+def _history_row(entry: HistoryEntry) -> tuple[str, ...]:
+    savings = (entry.predicted_saving_per_hour, entry.real_saving_per_hour)
+    nodes = len(entry.nodes)
+    return (
+        rfc3339(entry.started_at) if entry.started_at else "-",
+        entry.name,
+        entry.phase,
+        "-" if entry.duration_seconds is None else format_duration(round(entry.duration_seconds)),
+        f"{nodes - len(entry.left_out)} of {nodes}" if entry.left_out else str(nodes),
+        f"{'-' if entry.pods_moved is None else entry.pods_moved} ({entry.predicted_pods_moved})",
+        *("-" if amount is None else format_usd(amount) for amount in savings),
+    )

@@ -1,0 +1,169 @@
+"""Detects workload constraints that a replay violates, ignoring those already in the dump."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import StrEnum
+from typing import Any
+
+import msgspec
+
+from unmoor.app.replay.world import Restored
+from unmoor.model import kinds
+from unmoor.model.core import label_selector
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
+from unmoor.model.duration import format_duration
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.termination import drain
+from unmoor.runtime.middleware import ApiCall
+from unmoor.sim.controllers.replay import workload_uid
+
+
+class ViolationKind(StrEnum):
+    """The kinds of violation (docs/replay.md)."""
+
+    PROTECTED_POD = "protectedPodEvicted"
+    PDB = "budgetOverrun"
+    BARE_POD = "nakedPodLost"
+    WORKLOAD_DOWN = "workloadDown"
+    GRACE_PERIOD = "graceCutShort"
+    UNSCHEDULABLE = "movedPodUnschedulable"
+    PREFERENCE = "preferenceGivenUp"
+
+
+class ReplayViolation(msgspec.Struct, frozen=True, rename="camel"):
+    """One violation for one pod (``namespace/name``), ``at_seconds`` into the replay."""
+
+    at_seconds: int
+    kind: ViolationKind = msgspec.field(name="wish")
+    pod: str
+    message: str
+
+
+class ViolationWatcher:
+    """Watches each pod that unmoor removes, and where its replacement pod is scheduled."""
+
+    def __init__(self, env: Restored) -> None:
+        """Call ``after_call`` after each of unmoor's successful API calls."""
+        self._env, self._view = env, env.stage.store
+        self._satisfied_preferences: dict[tuple[str, ...], set[str]] = {}
+        """The preferences that each removed pod satisfied, by origin, until its replacement
+        binds.
+        """
+        self.removed: dict[str, tuple[str, ...]] = {}
+        """The origin of each removed pod, by uid."""
+        self.violations: dict[tuple[str, ViolationKind], ReplayViolation] = {}
+        self._view.subscribe(self._on_change)
+
+    def after_call(self, call: ApiCall) -> None:
+        """Check an eviction or deletion of a pod, before the store has seen it."""
+        is_removal = call.verb == "delete" or call.subresource == "eviction"
+        pod = self._view.get(kinds.PODS, call.ref.name, call.ref.namespace)
+        if not is_removal or call.ref.kind != "Pod" or pod is None:
+            return
+        if pod.is_deleting or pod.uid in self.removed:
+            return
+        origin = self.removed[pod.uid] = self._env.successors.origin.get(pod.key, pod.key)
+        self._satisfied_preferences[origin] = set(list_satisfied_preferences(self._view, pod))
+        for violation_kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
+            self._record(pod, violation_kind, message)
+
+    def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
+        view, owner = self._view, pod.metadata.controller
+        machine = view.machine_for_node(node) if (node := view.node(pod.node_name)) else None
+        origin = machine.converted_from if machine else ""
+        if blocker := do_not_disrupt.get_pod_protection(pod, self._env.clock.now(), origin):
+            yield ViolationKind.PROTECTED_POD, f"it is annotated {blocker.annotation}"
+        for pdb in () if is_eviction else drain.get_pdbs(view, pod):
+            if drain.is_pdb_exhausted(pdb, pod):
+                yield (
+                    ViolationKind.PDB,
+                    f"deleted while PodDisruptionBudget {pdb.name} allowed none",
+                )
+        if owner is None:
+            yield ViolationKind.BARE_POD, "no controller recreates it"
+        elif pod.is_ready and not any(
+            sibling.is_ready and not sibling.is_deleting and sibling.uid not in self.removed
+            for sibling in view.pods_owned_by(owner.uid)
+        ):
+            yield (
+                ViolationKind.WORKLOAD_DOWN,
+                f"it was the last ready pod of {owner.kind} {owner.name}",
+            )
+
+    def _on_change(self, kind: str, old: Any | None, pod: Any | None) -> None:
+        del old
+        if kind != "Pod" or pod is None:
+            return
+        origin = self._env.successors.origin.get(pod.key, ())
+        if pod.uid in self.removed:
+            if 0 < (granted_s := pod.metadata.deletion_grace_period_seconds or 0) < pod.grace_s:
+                granted, requested = format_duration(granted_s), format_duration(pod.grace_s)
+                self._record(
+                    pod, ViolationKind.GRACE_PERIOD, f"it got {granted} of {requested} to stop"
+                )
+        elif not workload_uid(pod) or origin not in self._satisfied_preferences:
+            return
+        elif pod.node_name:
+            if lost := self._satisfied_preferences.pop(origin) - set(
+                list_satisfied_preferences(self._view, pod)
+            ):
+                self._record(
+                    pod, ViolationKind.PREFERENCE, f"{min(lost)} does not hold on {pod.node_name}"
+                )
+        elif pod.is_unschedulable:
+            self._record(
+                pod,
+                ViolationKind.UNSCHEDULABLE,
+                "it replaces an evicted pod and had to wait for a node",
+            )
+
+    def _record(self, pod: Pod, violation_kind: ViolationKind, message: str) -> None:
+        violation = ReplayViolation(
+            round(self._env.clock.now().mono), violation_kind, "/".join(pod.key), message
+        )
+        self.violations.setdefault((pod.uid, violation_kind), violation)
+
+
+def list_satisfied_preferences(view: View, pod: Pod) -> Iterator[str]:
+    """Yield the pod's preferred affinity terms that are satisfied on its node."""
+    node, affinity = view.node(pod.node_name), pod.spec.affinity or Affinity()
+    if node is None:
+        return
+    for index, term in enumerate(
+        affinity.node_affinity.preferred if affinity.node_affinity else ()
+    ):
+        if term.preference.matches(node.metadata.labels, node.name):
+            yield f"preferred nodeAffinity[{index}]"
+    for field, terms, expects_neighbor in (
+        ("podAffinity", affinity.pod_affinity, True),
+        ("podAntiAffinity", affinity.pod_anti_affinity, False),
+    ):
+        for index, weighted in enumerate(terms.preferred if terms else ()):
+            if _has_neighbor(view, pod, node, weighted.pod_affinity_term) is expects_neighbor:
+                yield f"preferred {field}[{index}]"
+
+
+def _has_neighbor(view: View, pod: Pod, node: Node, term: PodAffinityTerm) -> bool:
+    domain = node.metadata.labels.get(term.topology_key)
+    if domain is None or any(
+        map(label_selector.check_selector, (term.label_selector, term.namespace_selector))
+    ):
+        return False
+    namespaces = {*term.namespaces} | {
+        namespace.name
+        for namespace in view.sorted(kinds.NAMESPACES)
+        if label_selector.matches(term.namespace_selector, namespace.metadata.labels)
+    }
+    if not term.namespaces and term.namespace_selector is None:
+        namespaces = {pod.namespace}
+    return any(
+        label_selector.matches(term.label_selector, other.metadata.labels)
+        for peer in view.all(kinds.NODES).values()
+        if peer.metadata.labels.get(term.topology_key) == domain
+        for other in view.pods_on(peer.name)
+        if other.uid != pod.uid and other.namespace in namespaces and not other.is_deleting
+    )

@@ -1,0 +1,1 @@
+"""``unmoor sim up`` and ``unmoor sim nodes``."""

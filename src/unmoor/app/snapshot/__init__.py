@@ -1,0 +1,1 @@
+"""A cluster snapshot, read once from files or an API server."""

@@ -1,0 +1,1 @@
+"""Converts Karpenter v1 objects and node groups."""

@@ -1,0 +1,147 @@
+"""Adopts the nodes of another autoscaler in memory, so that a plan treats them as managed.
+
+Never applied to a cluster that unmoor manages.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from unmoor.app.snapshot.types import make_uid
+from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import (
+    Condition,
+    Object,
+    ObjectMeta,
+    OwnerReference,
+    with_annotations,
+    with_meta,
+)
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, READY, Machine, MachineStatus
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.moment import Moment, add_seconds
+from unmoor.policy.disruption import cost, do_not_disrupt
+from unmoor.policy.ownership import get_scheme
+from unmoor.runtime.cache.store import Store
+
+DISRUPTION_TAINTS = {
+    "karpenter.sh/disrupted": "by-karpenter",
+    "karpenter.sh/disruption": "by-karpenter",
+    "ToBeDeletedByClusterAutoscaler": "by-cluster-autoscaler",
+}
+"""Taints of nodes that another controller is removing, with a name for that disruption."""
+
+
+def overwrite(store: Store, obj: Object) -> None:
+    """Store an object, replacing any of the same name regardless of resourceVersion."""
+    store.put(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]], with_meta(obj, resource_version=""))
+
+
+def with_node_labels(provisioner: Provisioner, labels: Mapping[str, str]) -> Provisioner:
+    """Set the node labels; those that v1alpha5 restricts go into an annotation."""
+    allowed = {key: value for key, value in labels.items() if not names.check_restricted_label(key)}
+    restricted = ",".join(f"{key}={labels[key]}" for key in sorted(labels.keys() - allowed.keys()))
+    allowed.pop(names.PROVISIONER_NAME, None)
+    provisioner = replace(provisioner, spec=replace(provisioner.spec, labels=allowed))
+    return with_annotations(provisioner, {names.NODE_LABELS: restricted} if restricted else {})
+
+
+def adopt(store: Store, machine: Machine) -> None:
+    """Store a Machine as managed, and link its node to it and to its Provisioner."""
+    provisioner = store.provisioner(machine.provisioner_name)
+    machine = with_annotations(machine, {names.MANAGED_BY: store.identity.cluster})
+    ref = machine.spec.machine_template_ref
+    if provisioner is not None and not (ref and ref.name):
+        spec = replace(machine.spec, machine_template_ref=provisioner.spec.provider_ref)
+        machine = replace(machine, spec=spec)
+    overwrite(store, with_meta(machine, **_ownership_fields(provisioner)))
+    for node in store.nodes_by_provider_id(machine.provider_id):
+        taint_keys = [taint.key for taint in node.spec.taints if taint.key in DISRUPTION_TAINTS]
+        annotations = {names.DISRUPTION: DISRUPTION_TAINTS[taint_keys[0]]} if taint_keys else {}
+        for key in (names.MANAGED_BY, names.DRAIN_DEADLINE):
+            if key in machine.metadata.annotations:
+                annotations[key] = machine.metadata.annotations[key]
+        labels = {**node.metadata.labels, names.PROVISIONER_NAME: machine.provisioner_name}
+        overwrite(
+            store,
+            with_meta(
+                with_annotations(node, annotations), labels=labels, **_ownership_fields(machine)
+            ),
+        )
+
+
+def _ownership_fields(owner: Object | None) -> dict[str, Any]:
+    owners = []
+    if owner is not None:
+        kind, version = kinds.KIND_BY_TYPE[type(owner)], kinds.MACHINES.api_version
+        owners.append(OwnerReference(kind, owner.name, owner.uid, version, None, True))
+    return {"owner_references": tuple(owners), "finalizers": (names.TERMINATION_FINALIZER,)}
+
+
+def adopt_node(store: Store, node: Node, provisioner: Provisioner) -> None:
+    """Generate a Machine for a node that has none."""
+    scheme, meta = store.identity.scheme, node.metadata
+    if (
+        get_scheme(node.provider_id) != scheme
+        or len(store.nodes_by_provider_id(node.provider_id)) > 1
+    ):
+        node = replace(node, spec=replace(node.spec, provider_id=f"{scheme}:///{node.name}"))
+    overwrite(store, node)
+    created_at = meta.creation_timestamp
+    condition_types = (
+        (*LIFECYCLE_CONDITIONS, READY) if node.is_initialized else LIFECYCLE_CONDITIONS[:-1]
+    )
+    inherited = {
+        names.CONVERTED_FROM: provisioner.converted_from,
+        names.DRAIN_DEADLINE: provisioner.spec.annotations.get(names.DRAIN_DEADLINE, ""),
+    }
+    machine = Machine(
+        metadata=ObjectMeta(
+            name=node.name,
+            uid=make_uid("Machine", node.uid),
+            creation_timestamp=created_at,
+            labels={**meta.labels, names.PROVISIONER_NAME: provisioner.name},
+            annotations={key: value for key, value in inherited.items() if value},
+        ),
+        status=MachineStatus(
+            node_name=node.name,
+            provider_id=node.provider_id,
+            capacity=node.status.capacity,
+            allocatable=node.status.allocatable,
+            conditions=tuple(
+                Condition(condition_type, "True", last_transition_time=created_at)
+                for condition_type in condition_types
+            ),
+        ),
+    )
+    adopt(store, machine)
+
+
+def set_conditions(store: Store, moment: Moment) -> None:
+    """Set the Expired and Empty conditions, dated as a running unmoor would have dated them."""
+    for machine in store.sorted(kinds.MACHINES):
+        provisioner = store.provisioner(machine.provisioner_name)
+        if provisioner is None:
+            continue
+        created_at = cost.get_creation_time(store, machine) or moment.wall
+        is_recorded = names.LAST_POD_EVENT in machine.metadata.annotations
+        transition_times = {
+            disruption_conditions.check_expiration: add_seconds(
+                created_at, cost.get_ttl_s(machine, provisioner) or 0
+            ),
+            disruption_conditions.check_emptiness: (
+                do_not_disrupt.get_last_pod_event(machine) if is_recorded else moment.wall
+            ),
+        }
+        conditions = {condition.type: condition for condition in machine.status.conditions}
+        for evaluate, since in transition_times.items():
+            result = evaluate(store, machine, provisioner, moment)
+            if result.condition is not None and not machine.has(result.type):
+                conditions[result.type] = replace(result.condition, last_transition_time=since)
+        status = replace(machine.status, conditions=tuple(conditions.values()))
+        overwrite(store, replace(machine, status=status))

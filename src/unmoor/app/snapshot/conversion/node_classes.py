@@ -1,0 +1,271 @@
+"""Derives the properties of each pool's new nodes from a plan's input.
+
+The sources are the EC2NodeClass and EKS Auto Mode NodeClass fields that an AWSNodeTemplate lacks,
+the status of the class, and the pool's own nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.app.snapshot import instance_types
+from unmoor.app.snapshot.types import Inventory
+from unmoor.engine import node_classes
+from unmoor.engine.snapshot.state_node import effective_capacity
+from unmoor.model import karpenter_v1, kinds, names, quantity, resources
+from unmoor.model.cloudprovider import node_model
+from unmoor.model.cloudprovider.ec2_capacity import GIB
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import find_condition, with_annotations
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter import node_class
+from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, READY
+from unmoor.model.karpenter.node_class import WINDOWS_BUILDS, ImportedNodeClass, NodeClass
+from unmoor.model.karpenter.node_template import AWSNodeTemplateStatus, Subnet
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+
+AUTO_MODE_DISK_BYTES = 80 * GIB
+
+
+def list_subnets(inventory: Inventory) -> Iterator[Subnet]:
+    """Yield the subnets in the status of every node class."""
+    for kind in (kinds.NODE_TEMPLATES.kind, karpenter_v1.NODE_CLASSES.kind):
+        for template in inventory.objects[kind].values():
+            yield from template.status.subnets or ()
+
+
+def annotate(
+    inventory: Inventory, view: View, provisioner: Provisioner, types: Sequence[InstanceType]
+) -> Provisioner:
+    """Annotate the Provisioner with its node class data. ``view`` has the adopted nodes."""
+    machines = view.machines_launched_by(provisioner.name)
+    nodes = [
+        node for machine in machines for node in view.nodes_by_provider_id(machine.provider_id)
+    ]
+    imported = _from_class(inventory, view, provisioner, nodes)
+    template = node_classes.find_template(view, provisioner)
+    converted = node_class.from_provisioner(_with_imported(provisioner, imported), template)
+    if not any(subnet.zone for subnet in (imported.selection or Selection()).subnets):
+        imported = _restrict_to_node_zones(inventory, view, imported)
+    by_name = {instance_type.name: instance_type for instance_type in types}
+    is_disk_unknown = template is None or converted.launch_template or _has_snapshot(converted)
+    if is_disk_unknown and not imported.disk_bytes:
+        default = AUTO_MODE_DISK_BYTES if imported.is_auto_mode else 0
+        imported = replace(imported, disk_bytes=_smallest_disk(nodes, by_name) or default)
+    if converted.is_windows and not imported.windows_build:
+        builds = {node.metadata.labels.get(names.WINDOWS_BUILD, "") for node in nodes}
+        if converted.ami_family not in WINDOWS_BUILDS and len(builds) == 1:
+            imported = replace(imported, windows_build=builds.pop())
+    has_pod_eni = any(names.POD_ENI in node.status.allocatable for node in nodes)
+    limits = node_classes.reported_volume_limits(view, nodes)
+    imported = replace(imported, has_pod_eni=has_pod_eni, volume_limits=limits)
+    converted = replace(converted, imported=imported)
+    measured = _measure_allocatable(view, converted, nodes, by_name)
+    return _with_imported(
+        provisioner, replace(imported, allocatable=measured, sizing=converted.sizing)
+    )
+
+
+def annotate_unread(inventory: Inventory, provisioner: Provisioner) -> Provisioner:
+    """Trust a managed cluster's node template if that kind was not in the input."""
+    if _was_read(inventory, kinds.NODE_TEMPLATES.kind) or provisioner.spec.provider is not None:
+        return provisioner
+    return _with_imported(provisioner, ImportedNodeClass(is_trusted=True))
+
+
+def describe_unusable_pools(view: View) -> Iterator[str]:
+    """Yield a note for each pool whose node class keeps it from launching."""
+    for pool in view.sorted(kinds.PROVISIONERS):
+        pool_class = node_classes.for_provisioner(view, pool)
+        if pool_class.problem:
+            pool_name = f"{pool.converted_from or kinds.PROVISIONERS.kind} {pool.name}"
+            yield f"{pool_name} launches no nodes: {pool_class.problem}; {pool_class.remedy}"
+
+
+def _with_imported(provisioner: Provisioner, imported: ImportedNodeClass) -> Provisioner:
+    text = msgspec.json.encode(imported, order="sorted").decode()
+    return with_annotations(provisioner, {names.NODE_CLASS: text})
+
+
+def _was_read(inventory: Inventory, kind: str) -> bool:
+    return kind in inventory.listed or bool(inventory.objects[kind])
+
+
+def _from_class(
+    inventory: Inventory, view: View, provisioner: Provisioner, nodes: Sequence[Node]
+) -> ImportedNodeClass:
+    ref = provisioner.spec.provider_ref
+    if provisioner.converted_from == names.FROM_NODE_GROUP:
+        modes = {node.metadata.labels.get(names.COMPUTE_TYPE) for node in nodes}
+        return ImportedNodeClass(is_trusted=True, is_auto_mode=modes == {names.AUTO_MODE})
+    if not provisioner.converted_from or ref is None:
+        template = node_classes.find_template(view, provisioner)
+        if template is None:
+            return ImportedNodeClass(is_trusted=not _was_read(inventory, kinds.NODE_TEMPLATES.kind))
+        return ImportedNodeClass(selection=_selection_from_status(template.status))
+    if ref.kind == karpenter_v1.AUTO_MODE_CLASSES.kind:
+        return _from_auto_mode(inventory, ref.name)
+    return (
+        _from_ec2(inventory, ref.name) if provisioner.is_aws else ImportedNodeClass(is_trusted=True)
+    )
+
+
+def _from_ec2(inventory: Inventory, name: str) -> ImportedNodeClass:
+    kind = karpenter_v1.NODE_CLASSES.kind
+    ec2_class: karpenter_v1.EC2NodeClass | None = inventory.objects[kind].get(("", name))
+    if ec2_class is None:
+        return ImportedNodeClass(is_trusted=True, problem=_missing_problem(inventory, kind, name))
+    spec, status = ec2_class.spec, ec2_class.status
+    problems = [
+        _readiness_problem(ec2_class),
+        *(
+            f"status.{field} is empty"
+            for field, listed in (
+                ("subnets", status.subnets),
+                ("securityGroups", status.security_groups),
+                ("amis", status.amis),
+            )
+            if listed == ()
+        ),
+        *(
+            _size_problem(
+                f"spec.blockDeviceMappings[{index}].ebs.volumeSize", mapping.ebs.volume_size
+            )
+            for index, mapping in enumerate(spec.block_device_mappings)
+            if mapping.ebs is not None
+        ),
+    ]
+    problem = next(filter(None, problems), "")
+    roots = (mapping.device_name for mapping in spec.block_device_mappings if mapping.root_volume)
+    return ImportedNodeClass(
+        is_trusted=True,
+        problem=problem and f"ec2nodeclass/{name}: {problem}",
+        selection=_selection_from_status(status),
+        instance_store_policy=spec.instance_store_policy,
+        root_device=next(roots, "") or "",
+        windows_build=WINDOWS_BUILDS.get(spec.family.capitalize(), ""),
+    )
+
+
+def _from_auto_mode(inventory: Inventory, name: str) -> ImportedNodeClass:
+    kind = karpenter_v1.AUTO_MODE_CLASSES.kind
+    auto_class: karpenter_v1.AutoModeClass | None = inventory.objects[kind].get(("", name))
+    if auto_class is None:
+        return ImportedNodeClass(
+            is_trusted=True, is_auto_mode=True, problem=_missing_problem(inventory, kind, name)
+        )
+    size = auto_class.spec.ephemeral_storage.size or AUTO_MODE_DISK_BYTES
+    problem = _readiness_problem(auto_class) or _size_problem("spec.ephemeralStorage.size", size)
+    return ImportedNodeClass(
+        is_trusted=True,
+        is_auto_mode=True,
+        problem=problem and f"nodeclass/{name}: {problem}",
+        disk_bytes=0 if problem else resources.parse_amount(EPHEMERAL_STORAGE, size),
+    )
+
+
+def _missing_problem(inventory: Inventory, kind: str, name: str) -> str:
+    """A class that cannot be decoded is reported as skipped, and planned with defaults."""
+    is_broken = any(
+        (broken.ref.kind, broken.ref.name) == (kind, name) for broken in inventory.broken
+    )
+    is_missing = _was_read(inventory, kind) and not is_broken
+    return f"{kind.lower()}/{name} does not exist" if is_missing else ""
+
+
+def _readiness_problem(obj: karpenter_v1.EC2NodeClass | karpenter_v1.AutoModeClass) -> str:
+    if obj.is_deleting:
+        return "it is being deleted"
+    ready = find_condition(obj.status.conditions, READY)
+    if ready is None or ready.status != "False":
+        return ""
+    return f"it is not ready ({truncate_text(ready.reason)})" if ready.reason else "it is not ready"
+
+
+def _size_problem(field: str, size: str | float | None) -> str:
+    if size is None or (quantity.is_quantity(size) and quantity.parse(size) > 0):
+        return ""
+    return f"{field} is {truncate_text(str(size))!r}, which is not a size"
+
+
+def _selection_from_status(status: AWSNodeTemplateStatus) -> Selection | None:
+    if not status.subnets and not status.amis:
+        return None
+    return Selection(subnets=status.subnets or (), images=status.amis or ())
+
+
+def _restrict_to_node_zones(
+    inventory: Inventory, view: View, imported: ImportedNodeClass
+) -> ImportedNodeClass:
+    """A class with unknown subnets gets the zones of the nodes, not those of other classes."""
+    other_zones = {subnet.zone for subnet in list_subnets(inventory)} - {""}
+    if not other_zones:
+        return imported
+    zones = {node.metadata.labels.get(names.ZONE, "") for node in view.all(kinds.NODES).values()}
+    subnets = tuple(Subnet(zone=zone) for zone in sorted(zones - {""}))
+    return replace(imported, selection=replace(imported.selection or Selection(), subnets=subnets))
+
+
+def _has_snapshot(converted: NodeClass) -> bool:
+    volumes = (mapping.ebs for mapping in converted.block_device_mappings)
+    return any(ebs is not None and ebs.volume_size is None for ebs in volumes)
+
+
+def _smallest_disk(nodes: Sequence[Node], types: Mapping[str, InstanceType]) -> int:
+    """Ignore nodes with an instance store, whose storage may not be the root volume's size."""
+    sizes = []
+    for node in nodes:
+        instance_type = types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
+        if (
+            instance_type
+            and instance_type.data_sheet
+            and not instance_type.data_sheet.instance_store_bytes
+        ):
+            sizes.append(effective_capacity(node, None).get(EPHEMERAL_STORAGE, 0))
+    return min(filter(None, sizes), default=0)
+
+
+def _measure_allocatable(
+    view: View, converted: NodeClass, nodes: Sequence[Node], types: Mapping[str, InstanceType]
+) -> dict[str, dict[str, int]]:
+    """A resource that the class configures is only corrected downwards, by undrifted nodes."""
+    by_type = instance_types.group_by_type([node for node in nodes if node.is_initialized])
+    listed = tuple(types[name] for name in by_type if name in types)
+    configured, measured = _configured_resources(converted), {}
+    for instance_type in node_model.resolve_types(listed, converted, None, view.settings.aws):
+        reported = instance_types.min_allocatable(instance_type, by_type[instance_type.name])
+        if not reported:
+            continue
+        undrifted = [node for node in by_type[instance_type.name] if not _is_drifted(view, node)]
+        undrifted_allocatable = (
+            instance_types.min_allocatable(instance_type, undrifted) if configured else {}
+        )
+        for name in configured & instance_type.allocatable.keys():
+            modelled = instance_type.allocatable[name]
+            reported[name] = min(modelled, undrifted_allocatable.get(name, modelled))
+        measured[instance_type.name] = reported
+    return measured
+
+
+def _configured_resources(converted: NodeClass) -> set[str]:
+    kubelet = converted.kubelet
+    configured = {*kubelet.kube_reserved, *kubelet.system_reserved} & {CPU, MEMORY}
+    if kubelet.max_pods is not None or kubelet.pods_per_core:
+        configured.add(PODS)
+    if "memory.available" in kubelet.eviction_hard | kubelet.eviction_soft:
+        configured.add(MEMORY)
+    if node_model.configured_disk_bytes(converted) or converted.instance_store_policy:
+        configured.add(EPHEMERAL_STORAGE)
+    return configured
+
+
+def _is_drifted(view: View, node: Node) -> bool:
+    machine = view.machine_for_node(node)
+    return machine is not None and machine.has(MACHINE_DRIFTED)

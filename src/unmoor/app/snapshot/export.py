@@ -1,0 +1,67 @@
+"""Exports a snapshot as plain JSON objects, to seed a simulated cluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from unmoor.app.manifests.instances import add_simulated_instances
+from unmoor.app.manifests.reader import ManifestList
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.model import kinds
+from unmoor.model.core.meta import JSON, Object, without_nulls
+from unmoor.model.karpenter.node_template import ID_FORMATS
+from unmoor.model.kinds import Resource
+from unmoor.model.moment import rfc3339
+
+
+def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
+    """Return the store's objects, edits included, and a simulated Instance per Machine.
+
+    The snapshot must have been read with ``keeps_raw``. Load the result under the cluster name
+    ``snapshot.store.identity.cluster`` into an environment with the instance types
+    ``snapshot.types``, whose clock starts at ``snapshot.moment.wall``.
+    """
+    assert snapshot.raw, "read the survey with keeps_raw"
+    store = snapshot.store
+    stored = [(kind, obj) for kind in kinds.KINDS.values() for obj in store.sorted(kind)]
+    uids = {obj.uid for _, obj in stored}
+    objects: ManifestList = []
+    for resource, obj in stored:
+        body = _export_object(snapshot, resource, obj)
+        meta = body["metadata"]
+        meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))
+        if resource is not kinds.PODS and "ownerReferences" in meta:
+            # The garbage collector would delete objects whose owner is missing.
+            meta["ownerReferences"] = [
+                owner for owner in meta["ownerReferences"] if owner["uid"] in uids
+            ]
+        objects.append((resource.ref(obj.name, obj.namespace), body))
+    return add_simulated_instances(objects, cluster=store.identity.cluster)[0]
+
+
+def _export_object(snapshot: ClusterSnapshot, resource: Resource[Any], obj: Object) -> JSON:
+    body = _to_json(obj)
+    if (raw := snapshot.raw.get((resource.kind, obj.key))) is not None:
+        full = without_nulls(msgspec.json.decode(raw))
+        body = _apply_diff(full, _to_json(msgspec.convert(full, resource.type)), body)
+    elif resource is kinds.NODE_TEMPLATES:
+        # Converted from an EC2NodeClass: the simulated account lacks its IDs but matches any tag.
+        spec = body.get("spec", {})
+        spec.update({key: {"Name": "*"} for key in ID_FORMATS if "aws-ids" in spec.get(key, ())})
+    return {**body, "apiVersion": resource.api_version, "kind": resource.kind}
+
+
+def _to_json(obj: Object) -> Any:
+    return msgspec.json.decode(msgspec.json.encode(obj))
+
+
+def _apply_diff(full: Any, before: Any, after: Any) -> Any:
+    """Apply the change from ``before`` to ``after`` to JSON that has more fields than they do."""
+    if before == after:
+        return full
+    if not all(isinstance(value, dict) for value in (full, before, after)):
+        return after
+    kept = {key: value for key, value in full.items() if key not in before}
+    return kept | {key: _apply_diff(full.get(key), before.get(key), after[key]) for key in after}

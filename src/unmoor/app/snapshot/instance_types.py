@@ -1,0 +1,415 @@
+"""The instance types and prices that a plan chooses from.
+
+A simulated cluster uses the same types as ``unmoor run``. For any other, the bundled catalog is
+mapped to the cluster's zones, and the nodes add their own types, labels and allocatable resources.
+``--cloud`` replaces the catalog with the account's list, and ``--prices`` may name a JSON list of
+types (docs/input.md). Prices are never guessed.
+"""
+
+from __future__ import annotations
+
+import codecs
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import click
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.app import pricing
+from unmoor.app.errors import Failure
+from unmoor.app.pricing import PricedCatalog
+from unmoor.app.snapshot.types import DECODE_ERRORS
+from unmoor.cloud.catalog import instance_types
+from unmoor.engine.snapshot.state_node import effective_capacity
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.price_file import (
+    MAX_BYTES,
+    MAX_PRICE_USD_PER_H,
+    MIN_PRICE_USD_PER_H,
+)
+from unmoor.model.cloudprovider.pricing import CAPACITY_TYPES, PriceBook
+from unmoor.model.cloudprovider.types import InstanceType, Offering
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.node_template import Subnet
+from unmoor.model.quantity import QuantityError
+
+if TYPE_CHECKING:
+    from unmoor.app.snapshot.sources.cloud import CloudCatalogReader
+
+FORMAT_HINT = 'write [{"name", "resources", "offerings": [{"zone", "capacityType", "price"}]}]'
+_Price = Annotated[float, msgspec.Meta(ge=MIN_PRICE_USD_PER_H, le=MAX_PRICE_USD_PER_H)]
+
+
+class _OfferingEntry(msgspec.Struct, rename="camel"):
+    zone: str
+    capacity_type: str
+    price: _Price | None = None
+    available: bool = True
+
+
+class _TypeEntry(msgspec.Struct):
+    name: str
+    resources: dict[str, str | int | float]
+    offerings: list[_OfferingEntry]
+    architecture: str = "amd64"
+    os: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] = ("linux",)
+    overhead: dict[str, str | int | float] = {}
+    labels: dict[str, str] = {}
+
+
+def read_type_file(file: str) -> tuple[InstanceType, ...] | None:
+    """Return the types, or None if ``file`` is not a JSON list and may be a price book.
+
+    Raises Failure naming the file and the field.
+    """
+    path = Path(file)
+    try:
+        with path.open("rb") as stream:
+            data = stream.read(MAX_BYTES + 1)
+    except (OSError, ValueError):
+        return None
+    text = data.removeprefix(codecs.BOM_UTF8).lstrip()
+    if len(data) > MAX_BYTES or not text.startswith(b"["):
+        return None
+    try:
+        entries = msgspec.json.decode(
+            text, type=Annotated[list[_TypeEntry], msgspec.Meta(min_length=1)]
+        )
+    except DECODE_ERRORS as error:
+        raise Failure(f"--prices: {file}: {error}; {FORMAT_HINT}") from None
+    by_name: dict[str, InstanceType] = {}
+    for entry in entries:
+        if entry.name in by_name:
+            raise Failure(f"--prices: {file}: {entry.name} is listed twice; remove one")
+        try:
+            by_name[entry.name] = _to_instance_type(entry, path.name)
+        except QuantityError as error:
+            raise Failure(f"--prices: {file}: {entry.name}: {error}") from None
+    return tuple(by_name.values())
+
+
+def _to_instance_type(entry: _TypeEntry, book: str) -> InstanceType:
+    capacity = resources.parse_resources(entry.resources)
+    standard = {
+        names.INSTANCE_TYPE: entry.name,
+        names.ARCH: entry.architecture,
+        names.OS: entry.os[0],
+    }
+    return InstanceType(
+        name=entry.name,
+        arch=entry.architecture,
+        capacity=capacity,
+        allocatable=resources.subtract(capacity, resources.parse_resources(entry.overhead)),
+        offerings=tuple(
+            Offering(
+                zone=offering.zone,
+                capacity_type=offering.capacity_type,
+                price_usd_per_h=offering.price,
+                is_available=offering.available,
+            )
+            for offering in entry.offerings
+        ),
+        labels=entry.labels | standard,
+        price_book=book,
+    )
+
+
+UNKNOWN = "unknown"
+_FAMILY_LABEL_SUFFIXES = (
+    "/instance-hypervisor",
+    "/instance-cpu-manufacturer",
+    "-in-transit-supported",
+)
+"""Labels that the catalog lacks and that all non-metal sizes of a family share."""
+
+
+class ClusterCatalog(PricedCatalog, frozen=True):
+    """``substitute_region`` is the region of the prices, if the cluster is in another."""
+
+    substitute_region: str = ""
+
+
+class PriceSource:
+    """Parsed ``--prices`` and ``--cloud``; built before the cluster is read, to fail fast."""
+
+    def __init__(self, spec: str = "", *, keep_rest: bool = False, cloud: str = "") -> None:
+        """``spec`` is a file of instance types or prices, or a percentage. Raises Failure.
+
+        ``cloud`` names the provider whose types and prices replace the bundled catalog.
+        """
+        self._types = (read_type_file(spec) if spec else None) or ()
+        self._uses_catalog = keep_rest or not self._types
+        self._read_book = (
+            partial(pricing.load_price_book, "")
+            if self._types
+            else partial(pricing.load_price_book, spec, keep_rest=keep_rest)
+        )
+        self._book = self._read_book()
+        self._cloud: CloudCatalogReader | None = None
+        if cloud and not self._uses_catalog:
+            raise click.UsageError(
+                f"the instance types of {spec} replace those of --cloud {cloud}: add --keep-rest "
+                "to use both"
+            )
+        if cloud:
+            from unmoor.app.snapshot.sources import cloud as sources_cloud  # noqa: PLC0415 - imports asyncio
+
+            self._cloud = sources_cloud.CloudCatalogReader(cloud)
+
+    def build_catalog(
+        self,
+        nodes: Sequence[Node],
+        *,
+        is_managed: bool,
+        subnets: Sequence[Subnet] = (),
+        progress: Callable[[str], None] = lambda _: None,
+    ) -> tuple[ClusterCatalog, list[str]]:
+        """Return the instance types for a cluster with these nodes, and notes on the prices."""
+        is_simulated = is_managed and not any(node.provider_id.startswith("aws:") for node in nodes)
+        book, is_bundled = self._book, self._uses_catalog
+        notes: list[str] = []
+        zone_ids = _find_zones(nodes, subnets)
+        zones = tuple(zone_ids)
+        if self._cloud is not None:
+            listing = self._cloud.read(nodes, progress)
+            base, is_simulated = _filter_zones(listing.types, zones), False
+            book = self._read_book(base=listing.book)
+            is_bundled = listing.book.name == instance_types.list_name()
+            notes += listing.warnings
+        elif is_simulated:
+            base = instance_types.ec2_types() if self._uses_catalog else ()
+        else:
+            bundled = instance_types.all_ec2_types() if self._uses_catalog else ()
+            base = tuple(_map_to_zones(instance_type, zones) for instance_type in bundled)
+        if not is_simulated:
+            base = _add_node_types(base, nodes, zones)
+        by_name = {
+            instance_type.name: instance_type for instance_type in (*book.apply(base), *self._types)
+        }
+        types = tuple(by_name[name] for name in sorted(by_name))
+        if not is_simulated:
+            types = tuple(_add_node_labels(types, nodes))
+            if any(zone_ids.values()):
+                types = tuple(_with_zone_ids(instance_type, zone_ids) for instance_type in types)
+        books = [instance_type.price_book for instance_type in self._types[:1]]
+        books += [book.full_name] if self._uses_catalog else []
+        unpriced = [node for node in nodes if not _is_priced(node, by_name)]
+        notes += self._price_notes(types, unpriced)
+        is_unknown = bool(nodes) and len(unpriced) == len(nodes)
+        catalog_region = (
+            instance_types.load().region
+            if is_bundled and book.fallback_factor and not is_unknown
+            else ""
+        )
+        other_regions = tuple(
+            region
+            for region in _label_values(nodes, names.REGION)
+            if catalog_region and region != catalog_region
+        )
+        if other_regions:
+            notes.append(
+                f"catalogue prices are those of {catalog_region}, not of "
+                f"{format_names(other_regions)}"
+            )
+        if is_bundled or self._cloud is not None:
+            notes += self._windows_notes(nodes, by_name, book)
+        name = UNKNOWN if is_unknown else ", the rest ".join(books)
+        return ClusterCatalog(types, name, catalog_region if other_regions else ""), notes
+
+    def _windows_notes(
+        self, nodes: Sequence[Node], types: dict[str, InstanceType], book: PriceBook
+    ) -> Iterator[str]:
+        windows = [node for node in nodes if node.metadata.labels.get(names.OS) == names.WINDOWS]
+        if book.fallback_factor and (priced := sum(_is_priced(node, types) for node in windows)):
+            yield (
+                f"Linux prices are used for {pluralize(priced, 'Windows node')}: the Windows "
+                "license is in no cost or saving"
+            )
+
+    def _price_notes(
+        self, types: Sequence[InstanceType], unpriced: Sequence[Node]
+    ) -> Iterator[str]:
+        if unpriced:
+            type_names = (
+                format_names(_label_values(unpriced, names.INSTANCE_TYPE))
+                or "no instance type label"
+            )
+            yield (
+                f"the price of {pluralize(len(unpriced), 'node')} is unknown ({type_names}) and in "
+                "no sum: give --prices FILE"
+            )
+        if self._book.listed and (unused := self._book.unused_entries(types)):
+            yield f"{self._book.name} prices what is not on sale: {format_names(unused)}"
+
+
+def _label_values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
+    return tuple(sorted({node.metadata.labels.get(label, "") for node in nodes} - {""}))
+
+
+def _is_priced(node: Node, types: dict[str, InstanceType]) -> bool:
+    labels = node.metadata.labels
+    instance_type = types.get(labels.get(names.INSTANCE_TYPE, ""))
+    key = (labels.get(names.ZONE), names.get_capacity_type(labels))
+    offerings = instance_type.offerings if instance_type is not None else ()
+    return any(
+        offering.price_usd_per_h
+        for offering in offerings
+        if (offering.zone, offering.capacity_type) == key
+    )
+
+
+def group_by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
+    """Group nodes by their instance type label."""
+    groups: dict[str, list[Node]] = {}
+    for node in nodes:
+        if name := node.metadata.labels.get(names.INSTANCE_TYPE):
+            groups.setdefault(name, []).append(node)
+    return groups
+
+
+def _find_zones(nodes: Sequence[Node], subnets: Sequence[Subnet]) -> dict[str, str]:
+    """Map each zone that has a node or a subnet to its zone ID or "", in sorted order."""
+    labelled = (node.metadata.labels for node in nodes)
+    pairs = {(labels.get(names.ZONE, ""), labels.get(names.ZONE_ID, "")) for labels in labelled}
+    pairs |= {(subnet.zone, subnet.zone_id) for subnet in subnets}
+    return {zone: zone_id for zone, zone_id in sorted(pairs) if zone}
+
+
+def _with_zone_ids(instance_type: InstanceType, zones: Mapping[str, str]) -> InstanceType:
+    offerings = (
+        replace(offering, zone_id=zones.get(offering.zone, ""))
+        for offering in instance_type.offerings
+    )
+    return replace(instance_type, offerings=tuple(offerings))
+
+
+def _add_node_types(
+    listed: Sequence[InstanceType], nodes: Sequence[Node], zones: Sequence[str]
+) -> tuple[InstanceType, ...]:
+    """Add the types that only nodes have. Their devices are derived per pool, later."""
+    nodes_by_type = group_by_type(nodes)
+    is_ec2 = any(instance_type.name in nodes_by_type for instance_type in listed) or all(
+        node.provider_id.startswith("aws:") for node in nodes
+    )
+    types = {instance_type.name: instance_type for instance_type in listed if is_ec2}
+    for name, type_nodes in nodes_by_type.items():
+        labels = type_nodes[0].metadata.labels
+        arch = labels.get(names.ARCH, "amd64")
+        if name in types:
+            continue
+        bare = InstanceType(
+            name=name,
+            arch=arch,
+            capacity=effective_capacity(type_nodes[0], None),
+            allocatable={},
+            offerings=tuple(
+                Offering(zone=z, capacity_type=c) for z in zones for c in CAPACITY_TYPES
+            ),
+            labels={
+                names.INSTANCE_TYPE: name,
+                names.ARCH: arch,
+                names.OS: labels.get(names.OS, "linux"),
+            },
+        )
+        allocatable = min_allocatable(bare, type_nodes)
+        types[name] = replace(
+            bare, allocatable={k: v for k, v in allocatable.items() if "/" not in k}
+        )
+    return tuple(types.values())
+
+
+def _filter_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[InstanceType, ...]:
+    """Drop the offerings of other zones; none is added, as a cloud's list is complete."""
+    return tuple(
+        replace(
+            instance_type,
+            offerings=tuple(o for o in instance_type.offerings if not zones or o.zone in zones),
+        )
+        for instance_type in types
+    )
+
+
+def _map_to_zones(instance_type: InstanceType, zones: Sequence[str]) -> InstanceType:
+    """A zone that the catalog lacks gets the highest price of the zones that it has."""
+    by_price = sorted(instance_type.offerings, key=lambda offering: offering.price_usd_per_h or 0.0)
+    most_expensive = {offering.capacity_type: offering for offering in by_price}
+    by_zone = {(offering.zone, offering.capacity_type): offering for offering in by_price}
+    offerings = tuple(
+        by_zone.get((zone, capacity_type)) or replace(most_expensive[capacity_type], zone=zone)
+        for zone in zones
+        for capacity_type in sorted(most_expensive)
+    )
+    return replace(instance_type, offerings=offerings or instance_type.offerings)
+
+
+def min_allocatable(instance_type: InstanceType, nodes: Sequence[Node]) -> dict[str, int]:
+    """Return the minimum allocatable resources of the nodes.
+
+    A resource that the catalog does not list counts only if every Ready node has it.
+    """
+    minimum: dict[str, int] = {}
+    ready: list[dict[str, int]] = []
+    for node in nodes:
+        try:
+            amounts = resources.parse_resources(node.status.allocatable)
+        except QuantityError:
+            continue
+        minimum |= {
+            name: min(value, minimum.get(name, value))
+            for name, value in amounts.items()
+            if value > 0
+        }
+        if node.is_ready and amounts:
+            ready.append(amounts)
+    return {
+        name: amount
+        for name, amount in minimum.items()
+        if name in instance_type.allocatable or all(reported.get(name) for reported in ready)
+    }
+
+
+def _add_node_labels(
+    types: Sequence[InstanceType], nodes: Sequence[Node]
+) -> Iterator[InstanceType]:
+    """Copy the ``karpenter.*/instance-*`` labels of the nodes to their instance types."""
+    labels_by_type = {
+        name: {
+            key: value
+            for key, value in max((node.metadata.labels for node in type_nodes), key=len).items()
+            if key.startswith("karpenter.")
+            and ("/instance-" in key or names.is_instance_type_label(key))
+        }
+        for name, type_nodes in group_by_type(nodes).items()
+    }
+    cpu_keys = sorted(
+        {
+            key
+            for type_labels in labels_by_type.values()
+            for key in type_labels
+            if key.endswith("/instance-cpu")
+        }
+    )
+    families = {
+        name.partition(".")[0]: {
+            key: type_labels[key] for key in type_labels if key.endswith(_FAMILY_LABEL_SUFFIXES)
+        }
+        for name, type_labels in labels_by_type.items()
+        if type_labels and "metal" not in name
+    }
+    regions = _label_values(nodes, names.REGION)
+    region = {names.REGION: regions[0]} if regions else {}
+    for instance_type in types:
+        labels = dict.fromkeys(cpu_keys, str(instance_type.capacity.get(resources.CPU, 0) // 1000))
+        if "metal" not in instance_type.name:
+            labels |= families.get(instance_type.name.partition(".")[0], {})
+        yield replace(
+            instance_type,
+            labels=labels
+            | labels_by_type.get(instance_type.name, {})
+            | instance_type.labels
+            | region,
+        )

@@ -1,0 +1,243 @@
+"""Builds a cluster snapshot from an inventory.
+
+A cluster that unmoor manages is stored as it is; any other is converted and adopted in memory. No
+clock is read, so the same files give the same snapshot.
+"""
+
+from __future__ import annotations
+
+import gc
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+
+from unmoor.app.snapshot import completeness
+from unmoor.app.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
+from unmoor.app.snapshot.instance_types import PriceSource
+from unmoor.app.snapshot.sources import files
+from unmoor.app.snapshot.types import ClusterSnapshot, Inventory, NodeAutoscaler
+from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
+from unmoor.model.config import settings
+from unmoor.model.formatting import join_limited
+from unmoor.model.moment import Moment, to_utc
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy.ownership import check_cluster_name, get_scheme
+from unmoor.runtime.cache.store import Store
+
+AUTOSCALER = "cluster-autoscaler"
+DEFAULT_CLUSTER = "cluster"
+FALLBACK_TIME = datetime(2000, 1, 1, tzinfo=UTC)
+"""The snapshot time for an input without any timestamp."""
+MONOTONIC_S = 1e6
+"""Far from zero, so that startup delays do not apply."""
+
+RARE_GC_THRESHOLDS = (500_000, 2, 1)
+
+
+class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The same as the options of ``unmoor run``. ``keeps_raw`` keeps each object's JSON."""
+
+    prices: str = ""
+    keep_rest: bool = False
+    cloud: str = ""
+    cluster_name: str = ""
+    namespace: str = settings.NAMESPACE
+    settings_name: str = settings.CONFIG_MAP_NAME
+    keeps_raw: bool = False
+
+    def inventory(self, progress: Callable[[str], None] = lambda _: None) -> Inventory:
+        """Return an empty inventory to read into."""
+        key = (self.namespace, self.settings_name)
+        return Inventory(key, keeps_raw=self.keeps_raw, progress=progress)
+
+    def read_prices(self) -> PriceSource:
+        """Read ``prices``. Raises Failure."""
+        return PriceSource(self.prices, keep_rest=self.keep_rest, cloud=self.cloud)
+
+
+@contextmanager
+def without_gc() -> Iterator[None]:
+    """Pause the cycle collector: reading allocates many objects and no garbage."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@contextmanager
+def with_rare_gc() -> Iterator[None]:
+    """Collect cycles rarely: planning builds large indexes and little garbage."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(*RARE_GC_THRESHOLDS)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
+
+
+def from_files(
+    paths: Sequence[str | Path], options: SnapshotOptions = SnapshotOptions()
+) -> ClusterSnapshot:
+    """Read files, directories and archives. Raises Failure when nothing is usable."""
+    prices, inventory = options.read_prices(), options.inventory()
+    with without_gc():
+        files.read_paths(paths, inventory)
+        return assemble(inventory, prices, options.cluster_name)
+
+
+def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> ClusterSnapshot:
+    """Build the snapshot; the inventory is unchanged. ``cluster_name`` is as for ``run``."""
+    found.progress(f"indexing {len(found):,} objects")
+    skipped_before = len(found.skipped)
+    moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
+    completeness.report_inconsistencies(found)
+    controller, store = _detect_autoscaler(found), _build_store(found, cluster_name)
+    is_managed = controller is NodeAutoscaler.UNMOOR
+    has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
+    if not is_managed and not has_pools:
+        for node in store.sorted(kinds.NODES):
+            adoption.overwrite(store, node_groups.with_standard_labels(node))
+    catalog, price_notes = prices.build_catalog(
+        store.sorted(kinds.NODES),
+        is_managed=is_managed,
+        subnets=tuple(node_classes.list_subnets(found)),
+        progress=found.progress,
+    )
+    store.record(
+        QueryKind.INSTANCE_TYPES, store.identity.scheme, Observation(moment, catalog.types)
+    )
+    if is_managed:
+        notes = [check_cluster_name(store)]
+        for pool in store.sorted(kinds.PROVISIONERS) if store.identity.scheme == AWS_SCHEME else ():
+            adoption.overwrite(store, node_classes.annotate_unread(found, pool))
+        if found.objects["NodePool"]:
+            notes.append("unmoor runs this cluster, and leaves the nodes of its NodePools alone")
+    else:
+        notes = [] if controller is NodeAutoscaler.NONE else [controller_note(controller)]
+        notes += _convert(found, store, catalog.types, has_pools=has_pools)
+        for pool in store.sorted(kinds.PROVISIONERS):
+            adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
+        adoption.set_conditions(store, moment)
+    notes += node_classes.describe_unusable_pools(store)
+    if found.ignored:
+        ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
+        notes.append(f"ignored, as plans do not depend on them: {ignored}")
+    skipped = tuple(found.skipped)
+    del found.skipped[skipped_before:]
+    namespace_warning = completeness.single_namespace_warning(found)
+    return ClusterSnapshot(
+        store=store,
+        moment=moment,
+        source=found.source,
+        controller=controller,
+        types=catalog.types,
+        prices=catalog.prices,
+        substitute_price_region=catalog.substitute_region,
+        left_out=skipped,
+        unread=completeness.find_missing_kinds(found),
+        notes=tuple(filter(None, (namespace_warning, *notes, *price_notes))),
+        price_notes=tuple(price_notes),
+        raw=found.raw,
+        unconverted=found if found.objects["NodePool"] and not is_managed else None,
+        is_one_namespace=bool(namespace_warning),
+    )
+
+
+def controller_note(controller: NodeAutoscaler) -> str:
+    """Return the note for a cluster that another autoscaler manages."""
+    return f"this predicts unmoor, not {controller}, which runs this cluster"
+
+
+def consolidation_hint(pool: str) -> str:
+    """Return the note for a NodePool whose consolidation is off."""
+    return (
+        f"NodePool {pool} does not consolidate underutilized nodes; to see what that would "
+        "save, add to plan, explain or sim replay: "
+        f"--set nodepool/{pool}.spec.disruption.consolidateAfter=0s "
+        f"--set nodepool/{pool}.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
+    )
+
+
+def _convert(
+    inventory: Inventory, store: Store, types: Sequence[InstanceType], *, has_pools: bool
+) -> list[str]:
+    if not has_pools:
+        for machine in store.sorted(kinds.MACHINES):
+            store.drop(kinds.MACHINES, machine)
+        return [node_groups.convert(inventory, store)]
+    karpenter_v1.convert(inventory, store, types)
+    static = {
+        pool.uid
+        for pool in inventory.objects["NodePool"].values()
+        if pool.spec.replicas is not None
+    }
+    return [
+        consolidation_hint(pool.name)
+        for pool in store.sorted(kinds.PROVISIONERS)
+        if pool.converted_from
+        and not pool.is_consolidation_enabled
+        and pool.ttl_after_empty_s is None
+        and pool.uid not in static
+    ]
+
+
+def _detect_autoscaler(inventory: Inventory) -> NodeAutoscaler:
+    objects = inventory.objects
+    nodes = objects["Node"].values()
+    if any(machine.managed_by for machine in objects["Machine"].values()):
+        return NodeAutoscaler.UNMOOR
+    is_labelled = any(
+        names.NODE_POOL in node.metadata.labels or node.provisioner_name for node in nodes
+    )
+    if is_labelled or objects["NodePool"] or objects["Provisioner"]:
+        return NodeAutoscaler.KARPENTER
+    signs = (
+        (AUTOSCALER in name for kind in ("Deployment", "Pod") for _, name in objects[kind]),
+        (key.startswith(AUTOSCALER) for node in nodes for key in node.metadata.annotations),
+        (taint.key.endswith("ClusterAutoscaler") for node in nodes for taint in node.spec.taints),
+    )
+    return NodeAutoscaler.CLUSTER_AUTOSCALER if any(map(any, signs)) else NodeAutoscaler.NONE
+
+
+def _most_common(values: Iterable[str]) -> str:
+    counts = Counter(filter(None, values))
+    return max(sorted(counts), key=counts.__getitem__, default="")
+
+
+def _build_store(inventory: Inventory, cluster_name: str) -> Store:
+    objects, (namespace, name) = inventory.objects, inventory.settings_key
+    parsed = settings.DEFAULTS
+    if (config := objects["ConfigMap"].get(inventory.settings_key)) is not None:
+        parsed, errors = settings.read(config.data, name=name)
+        for error in errors:
+            inventory.report(config, str(error).removeprefix(f"{error.object}: "))
+    machines = list(objects["Machine"].values())
+    owner = _most_common(machine.managed_by for machine in machines)
+    cluster = cluster_name or parsed.aws.cluster_name or owner or DEFAULT_CLUSTER
+    managed = [machine for machine in machines if machine.managed_by == cluster]
+    claims = managed or [*machines, *objects["NodeClaim"].values()]
+    scheme = (
+        _most_common(get_scheme(machine.status.provider_id) for machine in claims)
+        or _most_common(get_scheme(node.provider_id) for node in objects["Node"].values())
+        or SIMULATED_SCHEME
+    )
+    store = Store(
+        parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name)
+    )
+    for kind, resource in kinds.KINDS.items():
+        for obj in inventory.sorted(resource) if kind in objects else ():
+            store.put(resource, obj)
+    for broken in inventory.broken:
+        if broken.ref.kind in kinds.KINDS:
+            store.mark_undecodable(kinds.KINDS[broken.ref.kind], broken)
+    return store

@@ -1,0 +1,93 @@
+"""Applies ``--set`` to a snapshot. An edited NodePool is converted again."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable
+from copy import copy
+
+from msgspec.structs import replace
+
+from unmoor.analysis.plan import what_if
+from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.v1_terms import translate_report
+from unmoor.app.snapshot.conversion import adoption, node_classes
+from unmoor.app.snapshot.conversion.karpenter_v1 import convert_node_pool
+from unmoor.app.snapshot.loader import consolidation_hint
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.lifecycle.machine import disruption_conditions
+from unmoor.model import kinds
+from unmoor.model.core.meta import with_meta
+from unmoor.model.karpenter import provisioner
+from unmoor.model.karpenter_v1 import NODE_POOLS, NodePool
+
+_V1ALPHA5_ONLY = {*provisioner.ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
+_NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
+
+
+def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterable[str]) -> None:
+    """Apply the edits, those to the v1 fields of ``nodepool/NAME`` first.
+
+    Raises WhatIfError, also for a value that a plan could not honor.
+    """
+    originals = snapshot.unconverted.sorted(NODE_POOLS) if snapshot.unconverted else []
+    pools, others = {pool.name: pool for pool in originals}, []
+    for edit in edits:
+        match = what_if.EDIT_PATTERN.fullmatch(edit)
+        if match and edit.lower().startswith("nodepool/") and not _NOT_V1.match(match["path"]):
+            pool_arg = match["object"].partition("/")[2].removesuffix(".nodepool")
+            name = what_if.require_choice("nodepool", pool_arg, pools)
+            pools[name] = what_if.with_field(
+                pools[name], match["path"], match["value"], f"nodepool/{name}"
+            )
+        else:
+            others.append(edit)
+    for old in (pool for pool in originals if pool != pools[pool.name]):
+        _, old_problems = _convert_pool(snapshot, old)
+        converted, problems = _convert_pool(snapshot, pools[old.name])
+        if new_problems := [problem for problem in problems if problem not in old_problems]:
+            raise what_if.WhatIfError(translate_report(projection, new_problems[0]))
+        projection.put(converted)
+        projection.backfill_hashes()
+        projection.update_conditions(disruption_conditions.CHECKS)
+    what_if.set_fields(projection, others)
+
+
+def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSnapshot:
+    """Apply the edits to the snapshot's store, including the drift that they cause.
+
+    Return the snapshot with a note about the edits. Raises WhatIfError.
+    """
+    before = Projection(snapshot.store, snapshot.moment)
+    after = Projection(before, snapshot.moment)
+    set_fields(after, snapshot, edits)
+    for kind in kinds.KINDS.values():
+        for key, obj in after.all(kind).items():
+            if obj != before.all(kind).get(key):
+                # A projection marks the nodes of a running command as deleted.
+                deleted_at = snapshot.store.all(kind).get(key, obj).metadata.deletion_timestamp
+                adoption.overwrite(snapshot.store, with_meta(obj, deletion_timestamp=deleted_at))
+    snapshot.store.configure(after.settings)
+    return replace(
+        snapshot, notes=(f"what if {'; '.join(edits)}", *remaining_notes(snapshot, after))
+    )
+
+
+def remaining_notes(snapshot: ClusterSnapshot, projection: Projection) -> list[str]:
+    """Return the snapshot's notes, without the hints that the edits have made obsolete."""
+    pools = projection.sorted(kinds.PROVISIONERS)
+    obsolete = {consolidation_hint(pool.name) for pool in pools if pool.is_consolidation_enabled}
+    return [note for note in snapshot.notes if note not in obsolete]
+
+
+def _convert_pool(
+    snapshot: ClusterSnapshot, pool: NodePool
+) -> tuple[provisioner.Provisioner, list[str]]:
+    """Return the Provisioner, and its validation and conversion problems."""
+    assert snapshot.unconverted is not None
+    inventory = copy(snapshot.unconverted)
+    inventory.skipped = []
+    converted = convert_node_pool(inventory, pool, snapshot.types)
+    converted = node_classes.annotate(inventory, snapshot.store, converted, snapshot.types)
+    reported = (f"{skipped.object}: {skipped.problem}" for skipped in inventory.skipped)
+    return converted, [*reported, *map(str, provisioner.validate(converted))]

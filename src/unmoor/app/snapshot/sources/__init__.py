@@ -1,0 +1,1 @@
+"""Reads objects from files, a live cluster or a cloud provider."""

@@ -1,0 +1,231 @@
+"""Extracts objects from JSON or YAML text: lists, single objects or concatenations.
+
+A JSON list is split into raw items, and each is decoded straight into its struct. Every complete
+item of a truncated or corrupt list is used. Bad input is reported, never raised.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Annotated
+
+import msgspec
+
+from unmoor.app.snapshot.types import (
+    DECODE_ERRORS,
+    InputLocation,
+    Inventory,
+    SkippedInput,
+    TypeMeta,
+    resolve_resource,
+)
+from unmoor.runtime.ports import Undecodable
+
+MAX_YAML_BYTES = 100_000_000
+MAX_SYNTAX_ERRORS = 20
+"""The rest of a file is skipped after this many."""
+
+_SPACE = re.compile(rb"(?:\s|\xef\xbb\xbf)*")
+_BETWEEN_ITEMS = re.compile(rb"[\s,]*")
+_KUBECTL_NOISE = re.compile(rb"(?:\s*(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*)*\s*")
+_JSON = re.compile(rb'\{\s*["}]|\[')
+_ITEMS = re.compile(rb'\[|\{[^\[]{0,2000}?"items"\s*:\s*\[|\{[^\n]*"items":\[\n')
+_LIST_KIND = re.compile(rb'"kind"\s*:\s*"(\w*)List"')
+_LIST_END = re.compile(rb"\][^\[\]]{0,2000}\Z|\][^\[\]]{0,2000}?\n\}")
+_BYTE = re.compile(r" \(byte (\d+)\)")
+_LOGS_START, _LOGS_END = b"==== START logs for ", b"==== END logs for "
+
+
+class DumpHeader(msgspec.Struct, frozen=True, rename="camel"):
+    """The ``unmoor`` header of a dump; its fields mirror those of an Inventory."""
+
+    taken_at: Annotated[datetime, msgspec.Meta(tz=True)]
+    listed: tuple[str, ...] = ()
+    list_errors: dict[str, str] = msgspec.field(default={}, name="refused")
+    skipped: tuple[SkippedInput, ...] = msgspec.field(default=(), name="leftOut")
+    broken: tuple[Undecodable, ...] = ()
+    settings: tuple[str, str] | None = None
+
+
+class _ListMeta(msgspec.Struct, frozen=True):
+    next: str | None = msgspec.field(default=None, name="continue")
+
+
+class _Document(TypeMeta, frozen=True):
+    items: list[msgspec.Raw] | msgspec.UnsetType | None = msgspec.UNSET
+    metadata: _ListMeta | None = None
+    unmoor: DumpHeader | None = None
+
+
+_DOCUMENT = msgspec.json.Decoder(_Document | list[msgspec.Raw])
+_VALUE = msgspec.json.Decoder(msgspec.Raw)
+
+
+def read_documents(data: bytes, file: str, inventory: Inventory) -> None:
+    """Add the objects of a UTF-8 text, and report what cannot be used."""
+    try:
+        document = _DOCUMENT.decode(data)
+    except DECODE_ERRORS:
+        data = _strip_logs(data)
+    else:
+        _add_document(
+            document, memoryview(data), InputLocation(file), inventory
+        )  # the usual case, in one pass
+        return
+    offset = _skip(_KUBECTL_NOISE, data, 0)
+    if offset == len(data):
+        inventory.report_unusable(
+            InputLocation(file), "it is empty: check the command that wrote it"
+        )
+    elif _JSON.match(data, offset):
+        _read_json(data, offset, file, inventory)
+    elif len(data) > MAX_YAML_BYTES:
+        remedy = "use `kubectl get -o json` or `unmoor dump`"
+        inventory.report_unusable(
+            InputLocation(file), f"not JSON, and YAML is read up to 100 MB only: {remedy}"
+        )
+    else:
+        from unmoor.app.snapshot.sources import yaml_stream  # noqa: PLC0415 - slow to import
+
+        for location, text in yaml_stream.yaml_to_json(data, file, inventory):
+            _read_document(memoryview(text), location, inventory)
+
+
+def _strip_logs(data: bytes) -> bytes:
+    """Remove the container logs of ``kubectl cluster-info dump``, keeping line numbers."""
+    parts, offset = [], 0
+    while (start := data.find(b"\n" + _LOGS_START, offset)) >= 0:
+        parts.append(data[offset:start])
+        end = data.find(_LOGS_END, start)
+        offset = data.find(b"\n", end) if end >= 0 else -1
+        if offset < 0:
+            return b"".join(parts) if end >= 0 else b"".join([*parts, b"\n{"])  # still truncated
+        parts.append(b"\n" * data.count(b"\n", start, offset))
+    return b"".join([*parts, data[offset:]]) if parts else data
+
+
+def _skip(pattern: re.Pattern[bytes], data: bytes, offset: int) -> int:
+    match = pattern.match(data, offset)
+    return match.end() if match else offset
+
+
+def _read_json(data: bytes, offset: int, file: str, inventory: Inventory) -> None:
+    view, number, errors = memoryview(data), 0, 0
+    while offset < len(data) and errors < MAX_SYNTAX_ERRORS:
+        number += 1
+        location = InputLocation(file, f"document {number}" if number > 1 else "")
+        end, problem = _value_end(view, offset)
+        if problem:
+            inventory.report_unusable(InputLocation(file, _format_position(data, end)), problem)
+            errors += 1
+            end = data.find(b"\n{", _salvage(data, offset, location, inventory))
+            if end < 0:
+                return
+        else:
+            _read_document(view[offset:end], location, inventory)
+        offset = _skip(_KUBECTL_NOISE, data, _skip(_SPACE, data, end))
+
+
+def _value_end(view: memoryview, offset: int) -> tuple[int, str]:
+    """Return the end of the JSON value at ``offset``, or the error's offset and message."""
+    try:
+        _VALUE.decode(view[offset:])
+    except RecursionError:
+        return offset, "the JSON is nested too deeply"
+    except msgspec.DecodeError as error:
+        # The decoder gives the offset in its message only.
+        match = _BYTE.search(str(error))
+        if match is None:
+            return len(view), "the JSON is truncated: dump or copy it again"
+        if "trailing characters" in str(error):
+            return offset + int(match[1]) - 1, ""
+        return offset + int(match[1]), f"{_BYTE.sub('', str(error))}: correct it, or dump again"
+    return len(view), ""
+
+
+def _format_position(data: bytes, offset: int) -> str:
+    line, column = data.count(b"\n", 0, offset) + 1, offset - data.rfind(b"\n", 0, offset)
+    return f"line {line}, column {column}"
+
+
+def _salvage(data: bytes, offset: int, location: InputLocation, inventory: Inventory) -> int:
+    """Add the complete items of a corrupt list; return the offset reached."""
+    prefix = _ITEMS.match(data, offset)
+    if prefix is None:
+        return offset
+    kind = _LIST_KIND.search(prefix[0])
+    default = TypeMeta(kind=kind[1].decode() if kind else "")
+    for index, (start, end) in enumerate(_item_spans(data, prefix.end())):
+        if end > start:
+            inventory.add(msgspec.Raw(data[start:end]), _item_location(location, index), default)
+        offset = end
+    return offset
+
+
+def _item_spans(data: bytes, offset: int) -> Iterator[tuple[int, int]]:
+    """Yield item spans. A corrupt item has an empty span; the next is found by indentation."""
+    view, errors = memoryview(data), 0
+    indent = data[offset : _skip(_SPACE, data, offset)].rpartition(b"\n")[2]
+    while offset >= 0 and errors < MAX_SYNTAX_ERRORS:
+        offset = _skip(_BETWEEN_ITEMS, data, offset)
+        if offset == len(data) or _LIST_END.match(data, offset):
+            return
+        end, problem = _value_end(view, offset)
+        if problem or not data.startswith(b"{", offset):
+            yield offset, offset
+            offset, errors = data.find(b"\n" + indent + b"{", offset), errors + 1
+        else:
+            yield offset, end
+            offset = end
+
+
+def _item_location(location: InputLocation, index: int) -> InputLocation:
+    return InputLocation(location.file, f"{location.position} items[{index}]".lstrip())
+
+
+def _read_document(text: memoryview, location: InputLocation, inventory: Inventory) -> None:
+    try:
+        decoded = _DOCUMENT.decode(text)
+    except DECODE_ERRORS as error:
+        inventory.report_unusable(location, f"not a Kubernetes object or list: {error}")
+    else:
+        _add_document(decoded, text, location, inventory)
+
+
+def _add_document(
+    decoded: _Document | list[msgspec.Raw],
+    text: memoryview,
+    location: InputLocation,
+    inventory: Inventory,
+) -> None:
+    document = _Document(items=decoded) if isinstance(decoded, list) else decoded
+    if document.items is msgspec.UNSET:
+        if document.kind:
+            inventory.add(msgspec.Raw(bytes(text)), location)
+        else:
+            problem = "not a Kubernetes object or list: it has neither kind nor items"
+            inventory.report_unusable(location, problem, is_safe=document.metadata is None)
+        return
+    if document.api_version and not document.kind:
+        # Truncated YAML is often valid, but kubectl writes the kind after the items.
+        inventory.report_unusable(
+            location, "the list has no kind, so it is probably truncated: dump or copy it again"
+        )
+    default = TypeMeta(document.api_version, document.kind.removesuffix("List"))
+    if resolve_resource(default) is not None:
+        inventory.listed.add(default.kind)
+    if document.metadata is not None and document.metadata.next:
+        inventory.report_unusable(
+            location, "one page of a longer list (metadata.continue): use `kubectl get`"
+        )
+    if (header := document.unmoor) is not None:
+        inventory.taken_at = max(header.taken_at, inventory.taken_at or header.taken_at)
+        inventory.listed.update(header.listed)
+        inventory.list_errors |= header.list_errors
+        inventory.skipped += header.skipped
+        inventory.broken += header.broken
+        inventory.settings_key = header.settings or inventory.settings_key
+    for index, item in enumerate(document.items or ()):
+        inventory.add(item, _item_location(location, index), default)

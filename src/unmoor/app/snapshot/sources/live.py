@@ -1,0 +1,107 @@
+"""Reads a cluster from its API server, with list requests only.
+
+It never requests Secrets, or any ConfigMap other than the settings.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.app.errors import Failure
+from unmoor.app.snapshot.types import INPUT_KINDS, InputLocation, Inventory, TypeMeta
+from unmoor.model import karpenter_v1, names
+from unmoor.model.kinds import Resource
+from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
+
+PAGE_SIZE = 500
+MAX_RETRIES = 3
+"""Per page for throttling, server errors and timeouts; per list for an expired token."""
+MAX_RETRY_DELAY_S = 10.0
+RBAC_MANIFEST = "deploy/rbac-reader.yaml"
+_TRANSIENT_CODES = {410, 429, 500, 502, 503, 504}
+
+
+async def read_cluster(
+    api: Api, clock: Clock, inventory: Inventory, page_size: int = PAGE_SIZE
+) -> None:
+    """List every kind, recording failures in ``inventory.list_errors``.
+
+    Raises Failure if the credentials are rejected or nodes cannot be listed. Connection errors
+    propagate.
+    """
+    for kind, resource in INPUT_KINDS.items():
+        try:
+            version, items = await _list_any_version(api, clock, resource, inventory, page_size)
+        except ApiError as error:
+            is_forbidden = error.code == HTTPStatus.FORBIDDEN
+            reason = f"forbidden; grant {RBAC_MANIFEST}" if is_forbidden else f"HTTP {error.code}"
+            if error.code == HTTPStatus.UNAUTHORIZED:
+                reason = "the credentials are rejected; check the user in the kubeconfig"
+            if error.code == HTTPStatus.UNAUTHORIZED or kind == "Node":
+                raise Failure(
+                    f"cannot list {resource.plural} ({error.message}): {reason}"
+                ) from None
+            inventory.list_errors[kind] = reason
+            continue
+        inventory.listed.add(kind)
+        for index, item in enumerate(items):
+            location = InputLocation(inventory.source, f"{resource.plural}[{index}]")
+            inventory.add(item, location, TypeMeta(version, kind))
+    inventory.taken_at = clock.now().wall
+
+
+async def _list_any_version(
+    api: Api, clock: Clock, resource: Resource[Any], inventory: Inventory, limit: int
+) -> tuple[str, list[msgspec.Raw]]:
+    """A custom kind that is not installed has no objects."""
+    for version in (
+        karpenter_v1.VERSIONS if resource in karpenter_v1.RESOURCES else (resource.version,)
+    ):
+        served = replace(resource, version=version)
+        try:
+            return served.api_version, await _list_all(api, clock, served, inventory, limit)
+        except ApiError as error:
+            if error.code != HTTPStatus.NOT_FOUND or resource.is_built_in:
+                raise
+    return resource.api_version, []
+
+
+async def _list_all(
+    api: Api, clock: Clock, resource: Resource[Any], inventory: Inventory, limit: int
+) -> list[msgspec.Raw]:
+    namespace, name = inventory.settings_key
+    query = {
+        "ConfigMap": Query(namespace=namespace, fields=f"metadata.name={name}"),
+        "Lease": Query(namespace=names.NODE_LEASES),
+    }.get(resource.kind, Query())
+    undecoded = replace(resource, type=msgspec.Raw)
+    items: list[msgspec.Raw] = []
+    continue_token, failures, restarts = "", 0, 0
+    while True:
+        inventory.progress(f"listing {resource.plural}: {len(items):,}")
+        try:
+            page = await api.list(undecoded, query, limit=limit, continue_token=continue_token)
+        except Unreachable:
+            failures += 1
+            if failures > MAX_RETRIES or not (
+                inventory.listed or items
+            ):  # never reached: fail fast
+                raise
+            await clock.sleep(1.0)
+            continue
+        except ApiError as error:
+            failures += 1
+            if error.code == HTTPStatus.GONE:
+                items, continue_token, restarts = [], "", restarts + 1
+            if error.code not in _TRANSIENT_CODES or max(failures, restarts) > MAX_RETRIES:
+                raise
+            await clock.sleep(min(error.retry_after_s or 1.0, MAX_RETRY_DELAY_S))
+            continue
+        items += page.items
+        failures = 0
+        if not (continue_token := page.next):
+            return items

@@ -1,0 +1,342 @@
+"""The inventory of unconverted input objects, and the cluster snapshot built from it.
+
+A bad object is reported, never raised as an error.
+"""
+
+from __future__ import annotations
+
+import re
+import uuid
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime
+from enum import StrEnum
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from unmoor.kube.codec import Codec
+from unmoor.model import karpenter_v1, kinds, names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config import settings
+from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
+from unmoor.model.kinds import Resource
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.validation import truncate_text
+from unmoor.runtime.cache.store import Store, resource_version
+from unmoor.runtime.ports import Undecodable
+
+MAX_SKIPPED_SHOWN = 10
+
+
+class NodeAutoscaler(StrEnum):
+    """The controller that manages the cluster's nodes."""
+
+    UNMOOR = "unmoor"
+    KARPENTER = "karpenter"
+    CLUSTER_AUTOSCALER = "cluster-autoscaler"
+    NONE = "none"
+
+
+class SkippedInput(msgspec.Struct, frozen=True, rename="camel"):
+    """A part of the input that was not used.
+
+    ``position`` is like ``items[3]`` or ``line 7, column 2``, and ``object`` like
+    ``pod/shop/cart-0``; either may be "". ``is_safe`` means that skipping it makes no node look
+    easier to remove.
+    """
+
+    file: str
+    position: str
+    object: str
+    problem: str
+    is_safe: bool = True
+
+    def __str__(self) -> str:
+        """``file: position: object: problem``, without control characters."""
+        text = ": ".join(filter(None, (self.file, self.position, self.object, self.problem)))
+        return "".join(char if char.isprintable() else "?" for char in text)
+
+
+class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
+    """A kind that was not read, ``why``, and what it ``hides``. See SkippedInput.is_safe."""
+
+    kind: str
+    why: str
+    hides: str
+    is_safe: bool
+
+    def __str__(self) -> str:
+        """Describe the missing kind in one sentence."""
+        return f"no {self.kind} was read ({self.why}), which hides {self.hides}"
+
+
+class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """A cluster at one point in time, ready for the disruption methods.
+
+    ``source``: the files or the server.
+    ``types``: the instance types, as recorded in the store.
+    ``prices``: the name of the price book, or "unknown".
+    ``notes``: the assumptions made; ``price_notes`` are those about prices.
+    ``substitute_price_region``: the region of the prices, if the cluster is in another.
+    ``raw``: the JSON of each object by kind and key, if requested.
+    ``is_one_namespace``: the pods appear to have been listed without ``-A``.
+    ``unconverted``: the inventory, if NodePools were converted from it.
+    """
+
+    store: Store
+    moment: Moment
+    source: str = ""
+    controller: NodeAutoscaler = NodeAutoscaler.UNMOOR
+    types: tuple[InstanceType, ...] = ()
+    prices: str = "unknown"
+    substitute_price_region: str = ""
+    left_out: tuple[SkippedInput, ...] = ()
+    unread: tuple[MissingKind, ...] = ()
+    notes: tuple[str, ...] = ()
+    price_notes: tuple[str, ...] = ()
+    raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
+    is_one_namespace: bool = False
+    unconverted: Inventory | None = None
+
+    @property
+    def is_safe(self) -> bool:
+        """Whether the savings are reliable: nothing that could block a command is missing."""
+        if self.is_one_namespace:
+            return False
+        return all(gap.is_safe for gap in self.unread) and all(gap.is_safe for gap in self.left_out)
+
+    def warnings(self) -> list[str]:
+        """Return the lines to print with any result, worst first."""
+        lines = [] if self.is_safe else ["the input is incomplete: no saving can be called safe"]
+        lines += map(str, self.unread)
+        worst_first = sorted(self.left_out, key=lambda gap: gap.is_safe)
+        lines += [f"left out: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
+        if omitted := worst_first[MAX_SKIPPED_SHOWN:]:
+            lines.append(f"left out: {len(omitted):,} more; -o json lists them")
+        return [*lines, *self.notes]
+
+    def summary(self) -> JSON:
+        """Return everything but the objects, for ``-o json``."""
+        return {
+            "source": self.source,
+            "at": rfc3339(self.moment.wall),
+            "controller": str(self.controller),
+            "prices": self.prices,
+            "isSafe": self.is_safe,
+            "leftOut": msgspec.to_builtins(list(self.left_out)),
+            "unread": msgspec.to_builtins(list(self.unread)),
+            "notes": list(self.notes),
+        }
+
+
+T = TypeVar("T", bound=Object)
+
+INPUT_KINDS: dict[str, Resource[Any]] = {
+    resource.kind: resource
+    for resource in (*kinds.KINDS.values(), *karpenter_v1.RESOURCES)
+    if resource not in (kinds.EVENTS, kinds.REVISIONS)
+}
+"""The kinds that are read, by name."""
+DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+AUTOSCALER_STATUS = "cluster-autoscaler-status"
+PROGRESS_OBJECTS = 2_000
+PLAUSIBLE_YEARS = range(2000, 2200)
+"""A time outside these is a placeholder, and does not date a dump."""
+_KIND_BY_TYPE = {resource.type: kind for kind, resource in INPUT_KINDS.items()}
+_NON_OBJECT_KINDS = {"Status", "Table", "List", *(f"{kind}List" for kind in INPUT_KINDS)}
+"""An API error or a nested list: the objects that it stands for are missing."""
+_STATUS_TIME_FIELDS = ("start_time", "last_pod_event_time", "finished_at")
+
+
+class InputLocation(NamedTuple):
+    """A position in an input file."""
+
+    file: str
+    position: str = ""
+
+
+class TypeMeta(msgspec.Struct, frozen=True, rename="camel"):
+    """metav1.TypeMeta."""
+
+    api_version: str = ""
+    kind: str = ""
+
+
+_TYPE_META = msgspec.json.Decoder(TypeMeta)
+_KUBECTL_PREFIX = re.compile(rb'\{\s*"apiVersion": ?"[\w./]*",\s*"kind": ?"\w+"')
+"""The start of an object in kubectl output; matching it avoids parsing the rest."""
+
+
+def resolve_resource(type_meta: TypeMeta) -> Resource[Any] | None:
+    """Return the resource in any version; None for an unknown kind or another API group."""
+    resource = INPUT_KINDS.get(type_meta.kind)
+    if resource is None or not type_meta.api_version:
+        return resource
+    group = type_meta.api_version.rpartition("/")[0]
+    return resource if resource.group == ("apps" if group == "extensions" else group) else None
+
+
+def make_uid(kind: str, *key: str) -> str:
+    """Return a stable uid for an object that has none."""
+    return str(uuid.uuid5(uuid.NAMESPACE_OID, "/".join((kind, *key))))
+
+
+class Inventory:
+    """Collects input objects. Of duplicates, the higher resourceVersion wins."""
+
+    def __init__(
+        self,
+        settings_key: Key = (settings.NAMESPACE, settings.CONFIG_MAP_NAME),
+        *,
+        keeps_raw: bool = False,
+        progress: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        """``settings_key`` is the only ConfigMap to keep. ``progress`` receives status lines."""
+        self.settings_key = settings_key
+        self.progress = progress
+        self.source = ""
+        self.objects: dict[str, dict[Key, Any]] = {kind: {} for kind in INPUT_KINDS}
+        self.raw: dict[tuple[str, Key], msgspec.Raw] = {}
+        self.broken: list[Undecodable] = []
+        self.skipped: list[SkippedInput] = []
+        self.ignored: Counter[str] = Counter()
+        """The number of objects of each kind that planning does not use."""
+        self.listed: set[str] = set()
+        """Kinds that were explicitly listed, so that having none means that none exist."""
+        self.list_errors: dict[str, str] = {}
+        """Kinds that the API server failed to list, with the reason."""
+        self.autoscaler_status = ""
+        """The text of cluster-autoscaler's status ConfigMap."""
+        self.taken_at: datetime | None = None
+        self.newest: datetime | None = None
+        self._keeps_raw = keeps_raw
+        self._locations: dict[tuple[str, Key], InputLocation] = {}
+        self._codecs: dict[str, Codec[Any]] = {}
+
+    def __len__(self) -> int:
+        """The number of usable objects."""
+        return len(self._locations)
+
+    def sorted(self, resource: Resource[T]) -> list[T]:
+        """Return all objects of a kind, sorted by (namespace, name)."""
+        return [obj for _, obj in sorted(self.objects[resource.kind].items())]
+
+    def report_unusable(
+        self, location: InputLocation, problem: str, *, is_safe: bool = False
+    ) -> None:
+        """Report a part of the input that contains no recognizable object."""
+        self.skipped.append(SkippedInput(*location, "", problem, is_safe))
+
+    def report(self, obj: Object, problem: str, *, is_safe: bool = True) -> None:
+        """Report a problem with an object that was read."""
+        kind = _KIND_BY_TYPE[type(obj)]
+        location = self._locations.get((kind, obj.key), InputLocation(self.source))
+        name = truncate_text(str(Ref(kind, obj.name, obj.namespace)))
+        self.skipped.append(SkippedInput(*location, name, problem, is_safe))
+
+    def add(
+        self, raw: msgspec.Raw, location: InputLocation, default: TypeMeta = TypeMeta()
+    ) -> None:
+        """Add the JSON of one object. ``default`` is the item type of the enclosing list."""
+        text = bytes(raw)
+        if not text.isascii():
+            # Only free text can be in a legacy encoding: names and labels are ASCII.
+            text = text.decode(errors="replace").encode()
+            raw = msgspec.Raw(text)
+        try:
+            head = _KUBECTL_PREFIX.match(text)
+            type_meta = _TYPE_META.decode(head[0] + b"}" if head else text)
+        except DECODE_ERRORS as error:
+            self.report_unusable(location, f"not a Kubernetes object: {error}")
+            return
+        type_meta = type_meta if type_meta.kind else default
+        if not type_meta.kind:
+            self.report_unusable(location, "not a Kubernetes object: it has no kind")
+        elif type_meta.kind in _NON_OBJECT_KINDS:
+            remedy = "pass the output of `kubectl get -o json` as it is"
+            self.report_unusable(location, f"a {type_meta.kind} in place of objects: {remedy}")
+        elif (resource := resolve_resource(type_meta)) is None:
+            group = type_meta.api_version.rpartition("/")[0]
+            self.ignored[
+                truncate_text(f"{type_meta.kind}.{group}" if group else type_meta.kind)
+            ] += 1
+        elif (obj := self._decode(resource, text, location)) is not None:
+            self._store(resource.kind, obj, raw, location)
+
+    def _decode(
+        self, resource: Resource[Any], text: bytes, location: InputLocation
+    ) -> Object | None:
+        kind = resource.kind
+        if kind not in self._codecs:
+            self._codecs[kind] = Codec(resource)
+        obj: Object | Undecodable = self._codecs[kind].decode_item(text)
+        key = obj.ref.key if isinstance(obj, Undecodable) else obj.key
+        if kind == "ConfigMap" and key != self.settings_key:
+            if key[1] == AUTOSCALER_STATUS and isinstance(obj, kinds.CONFIG_MAPS.type):
+                self.autoscaler_status = obj.data.get("status", "")
+            return None
+        if kind == "Lease" and key[0] != names.NODE_LEASES:
+            return None
+        if not isinstance(obj, Undecodable):
+            obj = self._validate(resource, obj)
+        if not isinstance(obj, Undecodable):
+            return obj
+        self.broken.append(obj)
+        # An undecodable pod blocks the removal of its node, provided that it names one.
+        is_safe = kind == "Pod" and bool(obj.node)
+        self.skipped.append(
+            SkippedInput(*location, truncate_text(str(obj.ref)), obj.problem, is_safe)
+        )
+        return None
+
+    def _validate(self, resource: Resource[Any], obj: Object) -> Object | Undecodable:
+        """Enforce what an API server guarantees but a file does not."""
+        meta, times = obj.metadata, [timestamp for timestamp in _past_times(obj) if timestamp]
+        problem = "" if meta.name else "it has no metadata.name"
+        for timestamp in (*times, meta.deletion_timestamp):
+            if timestamp is not None and timestamp.tzinfo is None:
+                problem = f"the time {timestamp.isoformat()} has no zone: end it with Z"
+        if problem:
+            node = getattr(getattr(obj, "spec", None), "node_name", "")
+            ref = resource.ref(meta.name, meta.namespace, meta.uid)
+            return Undecodable(ref, meta.resource_version, problem, node=node)
+        if times and (newest := max(times)).year in PLAUSIBLE_YEARS:
+            self.newest = max(self.newest or newest, newest)
+        namespace = (meta.namespace or "default") if resource.is_namespaced else ""
+        if meta.uid and namespace == meta.namespace:
+            return obj
+        uid = meta.uid or make_uid(resource.kind, namespace, meta.name)
+        return with_meta(obj, namespace=namespace, uid=uid)
+
+    def _store(self, kind: str, obj: Object, raw: msgspec.Raw, location: InputLocation) -> None:
+        key = obj.key
+        if (old := self.objects[kind].get(key)) is not None:
+            used, unused = location, self._locations[kind, key]
+            if is_older := resource_version(obj) < resource_version(old):
+                used, unused = unused, used
+            problem = f"a duplicate; the one in {' '.join(used).strip()} is used"
+            self.skipped.append(
+                SkippedInput(*unused, str(Ref(kind, obj.name, obj.namespace)), problem)
+            )
+            if is_older:
+                return
+        self.objects[kind][key] = obj
+        self._locations[kind, key] = location
+        if self._keeps_raw:
+            self.raw[kind, key] = raw
+        if len(self) % PROGRESS_OBJECTS == 0:
+            self.progress(f"reading {location.file}: {len(self):,} objects")
+
+
+def _past_times(obj: Object) -> Iterator[datetime | None]:
+    """Yield the object's past timestamps; a deletionTimestamp may be in the future."""
+    yield obj.metadata.creation_timestamp
+    status = getattr(obj, "status", None)
+    if status is None:
+        yield getattr(getattr(obj, "spec", None), "renew_time", None)
+        return
+    for name in _STATUS_TIME_FIELDS:
+        yield getattr(status, name, None)
+    for condition in getattr(status, "conditions", ()):
+        yield getattr(condition, "last_transition_time", None)

@@ -1,0 +1,157 @@
+"""Selects the offering to launch: the cheapest available one that satisfies the request.
+
+The choice is deterministic: ties are broken by type, zone and capacity type. An offering with an
+unknown price is chosen only if no priced one matches.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from fnmatch import fnmatchcase
+
+import msgspec
+
+from unmoor.engine.scheduling.instance_selection import OfferingChoice
+from unmoor.engine.scheduling.nodes import OFFERING_KEYS, offering_filter, offering_values
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offering, OfferingName
+from unmoor.model.requirement import IN, Requirement, Requirements
+
+UNAVAILABLE_FIELDS = 3
+"""A pattern is written ``type zone capacity-type``."""
+
+
+class UnavailablePattern(msgspec.Struct, frozen=True):
+    """Offerings without capacity. Each part may contain ``*``, as in ``m5.* us-east-1a spot``."""
+
+    instance_type: str = "*"
+    zone: str = "*"
+    capacity_type: str = "*"
+
+    def matches(self, instance_type: str, offering: Offering) -> bool:
+        """Check whether the pattern matches this offering."""
+        return (
+            fnmatchcase(instance_type, self.instance_type)
+            and fnmatchcase(offering.zone, self.zone)
+            and fnmatchcase(offering.capacity_type, self.capacity_type)
+        )
+
+
+def parse_unavailable(text: str) -> tuple[UnavailablePattern, ...]:
+    """Parse one pattern per line; ``#`` starts a comment. Missing fields mean ``*``."""
+    patterns = []
+    for line in text.splitlines():
+        fields = line.partition("#")[0].split()[:UNAVAILABLE_FIELDS]
+        if fields:
+            patterns.append(UnavailablePattern(*fields))
+    return tuple(patterns)
+
+
+class NoMatchingOffering(msgspec.Struct, frozen=True):
+    """No offering satisfies the request, regardless of availability."""
+
+    message: str
+
+
+class NoAvailableOffering(msgspec.Struct, frozen=True):
+    """Offerings satisfy the request, but none has capacity."""
+
+    matching: tuple[OfferingChoice, ...]
+
+    @property
+    def offerings(self) -> tuple[OfferingName, ...]:
+        """The names of the matching offerings."""
+        return tuple(choice.name for choice in self.matching)
+
+    @property
+    def message(self) -> str:
+        """The error message, listing the first offerings."""
+        parts = sorted(map(str, self.offerings))
+        return f"no capacity for {', '.join(parts[:3])}" + (
+            f" and {len(parts) - 3} more" if len(parts) > 3 else ""  # noqa: PLR2004
+        )
+
+
+def choose_offering(
+    types: Iterable[InstanceType],
+    request: LaunchRequest,
+    unavailable: Iterable[UnavailablePattern] = (),
+) -> OfferingChoice | NoMatchingOffering | NoAvailableOffering:
+    """Return the cheapest offering that satisfies ``request``, or the reason there is none.
+
+    Bare metal, GPU and accelerator types rank after all others, and offerings that the request
+    avoids rank last. Raises RequirementError for an invalid requirement.
+    """
+    patterns = tuple(unavailable)
+    avoided = frozenset(request.avoid)
+    ranked = sorted(
+        find_matching_offerings(types, request),
+        key=lambda choice: (choice.name in avoided, choice.launch_order),
+    )
+    if not ranked:
+        requests = resources.render(request.requests)
+        return NoMatchingOffering(
+            f"no instance type suits {_parse_requirements(request)} with {requests}"
+        )
+    for choice in ranked:
+        is_unavailable = any(
+            pattern.matches(choice.type.name, choice.offering) for pattern in patterns
+        )
+        if choice.offering.is_available and not is_unavailable:
+            return choice
+    return NoAvailableOffering(tuple(ranked))
+
+
+def build_labels(
+    instance_type: InstanceType, *, zone: str, capacity_type: str, extra: dict[str, str]
+) -> dict[str, str]:
+    """Return a machine's labels; those of the type and offering override ``extra``."""
+    offerings = instance_type.offerings
+    zone_id = next((offering.zone_id for offering in offerings if offering.zone == zone), "")
+    return {
+        **extra,
+        **instance_type.labels,
+        **({names.ZONE_ID: zone_id} if zone_id else {}),
+        names.ZONE: zone,
+        names.CAPACITY_TYPE: capacity_type,
+    }
+
+
+def filter_requested_types(
+    types: Iterable[InstanceType], request: LaunchRequest
+) -> tuple[InstanceType, ...]:
+    """Return the types that the request lists by name, or all of them if it lists none."""
+    key = (names.INSTANCE_TYPE, IN)
+    lists = [set(term[2]) for term in request.requirements if term[:2] == key]
+    return tuple(kind for kind in types if all(kind.name in listed for listed in lists))
+
+
+def find_matching_offerings(
+    types: Iterable[InstanceType], request: LaunchRequest
+) -> Iterator[OfferingChoice]:
+    """Yield the offerings that meet a request, available or not. Raises RequirementError."""
+    requirements = _parse_requirements(request)
+    type_requirements = Requirements.all_of(
+        term for term in requirements if term.key not in OFFERING_KEYS
+    )
+    allows = offering_filter(requirements)
+    name_requirement = requirements.get(names.INSTANCE_TYPE)
+    for instance_type in types:
+        name = instance_type.labels.get(names.INSTANCE_TYPE)
+        if name is not None and not name_requirement.allows(
+            name
+        ):  # Fast path: launches list their types.
+            continue
+        if not resources.fits(request.requests, instance_type.allocatable):
+            continue
+        if not type_requirements.allows({**request.labels, **instance_type.labels}):
+            continue
+        for offering in instance_type.offerings:
+            if allows(*offering_values(offering)):
+                yield OfferingChoice(instance_type, offering)
+
+
+def _parse_requirements(request: LaunchRequest) -> Requirements:
+    return Requirements.all_of(
+        Requirement.parse(key, operator, values) for key, operator, values in request.requirements
+    )

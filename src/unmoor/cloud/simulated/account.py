@@ -1,0 +1,109 @@
+"""The images, subnets and security groups of a simulated cloud account.
+
+The ConfigMap ``kube-system/unmoor-sim-cloud`` lists them under ``images``, ``subnets`` and
+``securityGroups``, one per line: the id, then ``key=value`` pairs. These are tags, except ``name``,
+``family`` and ``arch`` of an image, ``zone`` and ``zoneID`` of a subnet, and ``name`` of a group.
+Later images are newer. An empty list gets defaults that match every tag selector: a subnet per
+zone, one group, and an image per family.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms
+from unmoor.model.karpenter.node_template import AMI, ID_FILTERS, SecurityGroup, Subnet
+from unmoor.model.requirement import IN, NodeSelectorRequirement
+
+IMAGES = "images"
+SUBNETS = "subnets"
+SECURITY_GROUPS = "securityGroups"
+DEFAULT_GROUP = "sg-default"
+NAME_FILTERS = ("aws::name", "Name")
+IGNORED_FILTERS = frozenset({"aws::owners"})
+"""A simulated account has a single owner."""
+ANY = "*"
+
+
+class AccountResource(msgspec.Struct, frozen=True):
+    """An image, subnet or security group. ``matches_any_tag`` is set on the defaults."""
+
+    id: str
+    attributes: dict[str, str] = {}
+    matches_any_tag: bool = False
+
+    def matches(self, selector: Mapping[str, str]) -> bool:
+        """Check that every filter of the selector matches."""
+        return all(self._matches_filter(key, value) for key, value in selector.items())
+
+    def _matches_filter(self, key: str, value: str) -> bool:
+        if key in ID_FILTERS:
+            return self.id in {resource_id.strip() for resource_id in value.split(",")}
+        if self.matches_any_tag or key in IGNORED_FILTERS:
+            return True
+        actual = self.attributes.get("name" if key in NAME_FILTERS else key)
+        return actual is not None and value in {ANY, actual}
+
+
+def discover_resources(
+    data: Mapping[str, str], selectors: SelectorTerms, zones: Iterable[str]
+) -> Selection:
+    """Return the matching resources. ``data`` is the ConfigMap's; ``zones`` are all offered
+    zones.
+    """
+    subnets = _parse_resources(data, SUBNETS) or [
+        AccountResource(f"subnet-{zone}", {"zone": zone}, matches_any_tag=True) for zone in zones
+    ]
+    groups = _parse_resources(data, SECURITY_GROUPS) or [
+        AccountResource(DEFAULT_GROUP, matches_any_tag=True)
+    ]
+    return Selection(
+        subnets=tuple(
+            Subnet(
+                id=subnet.id,
+                zone=subnet.attributes.get("zone", ""),
+                zone_id=subnet.attributes.get("zoneID", ""),
+            )
+            for subnet in subnets
+            if subnet.matches(selectors.subnets)
+        ),
+        security_groups=tuple(
+            SecurityGroup(id=group.id, name=group.attributes.get("name", ""))
+            for group in groups
+            if selectors.security_groups and group.matches(selectors.security_groups)
+        ),
+        images=() if selectors.is_launch_template else tuple(_select_images(data, selectors)),
+    )
+
+
+def _select_images(data: Mapping[str, str], selectors: SelectorTerms) -> Iterable[AMI]:
+    """Yield the selected images, or else those of the family, newest first."""
+    default = AccountResource(
+        f"ami-{selectors.family.lower()}", {"family": selectors.family}, matches_any_tag=True
+    )
+    for image in reversed(_parse_resources(data, IMAGES) or [default]):
+        if (
+            image.matches(selectors.images)
+            if selectors.images
+            else image.attributes.get("family") == selectors.family
+        ):
+            arch = image.attributes.get("arch")
+            requirement = NodeSelectorRequirement(key=names.ARCH, operator=IN, values=(arch or "",))
+            yield AMI(
+                id=image.id,
+                name=image.attributes.get("name", image.id),
+                requirements=(requirement,) if arch else (),
+            )
+
+
+def _parse_resources(data: Mapping[str, str], key: str) -> list[AccountResource]:
+    parsed = []
+    for line in data.get(key, "").splitlines():
+        resource_id, *fields = line.partition("#")[0].split() or [""]
+        if resource_id:
+            pairs = (field.partition("=") for field in fields)
+            parsed.append(AccountResource(resource_id, {name: value for name, _, value in pairs}))
+    return parsed

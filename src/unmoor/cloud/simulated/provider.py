@@ -1,0 +1,397 @@
+"""A cloud whose instances are API objects: ``instances.sim.unmoor.dev``.
+
+It creates, patches and reads Instances; simulator controllers, in this process or another, run
+them. It therefore works against both the in-memory and a real control plane. The simulator injects
+faults (lost responses, rate limits, stale lists) in a wrapper.
+
+An instance is named after its attempt token, so launches are idempotent. Capacity errors come from
+the ConfigMap ``kube-system/unmoor-sim-cloud``, which lists one pattern per line under
+``unavailable`` (``m5.* us-east-1a spot``) and is read at each launch.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import cached_property, partial
+from typing import Any, TypeVar
+
+import msgspec
+
+from unmoor.cloud import offering_selection
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.plugins import CloudContext
+from unmoor.cloud.simulated import account
+from unmoor.cloud.simulated.interruptions import SimulatedInterruptions
+from unmoor.engine.node_classes import volume_limits
+from unmoor.engine.scheduling.instance_selection import OfferingChoice
+from unmoor.model import names
+from unmoor.model.cloudprovider.node_model import resolve_types
+from unmoor.model.cloudprovider.types import (
+    CloudInstance,
+    InstanceState,
+    InstanceType,
+    LaunchRequest,
+)
+from unmoor.model.cluster import (
+    SIMULATED_CLOUD_CONFIG,
+    SIMULATED_SCHEME,
+    UNAVAILABLE,
+    Instance,
+    InstanceSpec,
+    NodeOverrides,
+)
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms
+from unmoor.model.kinds import INSTANCES
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, Query, Unreachable
+
+T = TypeVar("T")
+
+CLUSTER_LABEL = "sim.unmoor.dev/cluster"
+"""Instance label with a digest of the cluster name, which may not be a valid label value."""
+ID_CHARS = 17
+"""Hexadecimal digits in an instance's name, as on EC2."""
+PAGE_SIZE = 500
+
+_STATES = {
+    "": InstanceState.PENDING,
+    "Pending": InstanceState.PENDING,
+    "Running": InstanceState.RUNNING,
+    "Stopping": InstanceState.STOPPING,
+    "Stopped": InstanceState.STOPPED,
+    "ShuttingDown": InstanceState.SHUTTING_DOWN,
+    "Terminated": InstanceState.TERMINATED,
+}
+
+
+def connect(context: CloudContext) -> AbstractAsyncContextManager[SimulatedCloud]:
+    """The entry point ``simulated``."""
+    if context.api is None:
+        raise CloudError("invalid", "the simulated cloud needs a connection to a cluster")
+    book = context.price_book
+    return nullcontext(SimulatedCloud(context.api, book.apply(ec2_types()) if book else ()))
+
+
+class SimulatedCloud:
+    """The cloud port over the Kubernetes API."""
+
+    scheme = SIMULATED_SCHEME
+
+    def __init__(self, api: Api, types: tuple[InstanceType, ...] = ()) -> None:
+        """Offer ``types``, by default those of the catalog."""
+        self._api = api
+        self._configured_types = types
+
+    @cached_property
+    def _types(self) -> dict[str, InstanceType]:
+        """By name."""
+        return {
+            instance_type.name: instance_type
+            for instance_type in self._configured_types or ec2_types()
+        }
+
+    async def create(self, request: LaunchRequest) -> CloudInstance:
+        """Create the Instance for this token, or return the existing one."""
+        name = instance_name(request.token)
+        existing = await self._find_previous_launch(name)
+        if existing is not None:
+            return self._to_cloud_instance(existing)
+        settings = await _map_errors(self._settings)
+        chosen = self._choose(request, settings)
+        attached = self._resolve_attachments(request, chosen, settings)
+        body = _build_body(name, request, chosen, attached | self._overrides(request, chosen.type))
+        created = await _map_errors(lambda: self._create_or_find(name, body))
+        return self._to_cloud_instance(created)
+
+    async def get(self, provider_id: str) -> CloudInstance:
+        """Read one instance."""
+        name = _parse_instance_name(provider_id)
+        stored = await _map_errors(lambda: self._find(name))
+        if stored is None:
+            raise CloudError("not-found", f"no instance {provider_id}")
+        instance = self._to_cloud_instance(stored)
+        if instance.provider_id != provider_id:
+            raise CloudError("not-found", f"no instance {provider_id}; it is in {instance.zone}")
+        return instance
+
+    async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
+        """List the instances of one cluster, sorted by name."""
+        query = Query(labels=f"{CLUSTER_LABEL}={_digest(cluster)}")
+        instances = await _map_errors(lambda: self._list(query, cluster))
+        return tuple(
+            sorted(instances, key=lambda instance: instance.provider_id.rpartition("/")[2])
+        )
+
+    async def terminate(self, provider_id: str) -> None:
+        """Set ``spec.terminate``; the simulator's controller then terminates the instance."""
+        instance = await self.get(provider_id)
+        if instance.state is InstanceState.TERMINATED:
+            raise CloudError("not-found", f"{provider_id} is terminated")
+        await self._patch(provider_id, {"spec": {"terminate": True}})
+
+    async def instance_types(self) -> tuple[InstanceType, ...]:
+        """Return all instance types. As on a real cloud, capacity errors are not visible here."""
+        return tuple(self._types.values())
+
+    async def discover(self, terms: SelectorTerms) -> Selection:
+        """Return the account's resources that match the selectors."""
+        return self._discover(terms, await _map_errors(self._settings))
+
+    def interruptions(self, clock: Clock) -> SimulatedInterruptions:
+        """Return a new interruption queue."""
+        return SimulatedInterruptions(self._api, clock)
+
+    def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
+        zones = {offering.zone for kind in self._types.values() for offering in kind.offerings}
+        return account.discover_resources(settings, terms, sorted(zones))
+
+    def _resolve_attachments(
+        self, request: LaunchRequest, chosen: OfferingChoice, settings: dict[str, str]
+    ) -> dict[str, Any]:
+        """Return the image, subnet and security groups that the node template currently selects."""
+        selectors = request.node_class.selectors
+        if selectors is None:
+            return {}
+        selection = self._discover(selectors, settings)
+        labels = {**request.labels, **chosen.type.labels}
+        images = [
+            image.id
+            for image in selection.images
+            if Requirements.from_api(image.requirements).allows(labels)
+        ]
+        if not images and not selectors.is_launch_template:
+            remedy = "select one by amiSelector, or choose another amiFamily"
+            raise CloudError(
+                "invalid", f"there is no {selectors.family} image for {chosen.type.name}: {remedy}"
+            )
+        zone = chosen.offering.zone
+        subnets = [subnet.id for subnet in selection.subnets if subnet.zone in {"", zone}]
+        return {
+            "image": images[0] if images else "",
+            "subnet": subnets[0] if subnets else "",
+            "securityGroups": [group.id for group in selection.security_groups],
+        }
+
+    def _overrides(self, request: LaunchRequest, kind: InstanceType) -> dict[str, Any]:
+        """Record what the node class changes, for the instance's simulated kubelet."""
+        base, reported = self._types[kind.name], request.node_class.imported.volume_limits
+        overrides = NodeOverrides(
+            labels=None if kind.labels == base.labels else kind.labels,
+            capacity=None if kind.capacity == base.capacity else dict(kind.capacity),
+            allocatable=None if kind.allocatable == base.allocatable else dict(kind.allocatable),
+            volume_limits=volume_limits(request.node_class, reported).for_type(kind)
+            if reported
+            else {},
+        )
+        return {} if overrides == NodeOverrides() else {"node": msgspec.to_builtins(overrides)}
+
+    def _resolve(
+        self, request: LaunchRequest, settings: dict[str, str]
+    ) -> tuple[InstanceType, ...]:
+        """If no type has an image, skip image matching; ``_resolve_attachments`` reports the
+        error.
+        """
+        named = offering_selection.filter_requested_types(self._types.values(), request)
+        selectors = request.node_class.selectors
+        selection = Selection() if selectors is None else self._discover(selectors, settings)
+        resolve = partial(resolve_types, named, request.node_class, settings=request.settings)
+        return resolve(selection) or resolve(Selection(subnets=selection.subnets))
+
+    async def _find_previous_launch(self, name: str) -> Instance | None:
+        """If this lookup fails, the outcome of the token's launch is unknown."""
+        try:
+            return await _map_errors(lambda: self._find(name))
+        except CloudError as error:
+            if error.kind == "rate-limited":
+                raise
+            raise Unreachable(f"whether {name} was launched cannot be told: {error}") from error
+
+    def _choose(self, request: LaunchRequest, settings: dict[str, str]) -> OfferingChoice:
+        unavailable = offering_selection.parse_unavailable(settings.get(UNAVAILABLE, ""))
+        try:
+            chosen = offering_selection.choose_offering(
+                self._resolve(request, settings), request, unavailable
+            )
+        except RequirementError as error:
+            raise CloudError("invalid", str(error)) from error
+        match chosen:
+            case offering_selection.NoMatchingOffering():
+                raise CloudError("invalid", chosen.message)
+            case offering_selection.NoAvailableOffering():
+                raise CloudError("insufficient-capacity", chosen.message, sold_out=chosen.offerings)
+            case OfferingChoice():
+                return chosen
+
+    async def _settings(self) -> dict[str, str]:
+        try:
+            body = await self._api.get(SIMULATED_CLOUD_CONFIG)
+        except ApiError as error:
+            if error.is_not_found(SIMULATED_CLOUD_CONFIG):
+                return {}
+            raise
+        data: dict[str, str] = body.get("data") or {}
+        return data
+
+    async def _find(self, name: str) -> Instance | None:
+        ref = INSTANCES.ref(name)
+        try:
+            return _decode(await self._api.get(ref))
+        except ApiError as error:
+            if error.is_not_found(ref):
+                return None
+            raise
+
+    async def _create_or_find(self, name: str, body: JSON) -> Instance:
+        ref = INSTANCES.ref(name)
+        try:
+            return _decode(await self._api.create(ref, body))
+        except ApiError as error:
+            if error.reason != "AlreadyExists":
+                raise
+        try:
+            return _decode(await self._api.get(ref))
+        except ApiError as error:
+            raise Unreachable(f"{name} is there, and cannot be read: {error}") from error
+
+    async def _list(self, query: Query, cluster: str) -> tuple[CloudInstance, ...]:
+        """Decode page by page, so that the event loop is not blocked for long."""
+        listed: tuple[CloudInstance, ...] = ()
+        after = ""
+        while True:
+            page = await self._api.list(
+                INSTANCES.raw(), query, limit=PAGE_SIZE, continue_token=after
+            )
+            instances = map(_decode, page.items)
+            in_cluster = (instance for instance in instances if instance.spec.cluster == cluster)
+            listed += tuple(map(self._to_cloud_instance, in_cluster))
+            after = page.next
+            if not after:
+                return listed
+
+    async def _patch(self, provider_id: str, body: JSON) -> None:
+        ref: Ref = INSTANCES.ref(_parse_instance_name(provider_id))
+
+        async def patch() -> None:
+            try:
+                await self._api.patch(ref, body)
+            except ApiError as error:
+                if error.is_not_found(ref):
+                    raise CloudError("not-found", f"no instance {provider_id}") from error
+                raise
+
+        await _map_errors(patch)
+
+    def _to_cloud_instance(self, instance: Instance) -> CloudInstance:
+        spec = instance.spec
+        kind = spec.node.apply(self._types.get(spec.instance_type))
+        labels = dict(spec.labels)
+        if kind is not None:
+            labels = offering_selection.build_labels(
+                kind, zone=spec.zone, capacity_type=spec.capacity_type, extra=labels
+            )
+        return CloudInstance(
+            provider_id=instance.provider_id,
+            state=_get_state(instance),
+            instance_type=spec.instance_type,
+            zone=spec.zone,
+            capacity_type=spec.capacity_type,
+            cluster=spec.cluster,
+            token=spec.token,
+            machine=spec.machine,
+            image=spec.image,
+            subnet=spec.subnet,
+            security_groups=spec.security_groups,
+            launched_at=instance.metadata.creation_timestamp,
+            labels=labels,
+            capacity=dict(kind.capacity) if kind else {},
+            allocatable=dict(kind.allocatable) if kind else {},
+            price_usd_per_h=_find_price(kind, spec) if kind else None,
+            price_book=kind.book_of(spec.capacity_type) if kind else "",
+        )
+
+
+def _find_price(kind: InstanceType, spec: InstanceSpec) -> float | None:
+    prices = (
+        offering.price_usd_per_h
+        for offering in kind.offerings
+        if (offering.zone, offering.capacity_type) == (spec.zone, spec.capacity_type)
+    )
+    return next(prices, None)
+
+
+def instance_name(token: str) -> str:
+    """Return the instance name for an attempt token."""
+    return f"i-{_digest(token)}"
+
+
+def cluster_labels(cluster: str) -> dict[str, str]:
+    """Return the labels that select a cluster's Instances."""
+    return {CLUSTER_LABEL: _digest(cluster)}
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:ID_CHARS]
+
+
+def _parse_instance_name(provider_id: str) -> str:
+    scheme, _, path = provider_id.partition(":///")
+    zone, _, name = path.partition("/")
+    if scheme != SIMULATED_SCHEME or not zone or not name or "/" in name:
+        raise CloudError("invalid", f"{provider_id!r} is no {SIMULATED_SCHEME}:///zone/name")
+    return name
+
+
+def _get_state(instance: Instance) -> InstanceState:
+    state = _STATES.get(instance.status.phase, InstanceState.PENDING)
+    if state is InstanceState.STOPPED and not instance.spec.is_powered_off:
+        state = InstanceState.PENDING
+    is_terminating = instance.spec.is_terminating or instance.is_deleting
+    return InstanceState.SHUTTING_DOWN if is_terminating and not state.is_terminating else state
+
+
+def _build_body(
+    name: str, request: LaunchRequest, chosen: OfferingChoice, attached: dict[str, Any]
+) -> JSON:
+    zone_id = chosen.offering.zone_id
+    spec: dict[str, Any] = {
+        "cluster": request.cluster,
+        "token": request.token,
+        "machine": request.machine,
+        "instanceType": chosen.type.name,
+        "zone": chosen.offering.zone,
+        "capacityType": chosen.offering.capacity_type,
+        "labels": request.labels | ({names.ZONE_ID: zone_id} if zone_id else {}),
+        "tags": dict(request.tags),
+        **attached,
+    }
+    return {
+        "apiVersion": INSTANCES.api_version,
+        "kind": INSTANCES.kind,
+        "metadata": {"name": name, "labels": cluster_labels(request.cluster)},
+        "spec": spec,
+    }
+
+
+def _decode(body: JSON) -> Instance:
+    return msgspec.convert(body, Instance, strict=False)
+
+
+async def _map_errors(call: Callable[[], Awaitable[T]]) -> T:
+    """Map API errors to cloud errors. After a server error the outcome is unknown."""
+    try:
+        return await call()
+    except ApiError as error:
+        match error.code:
+            case 429:
+                raise CloudError(
+                    "rate-limited", error.message, retry_after_s=error.retry_after_s
+                ) from error
+            case 400 | 422:
+                raise CloudError("invalid", error.message) from error
+            case code if code >= 500:  # noqa: PLR2004
+                raise Unreachable(str(error)) from error
+            case _:
+                raise CloudError("failed", str(error)) from error

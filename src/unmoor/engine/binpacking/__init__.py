@@ -1,0 +1,1 @@
+"""The vectorized scheduler, which gives the same results as the reference scheduler."""

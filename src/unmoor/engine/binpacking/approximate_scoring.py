@@ -1,0 +1,149 @@
+"""An array approximation of kube-scheduler's default scoring, for the largest pods first.
+
+It covers the scores that affect capacity: least allocated, balanced allocation, and default
+spreading of an owner's pods over nodes and zones. Pod preferences are handled by relaxation, as
+elsewhere in the engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from math import inf, log
+from typing import TypeAlias
+
+import numpy as np
+from numpy.typing import NDArray
+
+from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
+from unmoor.engine.binpacking.existing_nodes import ExistingNodes
+from unmoor.engine.binpacking.first_fit import NO_NODE, FirstFit
+from unmoor.engine.binpacking.instance_types import to_array
+from unmoor.engine.binpacking.topology_counts import Counts
+from unmoor.engine.binpacking.topology_filter import TopologyFilter
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.size_class import size_class
+from unmoor.model import names, resources
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import STATEFUL_SETS
+
+Scores: TypeAlias = NDArray[np.float64]
+OwnerPodCounts: TypeAlias = Mapping[str, Mapping[int, int]]
+"""Pod counts by owner UID and node index."""
+MAX_NODE_SCORE = 100.0
+SPREAD_WEIGHT = 2
+"""The weight of the spread score; the resource scores have weight 1."""
+DEFAULT_SKEWS = (2, 4)
+"""maxSkew minus one of the default hostname and zone constraints."""
+
+
+def count_pods_by_owner(nodes: Iterable[StateNode]) -> OwnerPodCounts:
+    """Count each owner's pods by node index."""
+    counts: dict[str, dict[int, int]] = {}
+    for index, node in enumerate(nodes):
+        for pod in node.pods:
+            owner = pod.metadata.controller
+            if owner is not None and not pod.is_deleting:
+                by_node = counts.setdefault(owner.uid, {})
+                by_node[index] = by_node.get(index, 0) + 1
+    return counts
+
+
+class ApproximateScorer:
+    """Chooses nodes by score during one simulation."""
+
+    def __init__(
+        self,
+        existing: ExistingNodes,
+        first_fit: FirstFit,
+        columns: tuple[str, ...],
+        owner_counts: OwnerPodCounts,
+    ) -> None:
+        """Start from ``owner_counts``, the counts before any pod is placed."""
+        self._existing, self._first_fit = existing, first_fit
+        self._columns = [columns.index(name) for name in (resources.CPU, resources.MEMORY)]
+        nodes = existing.state_nodes
+        allocatable = np.maximum(to_array([node.allocatable for node in nodes], columns), 1)
+        self._allocatable = [allocatable[:, column].astype(np.float64) for column in self._columns]
+        zones = {zone: index for index, zone in enumerate(dict.fromkeys(map(_get_zone, nodes)))}
+        self._zones = np.array([zones[_get_zone(node)] for node in nodes], dtype=np.int64)
+        self._zone_count = len(zones)
+        self._owner_counts = owner_counts
+        self._placed_counts: dict[str, dict[int, int]] = {}
+
+    def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
+        """Sort largest first; among equals, StatefulSet pods last, since they are recreated
+        later.
+        """
+        owner = pod.metadata.controller
+        comes_late = owner is not None and owner.kind == STATEFUL_SETS.kind
+        return (-size_class(pod, pod_info.requests), comes_late, pod.key)
+
+    def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int:
+        """Return the index of the node that kube-scheduler would choose, or NO_NODE."""
+        indices = self._first_fit.find_all(pod_class, topology)
+        for index in (
+            self._best_first(pod_class, pod, indices) if len(indices) > 1 else indices.tolist()
+        ):
+            if self._first_fit.can_reserve(index, pod_class):
+                owner = pod.metadata.controller
+                if owner is not None:
+                    by_node = self._placed_counts.setdefault(owner.uid, {})
+                    by_node[index] = by_node.get(index, 0) + 1
+                return index
+        return NO_NODE
+
+    def _best_first(self, pod_class: EquivalenceClass, pod: Pod, indices: Counts) -> Iterator[int]:
+        """Yield the node indices in order of descending score."""
+        free = self._existing.free
+        free_after, free_before = [], []
+        for column, allocatable in zip(self._columns, self._allocatable, strict=True):
+            total, available = allocatable[indices], free[:, column][indices]
+            free_before.append(available / total)
+            free_after.append((available - pod_class.requests[column]) / total)
+        score = MAX_NODE_SCORE / 2 * (free_after[0] + free_after[1])
+        score += (
+            MAX_NODE_SCORE
+            / 4
+            * (np.abs(free_before[0] - free_before[1]) - np.abs(free_after[0] - free_after[1]))
+        )
+        score += SPREAD_WEIGHT * self._spread_scores(pod, indices)
+        for _ in range(len(indices)):
+            best = int(score.argmax())
+            yield int(indices[best])
+            score[best] = -inf
+
+    def _spread_scores(self, pod: Pod, indices: Counts) -> Scores | float:
+        """Score 100 for the nodes with the fewest pods of this owner; a scalar if all nodes tie."""
+        owner = pod.metadata.controller
+        if owner is None or pod.spec.topology_spread_constraints:
+            return 0.0
+        siblings = [
+            (index, count)
+            for by_node in (
+                self._owner_counts.get(owner.uid, {}),
+                self._placed_counts.get(owner.uid, {}),
+            )
+            for index, count in by_node.items()
+            if index not in self._existing.removed
+        ]
+        if not siblings:
+            return MAX_NODE_SCORE
+        on_node, in_zone = np.zeros(self._existing.count), np.zeros(self._zone_count)
+        for index, count in siblings:
+            on_node[index] += count
+            in_zone[self._zones.item(index)] += count
+        zones = self._zones[indices]
+        zone_count = np.count_nonzero(np.bincount(zones, minlength=self._zone_count))
+        raw = (
+            on_node[indices] * log(len(indices) + 2)
+            + in_zone[zones] * log(zone_count + 2)
+            + sum(DEFAULT_SKEWS)
+        )
+        max_raw = raw.item(raw.argmax())
+        scores: Scores = MAX_NODE_SCORE * (max_raw + raw.item(raw.argmin()) - raw) / max_raw
+        return scores
+
+
+def _get_zone(node: StateNode) -> str:
+    return node.labels.get(names.ZONE, "")

@@ -1,0 +1,303 @@
+"""Lowers the cost of new machines by swapping pods that differ only in size.
+
+Such pods are interchangeable for every topology constraint, so the greedy result stays feasible as
+long as the requests fit. For each set of interchangeable pods and each pair of sizes, the pods with
+the largest gain are swapped while the two machines get cheaper in total. The cost never rises, and
+in-flight machines are not changed.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
+from unmoor.engine.binpacking.instance_types import (
+    Amounts,
+    Costs,
+    Flags,
+    Numbers,
+    PriceIndex,
+    PriceList,
+)
+from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+from unmoor.engine.pods.affinity_terms import content_key
+from unmoor.model.core.meta import Key
+
+MAX_ROUNDS = 3
+"""A round covers all swap groups; the first round without a gain is the last."""
+MIN_PAIRS, MAX_PAIRS, PODS_PER_PAIR = 100, 2_500, 4
+"""Bounds on the size pairs examined, which grow with the pod count so that optimizing stays a
+fraction of the solve time. The largest groups go first.
+"""
+MAX_TABLE_ENTRIES = 1_000_000
+"""Caps the cost table of one group: pods times distinct sizes."""
+MIN_GAIN_USD_PER_H = 1e-9
+"""Smaller gains are rounding noise."""
+_FINITE = np.finfo(np.float64).max
+
+
+class PodSlot(NamedTuple):
+    """The position of a pod: the ``number``-th pod of a machine."""
+
+    machine: int
+    number: int
+
+
+class CostOptimizer:
+    """Tracks the requests and costs of new machines while pods are swapped."""
+
+    def __init__(self, all_machines: NewMachines, prices: PriceIndex) -> None:
+        """Select the new machines; in-flight ones are left alone."""
+        machines = self.machines = [
+            machine for machine in all_machines.all if not machine.is_in_flight
+        ]
+        self._all_machines = all_machines
+        self._prices = prices
+        self.requests: Amounts = np.array(
+            [machine.requests for machine in machines], dtype=np.int64
+        )
+        self._allowed_cache: dict[Hashable, Flags] = {}
+        self._allowed = [self._find_allowed_types(machine) for machine in machines]
+        self._price_lists: list[PriceList] = []
+        self._groups = self._group_by_price_list()
+        self.costs = self.cost(np.arange(len(machines)), self.requests)
+
+    def _find_allowed_types(self, machine: PackedMachine) -> Flags:
+        """Return the types that the machine may use without reaching a new topology domain."""
+        cache_key = (
+            machine.req_group.number,
+            machine.allowed_types.tobytes(),
+            *machine.domains.items(),
+        )
+        allowed = self._allowed_cache.get(cache_key)
+        if allowed is None:
+            allowed = machine.allowed_types & machine.req_group.types
+            for key, domain_ids in machine.domains.items():
+                allowed &= machine.req_group.types_confined_to(
+                    self._all_machines.domains(key), domain_ids
+                )
+            self._allowed_cache[cache_key] = allowed
+        return allowed
+
+    def _group_by_price_list(self) -> Numbers:
+        """Give machines with the same allowed types a shared price list."""
+        numbers: dict[tuple[int, bytes], int] = {}
+        group_ids = []
+        for machine, flags in zip(self.machines, self._allowed, strict=True):
+            key = (machine.req_group.number, flags.tobytes())
+            if key not in numbers:
+                numbers[key] = len(numbers)
+                self._price_lists.append(self._prices.build_price_list(machine.req_group, flags))
+            group_ids.append(numbers[key])
+        return np.array(group_ids, dtype=np.int64)
+
+    def cost(self, machines: Numbers, requests: Amounts) -> Costs:
+        """Return the cost of the machines with these requests; infinite if no type fits."""
+        costs = np.full(len(machines), np.inf)
+        groups = self._groups[machines]
+        for group in sorted(set(groups.tolist())):
+            members = np.flatnonzero(groups == group)
+            costs[members] = self._price_lists[group].lookup(requests[members])
+        return costs
+
+    def run(self) -> bool:
+        """Swap pods until nothing is gained; return whether the cost dropped."""
+        groups = sorted(_find_swap_groups(self.machines), key=len, reverse=True)
+        pods = sum(map(len, groups))
+        pairs_left, is_improved = min(MIN_PAIRS + pods // PODS_PER_PAIR, MAX_PAIRS), False
+        for _ in range(MAX_ROUNDS):
+            has_gained = False
+            for slots in groups:
+                if pairs_left <= 0:
+                    break
+                group = SwapGroup(self, slots)
+                has_gained |= group.improve(pairs_left)
+                pairs_left -= group.pairs
+            is_improved |= has_gained
+            if not has_gained:
+                break
+        return is_improved
+
+    def swap(self, swaps: list[tuple[PodSlot, PodSlot]], change: Amounts) -> Numbers:
+        """Swap pods between machines, each machine at most once; return the machines' indices.
+
+        ``change`` is the increase in requests on the first machine of each swap.
+        """
+        for source, target in swaps:
+            first, second = self.machines[source.machine], self.machines[target.machine]
+            pod_class, pod = first.pod_classes[source.number], first.pods[source.number]
+            first.pod_classes[source.number] = second.pod_classes[target.number]
+            first.pods[source.number] = second.pods[target.number]
+            second.pod_classes[target.number], second.pods[target.number] = pod_class, pod
+        firsts = [source.machine for source, _ in swaps]
+        seconds = [target.machine for _, target in swaps]
+        self.requests[firsts] += change
+        self.requests[seconds] -= change
+        both = np.array(firsts + seconds)
+        self.costs[both] = self.cost(both, self.requests[both])
+        return both
+
+    def commit(self) -> None:
+        """Write the final requests and instance types back to the machines."""
+        for machine, request, flags in zip(
+            self.machines, self.requests, self._allowed, strict=True
+        ):
+            machine.requests = request
+            machine.flags = flags & self._prices.types.fit(request)
+
+
+class SwapGroup:
+    """Pods that differ only in size, with the cost of each one's machine for every size.
+
+    ``pairs`` is the number of size pairs examined.
+    """
+
+    def __init__(self, optimizer: CostOptimizer, slots: list[PodSlot]) -> None:
+        """Collect the distinct sizes; if the table would be too large, only the most common."""
+        self._optimizer = optimizer
+        requests = [
+            optimizer.machines[slot.machine].pod_classes[slot.number].requests for slot in slots
+        ]
+        names = [request.tobytes() for request in requests]
+        by_name = dict(zip(names, requests, strict=True))
+        max_sizes = max(MAX_TABLE_ENTRIES // len(slots), 2)
+        kept = [name for name, _ in Counter(names).most_common(max_sizes)]
+        numbers = {name: index for index, name in enumerate(sorted(kept))}
+        self._sizes: Amounts = np.array([by_name[name] for name in numbers])
+        self._slots = [slot for slot, name in zip(slots, names, strict=True) if name in numbers]
+        self._machines: Numbers = np.array([slot.machine for slot in self._slots])
+        self._current: Numbers = np.array([numbers[name] for name in names if name in numbers])
+        self._cost_deltas: Costs = np.empty((len(self._slots), len(numbers)))
+        self.pairs = 0
+
+    def improve(self, pairs: int) -> bool:
+        """Swap pods for at most ``pairs`` size pairs; return whether the cost dropped."""
+        firsts, seconds = np.triu_indices(len(self._sizes), 1)
+        self.pairs = min(pairs, len(firsts))
+        if not self.pairs:
+            return False
+        self._update_deltas(np.arange(len(self._slots)))
+        index, is_improved = 0, False
+        while True:
+            min_deltas = self._min_deltas()
+            gains = (min_deltas + min_deltas.T)[
+                firsts[index : self.pairs], seconds[index : self.pairs]
+            ]
+            promising = np.flatnonzero(gains <= -MIN_GAIN_USD_PER_H)
+            if not len(promising):
+                return is_improved
+            index += int(promising[0])
+            is_improved |= self._exchange(int(firsts[index]), int(seconds[index]))
+            index += 1
+
+    def _update_deltas(self, slots: Numbers) -> None:
+        """Recompute the cost change of these slots for each size; infinite if unknown."""
+        machines, count = self._machines[slots], len(self._sizes)
+        without_pod = self._optimizer.requests[machines] - self._sizes[self._current[slots]]
+        requests = (without_pod[:, None, :] + self._sizes).reshape(len(slots) * count, -1)
+        after = self._optimizer.cost(np.repeat(machines, count), requests).reshape(-1, count)
+        before = self._optimizer.costs[machines][:, None]
+        self._cost_deltas[slots] = np.where(
+            before < np.inf, after - np.minimum(before, _FINITE), np.inf
+        )
+
+    def _min_deltas(self) -> Costs:
+        """Return the lowest cost change by current size and new size."""
+        order = np.argsort(self._current, kind="stable")
+        sizes, starts = np.unique(self._current[order], return_index=True)
+        deltas = np.full((len(self._sizes), len(self._sizes)), np.inf)
+        deltas[sizes] = np.minimum.reduceat(self._cost_deltas[order], starts, axis=0)
+        return deltas
+
+    def _exchange(self, first_size: int, second_size: int) -> bool:
+        """Swap pods of two sizes wherever the two machines get cheaper in total."""
+        firsts, seconds = (
+            np.flatnonzero(self._current == size) for size in (first_size, second_size)
+        )
+        deltas = self._cost_deltas[firsts, second_size], self._cost_deltas[seconds, first_size]
+        order = [np.argsort(costs, kind="stable").tolist() for costs in deltas]
+        touched: set[int] = set()
+        pairs: list[tuple[int, int]] = []
+        for first, second in zip(*order, strict=False):
+            if deltas[0][first] + deltas[1][second] > -MIN_GAIN_USD_PER_H:
+                break
+            source, target = int(firsts[first]), int(seconds[second])
+            pairing = {self._slots[source].machine, self._slots[target].machine}
+            if touched & pairing or len(pairing) == 1:
+                continue
+            touched |= pairing
+            pairs.append((source, target))
+        if not pairs:
+            return False
+        swaps = [(self._slots[source], self._slots[target]) for source, target in pairs]
+        machines = self._optimizer.swap(swaps, self._sizes[second_size] - self._sizes[first_size])
+        self._current[[source for source, _ in pairs]] = second_size
+        self._current[[target for _, target in pairs]] = first_size
+        self._update_deltas(np.flatnonzero(np.isin(self._machines, machines)))
+        return True
+
+
+def _find_swap_groups(machines: list[PackedMachine]) -> Iterator[list[PodSlot]]:
+    """Yield groups of swappable slots. Pods with volumes or exclusive resources stay."""
+    groups: dict[Hashable, list[PodSlot]] = {}
+    keys: dict[int, Hashable] = {}
+    for index, machine in enumerate(machines):
+        for number, pod_class in enumerate(machine.pod_classes):
+            if pod_class.pod_info.exclusive_resources or pod_class.pod_info.volumes:
+                continue
+            if pod_class.profile_id not in keys:
+                keys[pod_class.profile_id] = _swap_key(pod_class)
+            groups.setdefault(keys[pod_class.profile_id], []).append(PodSlot(index, number))
+    yield from (slots for slots in groups.values() if len(slots) > 1)
+
+
+def _swap_key(pod_class: EquivalenceClass) -> Hashable:
+    pod_info = pod_class.pod_info
+    spreads = tuple(
+        (
+            spread.key,
+            spread.pod_selector.content,
+            spread.max_skew,
+            spread.min_domains,
+            spread.is_hard,
+            spread.honors_affinity,
+            spread.honors_taints,
+        )
+        for spread in pod_info.spreads
+    )
+    pod_affinity = tuple(tuple(term.content for term in group) for group in pod_info.pod_affinity)
+    pod_anti_affinity = tuple(term.content for term in pod_info.pod_anti_affinity)
+    relaxed = content_key(pod_info.relaxed)
+    return (
+        pod_class.signature.number,
+        pod_class.node_filter_id,
+        spreads,
+        pod_affinity,
+        pod_anti_affinity,
+        pod_info.relaxation,
+        relaxed,
+    )
+
+
+def optimize_costs(
+    all_machines: NewMachines, prices: PriceIndex, placements: dict[Key, str]
+) -> dict[Key, str]:
+    """Make the new machines cheaper; return the updated placements in creation order.
+
+    A swapped pod takes its counterpart's position in the order.
+    """
+    optimizer = CostOptimizer(all_machines, prices)
+    slots = [
+        (pod.key, machine, number)
+        for machine in optimizer.machines
+        for number, pod in enumerate(machine.pods)
+    ]
+    if not optimizer.run():
+        return placements
+    optimizer.commit()
+    swapped = {key: machine.pods[number].key for key, machine, number in slots}
+    return {swapped.get(key, key): destination for key, destination in placements.items()}

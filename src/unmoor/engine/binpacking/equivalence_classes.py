@@ -1,0 +1,198 @@
+"""Groups pods into equivalence classes: pods with identical scheduling constraints.
+
+A class has one relaxation level. Classes that differ only in size (container requests and host
+ports) share a profile. ``gc=False`` keeps the structs out of the cyclic collector, which would
+otherwise scan them repeatedly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Sequence
+from contextlib import suppress
+from operator import attrgetter
+
+import msgspec
+
+from unmoor.engine.binpacking.instance_types import Amounts, to_array
+from unmoor.engine.binpacking.interning import Interner
+from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.pods.affinity_terms import content_key
+from unmoor.engine.pods.pod_info import SIZE_FIELDS, PodInfo, build_base_info, with_size
+from unmoor.engine.pods.requests import RequestsCache
+from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.engine.scheduling.pod_signatures import PodSignature
+from unmoor.model import resources
+from unmoor.model.core.pod import Pod, PodSpec
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+
+_IGNORED_FIELDS = frozenset(
+    ("node_name", "priority", "priority_class_name", "termination_grace_period_seconds")
+)
+"""Pod spec fields that do not affect where a pod fits."""
+_GET_SIZE_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(*SIZE_FIELDS)
+_GET_OTHER_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(
+    *(
+        name
+        for name in PodSpec.__struct_fields__
+        if name not in _IGNORED_FIELDS and name not in SIZE_FIELDS
+    )
+)
+
+
+class PodProfile(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """What classes of one relaxation level share when they differ only in size.
+
+    ``base_info`` omits the size; ``node_filter_id`` identifies the inputs of the node filters.
+    """
+
+    number: int
+    base_info: PodInfo
+    signature: PodSignature
+    node_filter_id: int
+
+
+class EquivalenceClass(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """Identical pods at one relaxation level. ``requests`` is ordered by resource column."""
+
+    number: int
+    profile_id: int
+    pod_info: PodInfo
+    signature: PodSignature
+    node_filter_id: int
+    requests: Amounts
+    nonzero_requests: tuple[tuple[int, int], ...]
+    """``requests`` as (column, amount) pairs, without zeros."""
+    is_too_large: bool
+
+
+class EquivalenceClasses:
+    """The equivalence classes and pod signatures of one simulation."""
+
+    def __init__(
+        self,
+        view: View,
+        columns: Sequence[str],
+        usage_cache: PodUsageCache,
+        *,
+        has_soft_taints: bool,
+    ) -> None:
+        """Start empty. ``columns`` are the resource names, in array order."""
+        self._requests = usage_cache.requests
+        self.signatures = usage_cache.get_signatures(view)
+        self.view = view
+        self._columns = columns
+        self._has_soft_taints = has_soft_taints
+        self._class_ids: Interner[Hashable] = Interner()
+        self._profile_ids: Interner[Hashable] = Interner()
+        self._profile_by_class: list[int] = []
+        self._by_identity: dict[Hashable, int] = {}
+        self._id_by_pod: dict[int, int] = {}
+        self._classes: dict[tuple[int, int], EquivalenceClass] = {}
+        self._profiles: dict[tuple[int, int], PodProfile] = {}
+        self._node_filter_ids: Interner[Hashable] = Interner()
+
+    def set_view(self, view: View) -> None:
+        """Switch to a view that has the same namespaces and storage."""
+        self.view = view
+
+    def get_id(self, pod: Pod) -> int:
+        """Return the id of the pod's class, independent of relaxation."""
+        class_id = self._id_by_pod.get(id(pod))
+        if class_id is None:
+            class_id = self._id_by_pod[id(pod)] = self._intern(pod)
+        return class_id
+
+    def _intern(self, pod: Pod) -> int:
+        spec = pod.spec
+        fields, sizes = (pod.metadata.labels, *_GET_OTHER_FIELDS(spec)), _GET_SIZE_FIELDS(spec)
+        # Identical objects are equal, and the pods keep them alive, so ids are not reused.
+        metadata = (pod.namespace, _ephemeral_identity(pod), pod.is_deleting)
+        identity = (*metadata, *map(id, fields))
+        profile_id = self._by_identity.get(identity)
+        if profile_id is None:
+            profile_id = self._by_identity[identity] = self._profile_ids.intern(
+                (*metadata, content_key(fields))
+            )
+        identity = (profile_id, *map(id, sizes))
+        class_id = self._by_identity.get(identity)
+        if class_id is None:
+            class_id = self._by_identity[identity] = self._class_ids.intern(
+                (profile_id, content_key(sizes))
+            )
+            if class_id == len(self._profile_by_class):
+                self._profile_by_class.append(profile_id)
+        return class_id
+
+    def get(self, pod: Pod, relaxation: int) -> EquivalenceClass:
+        """Return the class of a pod after ``relaxation`` preferences are dropped."""
+        key = (self.get_id(pod), relaxation)
+        pod_class = self._classes.get(key)
+        if pod_class is None:
+            pod_class = self._classes[key] = self._build_class(pod, relaxation)
+        return pod_class
+
+    def _build_class(self, pod: Pod, relaxation: int) -> EquivalenceClass:
+        profile = self._get_profile(pod, relaxation)
+        pod_info = with_size(profile.base_info, pod, self._requests)
+        limit = resources.MAX_AMOUNT
+        requests = to_array([pod_info.requests], self._columns)[0]
+        return EquivalenceClass(
+            number=len(self._classes),
+            profile_id=profile.number,
+            pod_info=pod_info,
+            signature=profile.signature,
+            node_filter_id=profile.node_filter_id,
+            requests=requests,
+            nonzero_requests=tuple(
+                (column, amount) for column, amount in enumerate(requests.tolist()) if amount > 0
+            ),
+            is_too_large=any(amount >= limit for amount in pod_info.requests.values()),
+        )
+
+    def _get_profile(self, pod: Pod, relaxation: int) -> PodProfile:
+        key = (self._profile_by_class[self.get_id(pod)], relaxation)
+        profile = self._profiles.get(key)
+        if profile is None:
+            base_info = build_base_info(
+                pod, self.view, relaxation, has_soft_taints=self._has_soft_taints
+            )
+            profile = self._profiles[key] = PodProfile(
+                number=len(self._profiles),
+                base_info=base_info,
+                signature=self.get_signature(pod),
+                node_filter_id=self._node_filter_ids.intern(
+                    content_key(filters.pod_filter_inputs(base_info))
+                ),
+            )
+        return profile
+
+    def get_signature(self, pod: Pod) -> PodSignature:
+        """Return the pod's signature."""
+        return self.signatures.for_pod(pod, self.view)
+
+    def get_signature_ids(self, state_node: StateNode) -> list[int]:
+        """Return the signature id of each pod on the node."""
+        return self.signatures.for_node(state_node, self.view)
+
+
+def _ephemeral_identity(pod: Pod) -> tuple[str, str, bool] | None:
+    """A pod with an ephemeral volume is unique, even among pods that had the same name."""
+    volumes = pod.spec.volumes
+    is_unique = volumes and any(volume.ephemeral is not None for volume in volumes)
+    return (pod.name, pod.uid, bool(pod.node_name)) if is_unique else None
+
+
+def collect_resource_names(
+    state: ClusterState, pods: Iterable[Pod], requests_cache: RequestsCache
+) -> tuple[str, ...]:
+    """Return every requested resource name, sorted. Adds ``pods`` to ``requests_cache``."""
+    for pod in pods:
+        with suppress(QuantityError):
+            requests_cache.get(pod)
+    resource_names = {resources.CPU, resources.MEMORY, resources.PODS} | requests_cache.names
+    bases: list[MachineTemplate | InFlightMachine] = [*state.templates, *state.in_flight]
+    for base in bases:
+        resource_names |= base.daemon_overhead.keys()
+    return tuple(sorted(resource_names))

@@ -1,0 +1,700 @@
+"""The bin packer: the reference scheduler's algorithm, scaled to whole clusters.
+
+It has the same queue, node order and machine narrowing, and no rules of its own. Identical pods are
+handled as one class, nodes are filtered as arrays, and an unschedulable class is retried only after
+a machine is added or a relevant count changes.
+
+Failure reasons are computed lazily, by running the reference scheduler on the final state. That
+scans every pod, so identical pods share a diagnosis and the total work is capped.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
+from math import inf
+
+import numpy as np
+
+from unmoor.engine.binpacking import cost_optimizer
+from unmoor.engine.binpacking.approximate_scoring import ApproximateScorer
+from unmoor.engine.binpacking.equivalence_classes import (
+    EquivalenceClass,
+    EquivalenceClasses,
+    collect_resource_names,
+)
+from unmoor.engine.binpacking.existing_nodes import ExistingNodes
+from unmoor.engine.binpacking.first_fit import NO_NODE, FirstFit
+from unmoor.engine.binpacking.instance_types import (
+    Amounts,
+    Flags,
+    InstanceTypeCache,
+    PriceIndex,
+    RequirementGroup,
+    RequirementGroups,
+    to_array,
+)
+from unmoor.engine.binpacking.interning import MemoizedPredicate, index_by_name
+from unmoor.engine.binpacking.machine_fit import MachineFitter
+from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+from unmoor.engine.binpacking.topology import TopologyTracker
+from unmoor.engine.binpacking.topology_filter import TopologyFilter
+from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate
+from unmoor.engine.pods.affinity_terms import AffinityTerm
+from unmoor.engine.pods.pod_info import PodInfo, max_relaxation
+from unmoor.engine.pods.volumes import count_by_driver, get_claim_names
+from unmoor.engine.reasons import FilterFailure, FilterFailures
+from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
+from unmoor.engine.scheduling import diagnosis, filters, reference
+from unmoor.engine.scheduling.diagnosis import without_type_defaults
+from unmoor.engine.scheduling.instance_selection import cheapest_offering
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.engine.scheduling.reference import nominated_pods_in_order
+from unmoor.engine.scheduling.topology import collect_watched_terms
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.requirement import Requirements
+
+MAX_DIAGNOSIS_COST = 500_000
+"""Caps the pod, node and type checks (about 7 us each) spent on one result's reasons. The first
+diagnosis always runs.
+"""
+PROVISIONER_DIAGNOSIS_COST = 10
+"""The cost of diagnosing one provisioner, excluding its types."""
+
+
+class Diagnoser:
+    """Diagnoses unschedulable pods with the reference scheduler, on the packer's final state."""
+
+    def __init__(self, packer: BinPacker) -> None:
+        """Take a packer that has finished and will not run again."""
+        self._packer = packer
+        self._invalid = dict(packer.invalid)
+        self._unplaced = {pod.key: (pod, relaxation) for pod, relaxation in packer.queue}
+        self._cached_reference: reference.ReferenceScheduler | None = None
+        self._by_class: dict[int, tuple[FilterFailure, ...]] = {}
+
+    def get_self(self) -> Diagnoser:
+        """Return self, for use as a constant factory."""
+        return self
+
+    def estimate_cost(self, key: Key) -> int:
+        """Return the cost of diagnosing this pod; 0 if it is cached."""
+        if key in self._invalid or self._get_class(key).number in self._by_class:
+            return 0
+        return _estimate_cost(self._reference, self._get_class(key))
+
+    def diagnose(self, key: Key) -> tuple[FilterFailure, ...]:
+        """Return the failures of the nearest destinations."""
+        if key in self._invalid:
+            return self._invalid[key]
+        pod_class = self._get_class(key)
+        if pod_class.number not in self._by_class:
+            self._by_class[pod_class.number] = self._reference.explain(pod_class.pod_info)
+        return self._by_class[pod_class.number]
+
+    def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
+        """Return the failures of every node, and of every provisioner or else of the pod itself."""
+        if key not in self._unplaced:
+            return [], [self._invalid[key]]
+        nodes, provisioners = self._reference.destinations(self._get_class(key).pod_info)
+        if not nodes and not provisioners:
+            return [], [self.diagnose(key)]
+        return [failures for failures in nodes if failures], [
+            failures for failures in provisioners if failures
+        ]
+
+    def _get_class(self, key: Key) -> EquivalenceClass:
+        return self._packer.classes.get(*self._unplaced[key])
+
+    @property
+    def _reference(self) -> reference.ReferenceScheduler:
+        if self._cached_reference is None:
+            self._cached_reference = _to_reference(self._packer)
+        return self._cached_reference
+
+
+class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
+    """The failures of each unschedulable pod, computed on access and cached.
+
+    Returns () once ``max_cost`` is spent; a later result can diagnose that pod if it is read first.
+    """
+
+    def __init__(
+        self,
+        keys: Iterable[Key],
+        get_diagnoser: Callable[[], Diagnoser],
+        max_cost: int = MAX_DIAGNOSIS_COST,
+    ) -> None:
+        """Take the unschedulable pods' keys; ``get_diagnoser`` is called on access."""
+        self._keys = dict.fromkeys(keys)
+        self._get_diagnoser = get_diagnoser
+        self._cache: dict[Key, tuple[FilterFailure, ...]] = {}
+        self._spent, self._max_cost = 0, max_cost
+
+    def __getitem__(self, key: Key) -> tuple[FilterFailure, ...]:
+        """Return the failures of the nearest destinations."""
+        if key not in self._keys:
+            raise KeyError(key)
+        if key not in self._cache:
+            diagnoser = self._get_diagnoser()
+            cost = diagnoser.estimate_cost(key)
+            if cost and self._spent and self._spent + cost > self._max_cost:
+                return ()
+            self._spent += cost
+            self._cache[key] = diagnoser.diagnose(key)
+        return self._cache[key]
+
+    def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
+        """Return :meth:`Diagnoser.destinations`, regardless of the budget."""
+        return self._get_diagnoser().destinations(key)
+
+    def reset_budget(self) -> None:
+        """Reset the budget for the pods that are not diagnosed yet."""
+        self._spent = 0
+
+    def __iter__(self) -> Iterator[Key]:
+        """Iterate over invalid pods first, then those that did not fit."""
+        return iter(self._keys)
+
+    def __len__(self) -> int:
+        """Return the number of unschedulable pods."""
+        return len(self._keys)
+
+    def __eq__(self, other: object) -> bool:
+        """Compare equal to any mapping with the same failures."""
+        return isinstance(other, Mapping) and dict(self) == dict(other)
+
+    __hash__ = None  # type: ignore[assignment]
+
+
+def reuse_result(result: SchedulingResult) -> SchedulingResult:
+    """Return a cached result with its diagnosis budget reset."""
+    if isinstance(result.unschedulable, LazyFailures):
+        result.unschedulable.reset_budget()
+    return result
+
+
+def _estimate_cost(scheduler: reference.ReferenceScheduler, pod_class: EquivalenceClass) -> int:
+    """Count every pod once per constraint, and a provisioner's types once per alternative."""
+    pod_info = pod_class.pod_info
+    constraints = (
+        1
+        + len(pod_info.spreads)
+        + sum(map(len, pod_info.pod_affinity))
+        + len(pod_info.pod_anti_affinity)
+    )
+    constraints += sum(term.pod_selector.matches_pod(pod_info.pod) for term in scheduler.watched)
+    cost = constraints * sum(1 + len(node.pods) for node in scheduler.nodes)
+    templates = diagnosis.filter_selected_templates(pod_info, scheduler.state.templates)
+    return cost + sum(_estimate_template_cost(template, pod_info) for template in templates)
+
+
+def _estimate_template_cost(template: MachineTemplate, pod_info: PodInfo) -> int:
+    """Types excluded by the provisioner's defaults count too."""
+    wider = without_type_defaults(template) or template
+    undefined = names.PROVIDER_LABELS
+    alternatives = sum(
+        wider.requirements.is_compatible(alternative, undefined=undefined)
+        for alternative in pod_info.alternatives
+    )
+    return PROVISIONER_DIAGNOSIS_COST + alternatives * len(wider.types)
+
+
+def _to_reference(packer: BinPacker) -> reference.ReferenceScheduler:
+    scheduler = reference.ReferenceScheduler(
+        packer.state, [packer.existing.get_node(index) for index in range(packer.existing.count)]
+    )
+    scheduler.machines = [
+        machine.to_pending_machine(packer.types) for machine in packer.machines.all
+    ]
+    scheduler.remaining |= packer.remaining
+    scheduler.watched = packer.watched
+    return scheduler
+
+
+def build_result(
+    packer: BinPacker, prices: PriceIndex, get_diagnoser: Callable[[], Diagnoser] | None = None
+) -> SchedulingResult:
+    """Build the result of a finished run.
+
+    Pass ``get_diagnoser`` if ``packer`` will run again.
+    """
+    if get_diagnoser is None:
+        get_diagnoser = Diagnoser(packer).get_self
+    unplaced = {pod.key: None for pod, _ in packer.queue}
+    invalid = [key for key in packer.invalid if key not in unplaced]
+    return SchedulingResult(
+        placements=packer.placements,
+        machines=tuple(
+            _to_new_machine(machine, packer.columns, prices)
+            for machine in packer.machines.all
+            if not machine.is_in_flight
+        ),
+        unschedulable=LazyFailures([*invalid, *unplaced], get_diagnoser),
+        relaxed=packer.relaxed,
+    )
+
+
+def _to_new_machine(
+    machine: PackedMachine, columns: Sequence[str], prices: PriceIndex
+) -> NewMachine:
+    _, cheapest = prices.rank(machine.req_group)
+    chosen = prices.select_for_launch(machine.req_group, machine.flags).tolist()
+    price = float(cheapest[chosen[0]])
+    requested = set(machine.base.daemon_overhead)
+    for pod_class in machine.pod_classes:
+        requested |= pod_class.pod_info.requests.keys()
+    amounts = dict(zip(columns, machine.requests.tolist(), strict=True))
+    return NewMachine(
+        name=machine.name,
+        provisioner=machine.base.provisioner,
+        requirements=machine.req_group.requirements,
+        instance_types=tuple(prices.names[index] for index in chosen),
+        requests={name: amounts[name] for name in columns if name in requested},
+        pods=tuple(pod.key for pod in machine.pods),
+        price_usd_per_h=None if price == inf else price,
+        price_book=_find_price_book(prices.types.all[chosen[0]], machine.req_group.requirements),
+    )
+
+
+def _find_price_book(instance_type: InstanceType, requirements: Requirements) -> str:
+    """Return the price book of the cheapest offering; searched only if the type has several."""
+    return (
+        cheapest_offering(instance_type, requirements).price_book
+        if instance_type.spot_book
+        else instance_type.price_book
+    )
+
+
+PotentialDomainIds = tuple[tuple[str, tuple[int, ...]], ...]
+"""By label, the sorted domains in which new machines could be launched."""
+
+
+def solve(
+    state: ClusterState,
+    pods: Iterable[Pod],
+    *,
+    optimize: bool = False,
+    type_cache: InstanceTypeCache | None = None,
+    usage_cache: PodUsageCache | None = None,
+) -> SchedulingResult:
+    """Place ``pods`` as the reference scheduler does. Never raises for an invalid pod.
+
+    With ``optimize``, the cost optimizer runs afterwards.
+    """
+    pending = list(pods)
+    packer = BinPacker(state, pending, type_cache, usage_cache)
+    packer.begin(pending)
+    packer.run()
+    prices = PriceIndex(packer.types)
+    if optimize:
+        packer.placements = cost_optimizer.optimize_costs(
+            packer.machines, prices, packer.placements
+        )
+    return build_result(packer, prices)
+
+
+class BinPacker:
+    """Runs one simulation at a time on a cluster state."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        pods: list[Pod],
+        type_cache: InstanceTypeCache | None = None,
+        usage_cache: PodUsageCache | None = None,
+    ) -> None:
+        """Convert the state to arrays. ``pods`` are the unbound pods that may be scheduled."""
+        self.state = state
+        usage = self.usage_cache = usage_cache or PodUsageCache()
+        node_usages = [*map(usage.for_node, state.nodes)]
+        self.columns = collect_resource_names(state, pods, usage.requests)
+        self.has_soft_taints = state.has_soft_taints
+        self.classes = EquivalenceClasses(
+            state.view, self.columns, usage, has_soft_taints=self.has_soft_taints
+        )
+        self.existing = ExistingNodes(node_usages, self.columns, self.classes, usage)
+        bases: list[MachineTemplate | InFlightMachine] = [*state.templates, *state.in_flight]
+        self.types = (type_cache or InstanceTypeCache()).get_table(bases, self.columns)
+        self.req_groups = RequirementGroups(self.types)
+        self.machines = NewMachines(self.types, len(self.columns))
+        self.tracker = TopologyTracker(self.existing, self.req_groups, self.machines)
+        self.fitter = MachineFitter(self.req_groups, self.tracker)
+        self.first_fit = FirstFit(self.existing, self.tracker)
+        self.templates = [template for template in state.templates if template.max_machines != 0]
+        self.flags = {id(base): self.types.flags(base.types) for base in bases}
+        self.daemon_overhead = {
+            id(base): to_array([base.daemon_overhead], self.columns)[0] for base in bases
+        }
+        self._filters_by_profile: dict[Hashable, tuple[int, TopologyFilter]] = {}
+        self._potential_domains: dict[int, PotentialDomainIds] = {}
+        self._compatibility: dict[int, MemoizedPredicate] = {}
+        self._capacity: dict[str, Amounts] = {}
+        self._pod_failures: dict[int, tuple[FilterFailure, ...]] = {}
+        self._spread_terms: dict[int, tuple[tuple[Hashable, AffinityTerm], ...]] = {}
+        for machine in state.in_flight:
+            self.machines.add(self._new_machine(machine, machine.name))
+
+    def begin(
+        self,
+        pods: Iterable[Pod],
+        removed: Collection[str] = (),
+        scorer: ApproximateScorer | None = None,
+    ) -> None:
+        """Start a simulation without the ``removed`` in-flight machines; ``scorer`` picks nodes."""
+        self.scorer = scorer
+        self.machines.remove(removed)
+        self.invalid: dict[Key, tuple[FilterFailure, ...]] = {}
+        ordered = self._sort_valid(pods)
+        self.queue = deque((pod, 0) for pod, _ in ordered)
+        self.watched = self._collect_watched(pod_class for _, pod_class in ordered)
+        self.tracker.begin(self.watched)
+        self.remaining = {
+            template.provisioner: dict(template.remaining) for template in self.templates
+        }
+        self._machine_counts: Counter[str] = Counter()
+        self._label_additions = 0
+        self.attempts: list[tuple[EquivalenceClass, int]] = []
+        self.placements: dict[Key, str] = {}
+        self.relaxed: dict[Key, tuple[str, ...]] = {}
+        self._active_filters: dict[int, tuple[int, TopologyFilter]] = {}
+        self._machine_filters: dict[int, tuple[TopologyFilter, TopologyFilter]] = {}
+
+    def undo(self) -> None:
+        """Restore the state from before the simulation."""
+        self.tracker.undo()
+        self.first_fit.undo()
+        self.machines.undo()
+        self.existing.undo()
+
+    def run(self) -> None:
+        """Process the queue; the pods left in it are unschedulable."""
+        if self.state.nominations:
+            self._place_nominated()
+        queue, failed = self.queue, 0
+        failed_at: dict[int, tuple[int, int, int]] = {}
+        while queue and failed < len(queue):
+            pod, relaxation = queue.popleft()
+            pod_class = self.classes.get(pod, relaxation)
+            last_key = failed_at.get(pod_class.number)
+            is_unchanged = last_key is not None and last_key == self._retry_key(pod_class)
+            if not is_unchanged and self._place(pod_class, pod):
+                failed = 0
+                continue
+            failed_at[pod_class.number] = self._retry_key(pod_class)
+            if relaxation < max_relaxation(pod, has_soft_taints=self.has_soft_taints):
+                queue.append((pod, relaxation + 1))
+                failed = 0
+            else:
+                queue.append((pod, relaxation))
+                failed += 1
+
+    def _place_nominated(self) -> None:
+        """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
+        nominations = self.state.nominations
+        node_indices = index_by_name(state_node.name for state_node in self.existing.state_nodes)
+        machine_indices = index_by_name(machine.name for machine in self.machines.all)
+        pods = {pod.key: pod for pod, _ in self.queue}
+        waiting = [pods[key] for key in nominated_pods_in_order(pods, nominations)]
+        for _ in range(reference.MAX_NOMINATION_ROUNDS):
+            targets = ((pod, nominations[pod.key]) for pod in waiting)
+            waiting = [
+                pod
+                for pod, name in targets
+                if not self._try_nomination(pod, node_indices.get(name), machine_indices.get(name))
+            ]
+        self.queue = deque(entry for entry in self.queue if entry[0].key not in self.placements)
+
+    def _try_nomination(self, pod: Pod, node_index: int | None, machine_index: int | None) -> bool:
+        """Place the pod on its nominee with the least relaxation. A node wins over a machine."""
+        if node_index is None and machine_index is None:
+            return False
+        for relaxation in range(max_relaxation(pod, has_soft_taints=self.has_soft_taints) + 1):
+            pod_class = self.classes.get(pod, relaxation)
+            if pod_class.is_too_large or self._is_claim_in_use(pod_class):
+                continue
+            topology = self.get_topology(pod_class)
+            if node_index is not None:
+                if self.first_fit.fits(node_index, pod_class, topology):
+                    return self._add_to_node(node_index, pod_class, pod)
+            elif machine_index is not None and self._try_machine(
+                machine_index, pod_class, pod, self._with_watched(pod_class, topology)
+            ):
+                return True
+        return False
+
+    def _sort_valid(self, pods: Iterable[Pod]) -> list[tuple[Pod, EquivalenceClass]]:
+        """Return the valid pods, largest first, and record the invalid ones."""
+        entries = []
+        sort_key = self.scorer.queue_key if self.scorer else reference.queue_key
+        for pod in pods:
+            pod_class = self.classes.get(pod, 0)
+            if (failures := self._pod_failures.get(pod_class.number)) is None:
+                failures = self._pod_failures[pod_class.number] = filters.prefilter_pod(
+                    pod_class.pod_info
+                )
+            if failures:
+                self.invalid[pod.key] = failures
+            else:
+                entries.append((sort_key(pod, pod_class.pod_info), pod, pod_class))
+        return [
+            (pod, pod_class) for _, pod, pod_class in sorted(entries, key=lambda entry: entry[0])
+        ]
+
+    def _collect_watched(self, pod_classes: Iterable[EquivalenceClass]) -> tuple[AffinityTerm, ...]:
+        """Equivalent to ``collect_watched_terms``, evaluated once per profile."""
+        by_content: dict[Hashable, AffinityTerm] = {}
+        for pod_class in pod_classes:
+            if (terms := self._spread_terms.get(pod_class.profile_id)) is None:
+                terms = tuple(
+                    (term.content, term) for term in collect_watched_terms((pod_class.pod_info,))
+                )
+                self._spread_terms[pod_class.profile_id] = terms
+            for content, term in terms:
+                by_content.setdefault(content, term)
+        return tuple(by_content.values())
+
+    def _retry_key(self, pod_class: EquivalenceClass) -> tuple[int, int, int]:
+        """A class that did not fit cannot fit until this value changes."""
+        return (
+            len(self.machines) + self._label_additions,
+            self.tracker.anti_affinity_count,
+            self.get_topology(pod_class).version,
+        )
+
+    def get_topology(self, pod_class: EquivalenceClass) -> TopologyFilter:
+        """Return the class's topology filter, whose counts are kept current from now on."""
+        active = self._active_filters.get(pod_class.number)
+        if active is None or active[0] != self.tracker.anti_affinity_count:
+            self.tracker.register(pod_class.signature)
+            term_count = self.tracker.anti_affinity_count
+            potential = self._potential_domains.get(pod_class.number)
+            if potential is None:
+                potential = self._potential_domains[pod_class.number] = (
+                    self._find_potential_domains(pod_class)
+                )
+            cache_key = (pod_class.profile_id, potential)
+            cached = self._filters_by_profile.get(cache_key)
+            if cached is None or cached[0] != term_count:
+                topology = self.tracker.build_filter(pod_class, dict(potential))
+                cached = self._filters_by_profile[cache_key] = (term_count, topology)
+            self.tracker.activate(cached[1])
+            active = self._active_filters[pod_class.number] = (term_count, cached[1])
+        return active[1]
+
+    def _with_watched(
+        self, pod_class: EquivalenceClass, topology: TopologyFilter
+    ) -> TopologyFilter:
+        """Add the watched terms, for which pending machines are pinned to a domain."""
+        cached = self._machine_filters.get(id(topology))
+        if cached is None or cached[0] is not topology:
+            watched = self.tracker.get_watched_terms(pod_class)
+            extended = self.tracker.with_watched(topology, watched) if watched else topology
+            self.tracker.activate(extended)
+            cached = self._machine_filters[id(topology)] = (topology, extended)
+        return cached[1]
+
+    def _find_potential_domains(self, pod_class: EquivalenceClass) -> PotentialDomainIds:
+        """Return the domains where a machine for this class could be launched, by spread key."""
+        keys = sorted({spread.key for spread in pod_class.pod_info.spreads})
+        by_key: dict[str, set[int]] = {}
+        for req_group, flags in self.launch_options(pod_class) if keys else ():
+            for key in keys:
+                by_key.setdefault(key, set()).update(
+                    self.fitter.possible_domains(key, req_group, flags)
+                )
+        return tuple((key, tuple(sorted(numbers))) for key, numbers in sorted(by_key.items()))
+
+    def launch_options(
+        self, pod_class: EquivalenceClass
+    ) -> Iterator[tuple[RequirementGroup, Flags]]:
+        """Yield the requirements and types of each possible new machine, ignoring limits."""
+        for template in () if pod_class.is_too_large else self.templates:
+            base = self.req_groups.intern(template.requirements)
+            requests = self.daemon_overhead[id(template)] + pod_class.requests
+            for alternative in (
+                pod_class.pod_info.strict_alternatives
+                if self.fitter.passes_base_filters(pod_class, template)
+                else ()
+            ):
+                req_group = self.req_groups.intersect(
+                    base, self.req_groups.intern_alternative(alternative), alternative
+                )
+                if req_group is not None:
+                    flags = self.flags[id(template)] & req_group.types & self.types.fit(requests)
+                    if flags.any():
+                        yield req_group, flags
+
+    def _place(self, pod_class: EquivalenceClass, pod: Pod) -> bool:
+        if pod_class.is_too_large or self._is_claim_in_use(pod_class):
+            self.attempts.append((pod_class, NO_NODE))
+            return False
+        topology = self.get_topology(pod_class)
+        if self._place_on_existing(pod_class, pod, topology):
+            return True
+        topology = self._with_watched(pod_class, topology)
+        return self._place_on_pending(pod_class, pod, topology) or self._place_on_new(
+            pod_class, pod, topology
+        )
+
+    def _is_claim_in_use(self, pod_class: EquivalenceClass) -> bool:
+        """Check whether any pod already uses one of the class's ReadWriteOncePod claims."""
+        if not pod_class.pod_info.volumes:
+            return False
+        claims = [need.claim for need in pod_class.pod_info.volumes if need.is_exclusive]
+        namespace = pod_class.pod_info.pod.namespace
+        return any(
+            self.existing.is_claimed(namespace, claim)
+            or any(
+                pod.namespace == namespace and claim in get_claim_names(pod)
+                for machine in self.machines.all
+                for pod in machine.pods
+            )
+            for claim in claims
+        )
+
+    def _place_on_existing(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        if self.scorer is not None:
+            index = self.scorer.choose(pod_class, pod, topology)
+        else:
+            index = (
+                self.first_fit.find_first(pod_class, topology) if self.existing.count else NO_NODE
+            )
+        self.attempts.append((pod_class, index))
+        return index != NO_NODE and self._add_to_node(index, pod_class, pod)
+
+    def _add_to_node(self, index: int, pod_class: EquivalenceClass, pod: Pod) -> bool:
+        self.existing.add_pod(index, pod_class)
+        self.tracker.record_on_node(index, pod_class.signature)
+        return self._record_placement(pod_class, pod, self.existing.state_nodes[index].name)
+
+    def _place_on_pending(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        count = len(self.machines)
+        if not count:
+            return False
+        mask = self.machines.may_fit(pod_class)
+        if not self.fitter.is_unconstrained(pod_class):
+            mask &= self.compatible_machines(pod_class)
+        for domains in topology.domains:
+            allowed = topology.allowed(domains)
+            if domains.key == names.HOSTNAME:
+                mask &= allowed[self.machines.host_ids[:count]]
+                continue
+            or_unlabeled = not topology.requires_label(domains.key)
+            mask &= self.machines.match_domains(domains, allowed, or_unlabeled=or_unlabeled)
+        return any(
+            self._try_machine(index, pod_class, pod, topology)
+            for index in self.machines.emptiest_first(mask)
+        )
+
+    def _try_machine(
+        self, index: int, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        """Add the pod to the machine if it fits."""
+        fit = self.fitter.fit(pod_class, topology, self.machines.all[index])
+        if fit is None:
+            return False
+        machine = self.machines.get_mutable(index)
+        self._add_to_machine(index, machine, pod_class, pod, fit)
+        return self._record_placement(pod_class, pod, machine.name)
+
+    def compatible_machines(self, pod_class: EquivalenceClass) -> Flags:
+        """Return which machines have requirements compatible with the class."""
+        predicate = self._compatibility.get(pod_class.node_filter_id)
+        if predicate is None:
+
+            def is_compatible(number: int) -> bool:
+                req_group = self.req_groups.all[number]
+                alternatives = self.fitter.get_alternatives(pod_class)
+                return any(
+                    self.req_groups.intersect(req_group, index, alternative) is not None
+                    for index, alternative in alternatives
+                )
+
+            predicate = self._compatibility[pod_class.node_filter_id] = MemoizedPredicate(
+                is_compatible
+            )
+        return predicate.test_all(self.machines.req_group_ids[: len(self.machines)])
+
+    def _place_on_new(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        for template in self.templates:
+            is_at_max = self._machine_counts[template.provisioner] == template.max_machines
+            if is_at_max or not self.fitter.tolerates(pod_class, template):
+                continue
+            machine = self._new_machine(template, placeholder_name(self.machines.new_count))
+            fit = self.fitter.fit(pod_class, topology, machine)
+            if fit is not None:
+                index = self.machines.add(machine)
+                self._add_to_machine(index, machine, pod_class, pod, fit)
+                self._subtract_limits(template, machine.flags)
+                self._machine_counts[template.provisioner] += 1
+                return self._record_placement(pod_class, pod, machine.name)
+        return False
+
+    def _new_machine(self, base: MachineTemplate | InFlightMachine, name: str) -> PackedMachine:
+        flags = self.flags[id(base)].copy()
+        if isinstance(base, MachineTemplate):
+            for resource, remaining in self.remaining[base.provisioner].items():
+                flags &= self._get_capacities(resource) <= remaining
+        req_group = self.req_groups.intern(base.requirements)
+        machine = PackedMachine(name, base, req_group, flags, self.daemon_overhead[id(base)])
+        machine.host_id = self.tracker.domains(names.HOSTNAME).intern(name)
+        return machine
+
+    def _get_capacities(self, resource: str) -> Amounts:
+        if (cached := self._capacity.get(resource)) is None:
+            capacities = [
+                instance_type.capacity.get(resource, 0) for instance_type in self.types.all
+            ]
+            cached = self._capacity[resource] = np.array(capacities, dtype=np.int64)
+        return cached
+
+    def _subtract_limits(self, template: MachineTemplate, flags: Flags) -> None:
+        limits = self.remaining[template.provisioner]
+        for name in limits:
+            largest = int(self._get_capacities(name)[flags].max())
+            limits[name] = resources.subtract({name: limits[name]}, {name: largest})[name]
+
+    def _add_to_machine(
+        self,
+        index: int,
+        machine: PackedMachine,
+        pod_class: EquivalenceClass,
+        pod: Pod,
+        fit: tuple[RequirementGroup, Flags],
+    ) -> None:
+        requirements_changed = fit[0] is not machine.req_group
+        self._label_additions += requirements_changed and fit[0].adds_custom_labels(
+            machine.req_group
+        )
+        machine.req_group, machine.flags = fit
+        # Limits are charged for the types that remain after the first pod.
+        if not machine.pods and self.remaining.get(machine.base.provisioner):
+            machine.allowed_types = machine.flags
+        if pod_class.pod_info.volumes:
+            machine.volumes += pod_class.pod_info.volumes
+            limits, counts = machine.base.volume_limits, count_by_driver(machine.volumes)
+            machine.allowed_types = machine.allowed_types & self.types.can_attach(limits, counts)
+        machine.requests = machine.requests + pod_class.requests
+        machine.pod_classes.append(pod_class)
+        machine.pods.append(pod)
+        machine.exclusive_resources += pod_class.pod_info.exclusive_resources
+        narrowed = self.machines.refresh(index)
+        self.tracker.record_on_machine(
+            machine, pod_class.signature, narrowed, requirements_changed=requirements_changed
+        )
+
+    def _record_placement(self, pod_class: EquivalenceClass, pod: Pod, destination: str) -> bool:
+        self.placements[pod.key] = destination
+        if pod_class.pod_info.relaxed:
+            self.relaxed[pod.key] = pod_class.pod_info.relaxed
+        return True

@@ -1,0 +1,479 @@
+"""Creates the topology groups that pod classes need, and keeps their counts current."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+
+import msgspec
+import numpy as np
+
+from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
+from unmoor.engine.binpacking.existing_nodes import ExistingNodes, match_tolerations
+from unmoor.engine.binpacking.instance_types import Flags, RequirementGroups
+from unmoor.engine.binpacking.interning import TopologyDomains
+from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+from unmoor.engine.binpacking.selector_index import (
+    IndexKey,
+    SelectorIndex,
+    SignatureIndex,
+    anti_affinity_index_key,
+    pod_index_keys,
+    selector_index_key,
+)
+from unmoor.engine.binpacking.topology_counts import (
+    NO_CONTRIBUTION,
+    Contribution,
+    Counts,
+    MachinePresence,
+    TopologyGroup,
+    TopologyGroups,
+    WeightFunc,
+)
+from unmoor.engine.binpacking.topology_filter import AffinityState, SpreadState, TopologyFilter
+from unmoor.engine.pods.affinity_terms import AffinityTerm, content_key
+from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint
+from unmoor.engine.scheduling.pod_signatures import PodSignature
+from unmoor.engine.scheduling.topology import is_domain_eligible
+from unmoor.model import names
+from unmoor.model.core import taint
+
+
+class TopologyTracker:
+    """The topology groups of one simulation."""
+
+    def __init__(
+        self, existing: ExistingNodes, req_groups: RequirementGroups, machines: NewMachines
+    ) -> None:
+        """Register the signatures on the existing nodes, with their anti-affinity terms."""
+        self._existing = existing
+        self._req_groups = req_groups
+        self._machines = machines
+        self._groups = TopologyGroups()
+        self._domains: dict[str, TopologyDomains] = {}
+        self._all_nodes: Flags = np.ones(existing.count, dtype=bool)
+        self._eligible_nodes: dict[int, Flags] = {}
+        self._seen_terms: set[Hashable] = set()
+        self._anti_affinity_terms: SelectorIndex[tuple[AffinityTerm, _GroupSpec]] = SelectorIndex()
+        """A term's group is created only when it selects a pod class."""
+        self._groups_by_signature: dict[int, tuple[TopologyGroup, ...]] = {}
+        """The groups that count each registered signature, by signature id."""
+        self._signatures = SignatureIndex()
+        self._group_index: SelectorIndex[TopologyGroup] = SelectorIndex()
+        self._watched: SelectorIndex[AffinityTerm]
+        self._removed_nodes: Counts = np.zeros(0, dtype=np.int64)
+        self._removed_pods: dict[int, dict[int, int]] = {}
+        """Pod counts on removed nodes, by signature id and node index."""
+        self.active: list[TopologyGroup] = []
+        for signature, _, _ in existing.signatures.values():
+            self.register(signature)
+
+    def begin(self, watched: Iterable[AffinityTerm]) -> None:
+        """Start a simulation from the initial nodes and in-flight machines.
+
+        ``watched`` are the spread selectors of the pods to place.
+        """
+        self._watched = SelectorIndex()
+        self._watched_by_profile: dict[int, tuple[AffinityTerm, ...]] = {}
+        for term in watched:
+            self._watched.add(selector_index_key(term.pod_selector), term)
+        self._removed_nodes = np.array(list(self._existing.removed), dtype=np.int64)
+        self._removed_pods = {}
+        for index, signatures in self._existing.removed.items():
+            for signature, count in signatures:
+                self._removed_pods.setdefault(signature.number, {})[index] = count
+        self._placed_on_nodes: dict[int, dict[int, int]] = {}
+        self._placed_on_machines: dict[int, dict[PackedMachine, int]] = {}
+
+    def undo(self) -> None:
+        """Restore the counts from before the simulation."""
+        for machine, _ in self._machines.changed():
+            for number, contribution in machine.contributions.items():
+                self._groups.all[number].replace(contribution, NO_CONTRIBUTION)
+        for group in self.active:
+            self._count_placed(group, -1)
+            self._count_removed(group, 1)
+            group.is_active = False
+        self.active = []
+
+    def update_signature(self, signature: PodSignature, deltas: Mapping[int, int]) -> Iterator[int]:
+        """Adjust a signature's counts by ``deltas``, keyed by node index; yield the groups' ids."""
+        for group in self._groups_by_signature[signature.number]:
+            weight = group.weight(signature)
+            domain_ids, eligible = (
+                self._existing.domain_ids(group.domains),
+                self._eligible_nodes[group.number],
+            )
+            for index, delta in deltas.items():
+                if eligible[index] and domain_ids[index] >= 0:
+                    group.add(int(domain_ids[index]), weight * delta)
+            yield group.number
+
+    def domains(self, key: str) -> TopologyDomains:
+        """Return the domains of a label."""
+        domains = self._domains.get(key)
+        if domains is None:
+            domains = self._domains[key] = TopologyDomains(key)
+        return domains
+
+    def register(self, signature: PodSignature) -> None:
+        """Start tracking a signature and its anti-affinity terms."""
+        if signature.number not in self._groups_by_signature:
+            self._index_signature(signature)
+            if signature.anti_affinity:
+                self._register_anti_affinity(signature)
+
+    def _index_signature(self, signature: PodSignature) -> None:
+        self._groups_by_signature[signature.number] = ()
+        for group in (
+            self._group_index.lookup(_signature_index_keys(signature))
+            if len(self._group_index)
+            else ()
+        ):
+            self._add_if_selected(group, signature)
+        self._signatures.add(signature)
+
+    def _add_if_selected(self, group: TopologyGroup, signature: PodSignature) -> None:
+        weight = group.compute_weight(signature)
+        if weight:
+            group.signatures[signature.number] = (signature, weight)
+            self._groups_by_signature[signature.number] += (group,)
+
+    def _register_anti_affinity(self, signature: PodSignature) -> None:
+        for term, content in zip(
+            signature.anti_affinity, signature.anti_affinity_keys, strict=True
+        ):
+            if content not in self._seen_terms:
+                self._seen_terms.add(content)
+                spec = _GroupSpec(
+                    ("holds", content),
+                    term.key,
+                    _anti_affinity_weight(content),
+                    anti_affinity_index_key(content),
+                )
+                self._anti_affinity_terms.add(selector_index_key(term.pod_selector), (term, spec))
+
+    @property
+    def anti_affinity_count(self) -> int:
+        """The number of distinct anti-affinity terms."""
+        return len(self._anti_affinity_terms)
+
+    def build_filter(
+        self, pod_class: EquivalenceClass, potential: dict[str, tuple[int, ...]]
+    ) -> TopologyFilter:
+        """Build the topology filter of a class."""
+        pod_info = pod_class.pod_info
+        spreads = [
+            SpreadState(
+                spread,
+                self._spread_group(pod_info, spread),
+                spread.pod_selector.matches_pod(pod_info.pod),
+                potential.get(spread.key, ()),
+            )
+            for spread in pod_info.spreads
+        ]
+        pod_affinity = [
+            AffinityState(
+                tuple(self._affinity_group(terms, term) for term in terms),
+                all(term.pod_selector.matches_pod(pod_info.pod) for term in terms),
+            )
+            for terms in pod_info.pod_affinity
+        ]
+        pod_anti_affinity = [self._selector_group(term) for term in pod_info.pod_anti_affinity]
+        index_keys = pod_index_keys(pod_info.pod)
+        pod_anti_affinity += [
+            self._get_group(spec)
+            for term, spec in self._anti_affinity_terms.lookup(index_keys)
+            if term.pod_selector.matches_pod(pod_info.pod)
+        ]
+        return TopologyFilter(spreads, pod_affinity, pod_anti_affinity)
+
+    def with_watched(
+        self, topology: TopologyFilter, watched: Iterable[AffinityTerm]
+    ) -> TopologyFilter:
+        """Extend a filter for use on pending machines."""
+        return topology.with_watched(self._selector_group(term) for term in watched)
+
+    def get_watched_terms(self, pod_class: EquivalenceClass) -> tuple[AffinityTerm, ...]:
+        """Return the watched terms that select this class."""
+        terms = self._watched_by_profile.get(pod_class.profile_id)
+        if terms is None:
+            candidates = self._watched.lookup(pod_index_keys(pod_class.pod_info.pod))
+            terms = tuple(
+                term for term in candidates if term.pod_selector.matches_pod(pod_class.pod_info.pod)
+            )
+            self._watched_by_profile[pod_class.profile_id] = terms
+        return terms
+
+    def eligible_nodes(self, group: TopologyGroup) -> Flags:
+        """Return which existing nodes count for the group."""
+        return self._eligible_nodes[group.number]
+
+    def count_by_node(self, group: TopologyGroup) -> Counts:
+        """Return the group's pod count on each node, eligible or not."""
+        counts = np.zeros(self._existing.count, dtype=np.int64)
+        for number, (_, weight) in group.signatures.items():
+            if number in self._existing.signatures:
+                _, nodes, pods = self._existing.signatures[number]
+                counts[nodes] += weight * pods
+        return counts
+
+    def activate(self, topology: TopologyFilter) -> None:
+        """Keep the filter's groups current from now on."""
+        for group in (*topology.groups, *topology.watched):
+            if not group.is_active:
+                self._activate_group(group)
+
+    def _spread_group(self, pod_info: PodInfo, spread: SpreadConstraint) -> TopologyGroup:
+        keys = tuple(
+            sorted({spread.key, *(other.key for other in pod_info.spreads if other.is_hard)})
+        )
+        spec = pod_info.pod.spec
+        affinity_key = content_key((spec.node_selector, pod_info.required_terms))
+        content = (
+            "spread",
+            spread.key,
+            spread.pod_selector.content,
+            keys,
+            affinity_key if spread.honors_affinity else b"",
+            content_key(pod_info.tolerations) if spread.honors_taints else b"",
+        )
+
+        def weight(signature: PodSignature) -> int:
+            return int(spread.counts(signature.sample))
+
+        return self._get_group(
+            _GroupSpec(
+                content,
+                spread.key,
+                weight,
+                selector_index_key(spread.pod_selector),
+                eligible_nodes=lambda: self._find_eligible_nodes(
+                    pod_info, spread, keys, affinity_key
+                ),
+                presence=lambda: self._build_presence(pod_info, spread, keys),
+                keys=frozenset(keys),
+            )
+        )
+
+    def _find_eligible_nodes(
+        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str], affinity_key: bytes
+    ) -> Flags:
+        existing = self._existing
+        eligible = self._all_nodes.copy()
+        for key in keys:
+            eligible &= existing.domain_ids(self.domains(key)) >= 0
+        if spread.honors_affinity:
+            eligible &= existing.match_node_affinity(pod_info, affinity_key)
+        if spread.honors_taints:
+            eligible &= match_tolerations(existing, pod_info)
+        return eligible
+
+    def _build_presence(
+        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
+    ) -> MachinePresence:
+        alternatives = [
+            (self._req_groups.intern_alternative(alternative), alternative)
+            for alternative in pod_info.spread_alternatives
+        ]
+        is_selective = spread.honors_affinity and all(
+            len(alternative) for _, alternative in alternatives
+        )
+
+        def matches_req_group(number: int) -> bool:
+            return any(
+                self._req_groups.overlaps(self._req_groups.all[number], index, alternative)
+                for index, alternative in alternatives
+            )
+
+        return MachinePresence(
+            self.domains(spread.key),
+            [self.domains(key) for key in keys],
+            (lambda base: taint.tolerates_all(pod_info.tolerations, base.taints))
+            if spread.honors_taints
+            else None,
+            matches_req_group if is_selective else None,
+            lambda domain: is_domain_eligible(pod_info, spread, domain),
+        )
+
+    def _affinity_group(self, terms: tuple[AffinityTerm, ...], term: AffinityTerm) -> TopologyGroup:
+        selectors = sorted((member.pod_selector.content for member in terms), key=repr)
+        content = ("near", term.key, tuple(selectors))
+
+        def weight(signature: PodSignature) -> int:
+            return int(all(member.pod_selector.matches_pod(signature.sample) for member in terms))
+
+        return self._get_group(
+            _GroupSpec(content, term.key, weight, selector_index_key(terms[0].pod_selector))
+        )
+
+    def _selector_group(self, term: AffinityTerm) -> TopologyGroup:
+        selector = term.pod_selector
+
+        def weight(signature: PodSignature) -> int:
+            return int(selector.matches_pod(signature.sample))
+
+        content = ("near", term.key, (selector.content,))
+        return self._get_group(_GroupSpec(content, term.key, weight, selector_index_key(selector)))
+
+    def _get_group(self, spec: _GroupSpec) -> TopologyGroup:
+        domains = self.domains(spec.key)
+        group, is_new = self._groups.get_or_create(
+            spec.content,
+            lambda number: TopologyGroup(number, domains, spec.weight, spec.presence()),
+        )
+        if is_new:
+            group.keys = spec.keys or group.keys
+            self._group_index.add(spec.index_key, group)
+            self._eligible_nodes[group.number] = (
+                spec.eligible_nodes() if spec.eligible_nodes else self._all_nodes
+            )
+            group.index_key = spec.index_key
+            for signature in self._signatures.lookup(spec.index_key):
+                self._add_if_selected(group, signature)
+            initial = self._existing.signatures
+            signatures = [initial[number] for number in group.signatures if number in initial]
+            domain_ids, eligible = (
+                self._existing.domain_ids(domains),
+                self._eligible_nodes[group.number],
+            )
+            group.count_existing(domain_ids, eligible, signatures)
+            for key in sorted(group.keys - {names.HOSTNAME}):
+                self._machines.domain_table(self.domains(key))
+        return group
+
+    def _activate_group(self, group: TopologyGroup) -> None:
+        """Catch the group up with the changes since the simulation began."""
+        group.is_active = True
+        self.active.append(group)
+        if group.presence is not None:
+            group.presence.begin(self._machines)
+        self._count_removed(group, -1)
+        self._count_placed(group, 1)
+        machines: dict[PackedMachine, None] = {}
+        for number in self._filter_counted(self._placed_on_machines, group):
+            for machine, count in self._placed_on_machines[number].items():
+                counted = machine.pod_counts.get(group.number, 0)
+                machine.pod_counts[group.number] = counted + group.signatures[number][1] * count
+                machines[machine] = None
+        for machine in machines:
+            self._update(machine, group)
+
+    def _filter_counted(self, signature_ids: Collection[int], group: TopologyGroup) -> list[int]:
+        """Return the signature ids that the group counts, iterating over the smaller collection."""
+        if len(signature_ids) < len(group.signatures):
+            return [number for number in signature_ids if number in group.signatures]
+        return [number for number in group.signatures if number in signature_ids]
+
+    def _count_placed(self, group: TopologyGroup, sign: int) -> None:
+        self._apply_counts(self._placed_on_nodes, group, sign)
+
+    def _count_removed(self, group: TopologyGroup, sign: int) -> None:
+        domain_ids, eligible = (
+            self._existing.domain_ids(group.domains),
+            self._eligible_nodes[group.number],
+        )
+        if group.presence is not None and len(self._removed_nodes):
+            removed_domains = domain_ids[self._removed_nodes[eligible[self._removed_nodes]]]
+            group.add_nodes(removed_domains[removed_domains >= 0], sign)
+        self._apply_counts(self._removed_pods, group, sign)
+
+    def _apply_counts(
+        self, counts: Mapping[int, dict[int, int]], group: TopologyGroup, sign: int
+    ) -> None:
+        """Apply pod counts, keyed by signature id and node index, to the group."""
+        domain_ids, eligible = (
+            self._existing.domain_ids(group.domains),
+            self._eligible_nodes[group.number],
+        )
+        for number in self._filter_counted(counts, group):
+            weight = sign * group.signatures[number][1]
+            for index, count in counts[number].items():
+                if eligible[index] and (domain := domain_ids.item(index)) >= 0:
+                    group.add(domain, weight * count)
+
+    def _machine_domains(self, machine: PackedMachine, key: str) -> tuple[int, ...]:
+        if key == names.HOSTNAME:
+            return (machine.host_id,)
+        cached = machine.domains.get(key)
+        return (
+            machine.req_group.domains(self.domains(key), machine.flags)
+            if cached is None
+            else cached
+        )
+
+    def _update(self, machine: PackedMachine, group: TopologyGroup) -> None:
+        contribution: Contribution = NO_CONTRIBUTION
+        pods = machine.pod_counts[group.number]
+        domain_ids = self._machine_domains(machine, group.domains.key)
+        if pods and domain_ids and (group.presence is None or group.presence.is_eligible(machine)):
+            contribution = (domain_ids, pods)
+        before = machine.contributions.get(group.number, NO_CONTRIBUTION)
+        if contribution != before:
+            group.replace(before, contribution)
+            machine.contributions[group.number] = contribution
+
+    def record_on_node(self, index: int, signature: PodSignature) -> None:
+        """Count a pod on an existing node."""
+        self.register(signature)
+        nodes = self._placed_on_nodes.setdefault(signature.number, {})
+        nodes[index] = nodes.get(index, 0) + 1
+        for group in self._active_groups(signature):
+            domain = self._existing.domain_ids(group.domains).item(index)
+            if domain >= 0 and self._eligible_nodes[group.number][index]:
+                group.add(domain, group.weight(signature))
+
+    def record_on_machine(
+        self,
+        machine: PackedMachine,
+        signature: PodSignature,
+        narrowed: Collection[str],
+        *,
+        requirements_changed: bool,
+    ) -> None:
+        """Count a pod on a machine, and recount its other pods if the machine was narrowed.
+
+        ``narrowed``: the labels whose possible values may have shrunk.
+        """
+        self.register(signature)
+        machines = self._placed_on_machines.setdefault(signature.number, {})
+        machines[machine] = machines.get(machine, 0) + 1
+        for group in self._active_groups(signature):
+            counted = machine.pod_counts.get(group.number, 0)
+            machine.pod_counts[group.number] = counted + group.weight(signature)
+            self._update(machine, group)
+        for number in machine.pod_counts if narrowed or requirements_changed else ():
+            group = self._groups.all[number]
+            if (
+                requirements_changed and group.depends_on_requirements
+            ) or not group.keys.isdisjoint(narrowed):
+                self._update(machine, group)
+
+    def _active_groups(self, signature: PodSignature) -> Iterable[TopologyGroup]:
+        return [group for group in self._groups_by_signature[signature.number] if group.is_active]
+
+
+class _GroupSpec(msgspec.Struct, frozen=True):
+    """What a topology group counts. Every counted pod has ``index_key``."""
+
+    content: Hashable
+    key: str
+    weight: WeightFunc
+    index_key: IndexKey
+    eligible_nodes: Callable[[], Flags] | None = None
+    presence: Callable[[], MachinePresence | None] = lambda: None
+    keys: frozenset[str] = frozenset()
+
+
+def _signature_index_keys(signature: PodSignature) -> tuple[IndexKey, ...]:
+    """Return the keys of a signature's labels and anti-affinity terms."""
+    return (
+        *pod_index_keys(signature.sample),
+        *map(anti_affinity_index_key, signature.anti_affinity_keys),
+    )
+
+
+def _anti_affinity_weight(content: Hashable) -> WeightFunc:
+    def weight(signature: PodSignature) -> int:
+        return signature.anti_affinity_keys.count(content)
+
+    return weight

@@ -1,0 +1,289 @@
+"""Incremental pod counts per topology domain, one group per distinct constraint.
+
+A group counts certain and possible pods and the nodes in each domain. A machine's contribution is
+stored so that it can be withdrawn when the machine is narrowed.
+
+The domains of pending machines are computed lazily, for all machines at once. They are rarely
+needed: an empty domain in which a machine could be launched is already the minimum.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable
+from typing import TYPE_CHECKING
+
+import numpy as np
+import numpy.typing as npt
+
+from unmoor.engine.binpacking.instance_types import Flags
+from unmoor.engine.binpacking.interning import MemoizedPredicate, TopologyDomains, pad_zeros
+from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate
+from unmoor.engine.scheduling.pod_signatures import PodSignature
+from unmoor.model import names
+
+if TYPE_CHECKING:
+    from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+
+_EPOCH = 2**40
+"""Exceeds the number of changes in one simulation."""
+
+
+class MachinePresence:
+    """The pending machines that are eligible for one spread constraint."""
+
+    def __init__(
+        self,
+        domains: TopologyDomains,
+        required_labels: Iterable[TopologyDomains],
+        matches_base: Callable[[MachineTemplate | InFlightMachine], bool] | None,
+        matches_req_group: Callable[[int], bool] | None,
+        matches_domain: Callable[[str], bool],
+    ) -> None:
+        """Take the labels that an eligible machine must have, and the eligibility predicates.
+
+        A predicate of None accepts every machine.
+        """
+        self._in_domain = MemoizedPredicate(lambda number: matches_domain(domains.names[number]))
+        self._domains = domains
+        self._required_labels = tuple(
+            label for label in required_labels if label.key != names.HOSTNAME
+        )
+        self._matches_base = matches_base
+        self._by_base: MemoizedPredicate | None = None
+        self._by_req_group = (
+            None if matches_req_group is None else MemoizedPredicate(matches_req_group)
+        )
+        self._machines: NewMachines
+        self._epoch = 0
+        self._cached: tuple[int, Flags] = (-1, np.zeros(0, dtype=bool))
+
+    def begin(self, machines: NewMachines) -> None:
+        """Attach to the machines of a new simulation."""
+        self._machines = machines
+        self._epoch = machines.generation * _EPOCH
+        matches = self._matches_base
+        if matches is not None and self._by_base is None:
+            self._by_base = MemoizedPredicate(lambda number: matches(machines.bases[number]))
+
+    @property
+    def depends_on_requirements(self) -> bool:
+        """Whether eligibility also depends on a machine's other requirements."""
+        return self._by_req_group is not None
+
+    @property
+    def has_machines(self) -> bool:
+        """Whether the simulation has any pending machine."""
+        return bool(self._machines.all)
+
+    @property
+    def version(self) -> int:
+        """A value that changes whenever a result may have changed."""
+        machines = self._machines
+        total = self._epoch + len(machines.all)
+        for label in self._required_labels:
+            total += machines.domain_changes[label.key]
+        return total if self._by_req_group is None else total + machines.requirement_changes
+
+    def is_eligible(self, machine: PackedMachine) -> bool:
+        """Check whether a machine is eligible."""
+        return (
+            all(machine.domains[label.key] for label in self._required_labels)
+            and (self._by_base is None or self._by_base.test(self._machines.get_base_id(machine)))
+            and (self._by_req_group is None or self._by_req_group.test(machine.req_group.number))
+        )
+
+    def occupied_domains(self) -> Flags:
+        """Return the domains that an eligible machine can be in."""
+        version = self.version + self._domains.capacity
+        if self._cached[0] != version:
+            self._cached = (version, self._find_occupied())
+        return self._cached[1]
+
+    def count_by_domain(self) -> npt.NDArray[np.int64]:
+        """Return the number of eligible machines that can be in each domain."""
+        machines, eligible = self._machines, self._eligible_machines()
+        if self._domains.key == names.HOSTNAME:
+            return np.bincount(
+                machines.host_ids[: len(machines)][eligible], minlength=self._domains.capacity
+            )
+        table = machines.domain_table(self._domains)
+        counts = np.zeros(self._domains.capacity, dtype=np.int64)
+        counts[: table.shape[1]] = np.count_nonzero(table[eligible], axis=0)
+        occupied = np.flatnonzero(counts)
+        counts[occupied[~self._in_domain.test_all(occupied)]] = 0
+        return counts
+
+    def _find_occupied(self) -> Flags:
+        return np.asarray(self.count_by_domain() > 0)
+
+    def _eligible_machines(self) -> Flags:
+        machines, count = self._machines, len(self._machines)
+        mask: Flags = np.ones(count, dtype=bool)
+        mask[machines.removed] = False
+        for label in self._required_labels:
+            mask &= np.any(machines.domain_table(label), axis=1)
+        if self._by_base is not None:
+            mask &= self._by_base.test_all(machines.base_ids[:count])
+        if self._by_req_group is not None:
+            mask &= self._by_req_group.test_all(machines.req_group_ids[:count])
+        return mask
+
+
+Counts = npt.NDArray[np.int64]
+WeightFunc = Callable[[PodSignature], int]
+"""How often a signature counts: 0 or 1, or more if it repeats the same term."""
+Contribution = tuple[tuple[int, ...], int]
+"""A machine's possible domains (empty if it is not eligible) and its pod count."""
+NO_CONTRIBUTION: Contribution = ((), 0)
+
+
+class TopologyGroup:
+    """Pod counts by domain for one constraint. ``version`` changes with every update."""
+
+    def __init__(
+        self,
+        number: int,
+        domains: TopologyDomains,
+        weight: WeightFunc,
+        presence: MachinePresence | None,
+    ) -> None:
+        """Start empty. Without ``presence``, all machines count, but only for their pods."""
+        self.number = number
+        self.domains = domains
+        self.presence = presence
+        self.compute_weight = weight
+        self.signatures: dict[int, tuple[PodSignature, int]] = {}
+        """The counted signatures with their weights, by id."""
+        self.certain: Counts = np.zeros(domains.capacity, dtype=np.int64)
+        self.possible: Counts = _readonly_zeros(domains.capacity)
+        """Allocated only once a pod may be in one of several domains."""
+        self.node_counts: Counts = _readonly_zeros(domains.capacity)
+        """Maintained only for groups that have a ``presence``."""
+        if presence is not None:
+            self.node_counts = np.zeros(domains.capacity, dtype=np.int64)
+        self.total = 0
+        self.version = 0
+        self.keys: frozenset[str] = frozenset((domains.key,))
+        """The labels that decide whether and where a machine counts."""
+        self.index_key: Hashable = None
+        """A key that every counted pod has."""
+        self.is_active = False
+        """Whether the running simulation keeps this group current."""
+
+    @property
+    def depends_on_requirements(self) -> bool:
+        """Whether a machine's eligibility also depends on its other requirements."""
+        return self.presence is not None and self.presence.depends_on_requirements
+
+    def weight(self, signature: PodSignature) -> int:
+        """Return the weight of a registered signature."""
+        entry = self.signatures.get(signature.number)
+        return 0 if entry is None else entry[1]
+
+    def grow(self) -> None:
+        """Extend the arrays for domains added since."""
+        capacity = self.domains.capacity
+        if capacity > len(self.certain):
+            self.certain = pad_zeros(self.certain, capacity)
+            self.possible = _grow_counts(self.possible, capacity)
+            self.node_counts = _grow_counts(self.node_counts, capacity)
+
+    def present_domains(self) -> Flags:
+        """Return the domains that have an eligible node or machine, with or without pods."""
+        mask: Flags = self.node_counts > 0
+        if self.presence is not None and self.presence.has_machines:
+            mask |= self.presence.occupied_domains()
+        return mask
+
+    def max_counts(self, domain_ids: Counts | slice[None, None, None]) -> Counts:
+        """Return certain plus possible pods for each of these domains."""
+        counts: Counts = self.certain[domain_ids]
+        return counts + self.possible[domain_ids] if self.possible.flags.writeable else counts
+
+    def max_count(self, domain: int) -> int:
+        """Return certain plus possible pods for one domain."""
+        return self.certain.item(domain) + self.possible.item(domain)
+
+    def count_existing(
+        self,
+        domain_ids: Counts,
+        eligible: Flags,
+        signatures: Iterable[tuple[PodSignature, Counts, Counts]],
+    ) -> None:
+        """Initialize the counts from the existing nodes.
+
+        ``domain_ids`` has each node's domain, -1 for none. ``signatures`` pairs each signature with
+        its nodes and pod counts.
+        """
+        self.grow()
+        counted = eligible & (domain_ids >= 0)
+        if self.presence is not None:
+            np.add.at(self.node_counts, domain_ids[counted], 1)
+        for signature, nodes, pods in signatures:
+            weight = self.weight(signature)
+            if weight:
+                mask = counted[nodes]
+                np.add.at(self.certain, domain_ids[nodes[mask]], pods[mask] * weight)
+        self.total = int(self.certain.sum())
+        self.version += 1
+
+    def add(self, domain: int, pods: int) -> None:
+        """Count pods in one known domain."""
+        if domain >= len(self.certain):
+            self.grow()
+        self.certain[domain] += pods
+        self.total += pods
+        self.version += 1
+
+    def add_nodes(self, domain_ids: Counts, sign: int) -> None:
+        """Add or subtract one node in each of these domains."""
+        self.grow()
+        np.add.at(self.node_counts, domain_ids, sign)
+        self.version += 1
+
+    def replace(self, before: Contribution, after: Contribution) -> None:
+        """Replace a machine's contribution."""
+        self._apply(before, -1)
+        self._apply(after, 1)
+        self.version += 1
+
+    def _apply(self, contribution: Contribution, sign: int) -> None:
+        domains, pods = contribution
+        if domains and domains[-1] >= len(self.certain):
+            self.grow()
+        if len(domains) > 1 and not self.possible.flags.writeable:
+            self.possible = np.zeros(len(self.certain), dtype=np.int64)
+        counted = self.certain if len(domains) == 1 else self.possible
+        for domain in domains:
+            counted[domain] += sign * pods
+        self.total += sign * pods * len(domains)
+
+
+def _readonly_zeros(capacity: int) -> Counts:
+    """Return a read-only array of zeros that takes constant memory."""
+    return np.ndarray((capacity,), np.int64, buffer=bytes(8), strides=(0,))
+
+
+def _grow_counts(counts: Counts, capacity: int) -> Counts:
+    return pad_zeros(counts, capacity) if counts.flags.writeable else _readonly_zeros(capacity)
+
+
+class TopologyGroups:
+    """The topology groups of one simulation, interned by content."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self.all: list[TopologyGroup] = []
+        self._by_content: dict[Hashable, TopologyGroup] = {}
+
+    def get_or_create(
+        self, content: Hashable, make: Callable[[int], TopologyGroup]
+    ) -> tuple[TopologyGroup, bool]:
+        """Return the group with this content, and whether it is new and must be filled."""
+        group = self._by_content.get(content)
+        if group is not None:
+            return group, False
+        group = make(len(self.all))
+        self._by_content[content] = group
+        self.all.append(group)
+        return group, True

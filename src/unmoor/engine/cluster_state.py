@@ -1,0 +1,303 @@
+"""The cluster as the scheduler sees it: nodes, in-flight machines and machine templates.
+
+A ``StateNode`` is a node, or a launched machine whose node has not joined. An ``InFlightMachine``
+exists but is not launched, so its zone and type are still open. A ``MachineTemplate`` describes a
+provisioner's next machine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from operator import is_
+from types import MappingProxyType
+
+import msgspec
+
+from unmoor.engine.node_classes import VolumeLimits
+from unmoor.engine.pods.exclusive_resources import ExclusiveResource
+from unmoor.model import resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.taint import Taint
+from unmoor.model.kinds import (
+    ATTACHMENTS,
+    CLAIMS,
+    KINDS,
+    NAMESPACES,
+    STORAGE_CLASSES,
+    VOLUMES,
+)
+from unmoor.model.requirement import Requirements
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+from unmoor.model.state.versioned_table import TableSnapshot
+
+VIEW_KINDS = (
+    NAMESPACES.kind,
+    CLAIMS.kind,
+    VOLUMES.kind,
+    ATTACHMENTS.kind,
+    STORAGE_CLASSES.kind,
+)
+"""The kinds that a simulation reads from the view; everything else is in the state."""
+
+
+_MACHINE_PREFIX = "machine/"
+
+
+def to_state_name(name: str, *, has_name_conflict: bool) -> str:
+    """Return the state's name for a machine without a node.
+
+    If a node has the same name, it gets a prefix that no object name can have.
+    """
+    return f"{_MACHINE_PREFIX}{name}" if has_name_conflict else name
+
+
+def to_machine_name(name: str) -> str:
+    """Return the Machine name for a name from ``to_state_name``."""
+    return name.removeprefix(_MACHINE_PREFIX)
+
+
+class ProvisionerHold(msgspec.Struct, frozen=True):
+    """The reason a provisioner launches no machines for now.
+
+    With ``allows_probe`` it launches one, to test whether the problem persists.
+    """
+
+    message: str
+    allows_probe: bool = False
+
+
+class Exclusions(msgspec.Struct, frozen=True):
+    """Nodes, offerings and provisioners that a simulation must not rely on.
+
+    ``overdue_taint_nodes``: nodes whose ephemeral taints should be gone by now, and therefore
+    count.
+    ``externally_drained``: deleting nodes that something else drains; their pods count in place.
+    ``avoided``: by provisioner, the offering names that it must not launch, and until when.
+    ``unavailable``: offerings without capacity, and until when; used only in messages.
+    ``holds``: by provisioner, why it launches nothing now.
+    """
+
+    overdue_taint_nodes: frozenset[str] = frozenset()
+    externally_drained: frozenset[str] = frozenset()
+    avoided: Mapping[str, Mapping[str, str]] = MappingProxyType({})
+    unavailable: Mapping[str, str] = MappingProxyType({})
+    holds: Mapping[str, ProvisionerHold] = MappingProxyType({})
+
+
+class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """A node, or a launched machine without one, with its pods.
+
+    ``name``: the node's, or else the machine's (:func:`to_state_name`).
+    ``allocatable``: in the units of ``model.resources``.
+    ``pods``: bound and not terminal, without those that are being rescheduled.
+    ``daemon_reserved``, ``exclusive_resources``: for DaemonSet pods that do not exist yet.
+    ``volume_limits``: the attach limit by CSI driver.
+    ``capacity``: what counts against the provisioner's limits.
+    ``is_marked_for_deletion``: the node accepts no pods.
+    """
+
+    name: str
+    labels: dict[str, str]
+    taints: tuple[Taint, ...] = ()
+    is_cordoned: bool = False
+    is_marked_for_deletion: bool = False
+    allocatable: Resources = {}
+    daemon_reserved: Resources = {}
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
+    pods: tuple[Pod, ...] = ()
+    volume_limits: dict[str, int] = {}
+    is_initialized: bool = True
+    is_ready: bool = True
+    is_node: bool = True
+    provisioner: str = ""
+    capacity: Resources = {}
+    replacement_since: float = 0.0
+    """See ``Machine.replacement_since``."""
+
+    @property
+    def is_up(self) -> bool:
+        """Whether a pod could start here immediately."""
+        return self.is_node and self.is_initialized and self.is_ready
+
+    @property
+    def is_schedulable(self) -> bool:
+        """Whether the node accepts pods, ignoring taints."""
+        return not (self.is_cordoned or self.is_marked_for_deletion)
+
+    @property
+    def sort_key(self) -> tuple[bool, float, str]:
+        """Initialized nodes first, then by name; replacements last, by age."""
+        return (not self.is_initialized, self.replacement_since, self.name)
+
+
+class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
+    """A provisioner's next machine.
+
+    ``requirements``: the provisioner's requirements, labels and name.
+    ``types``: the compatible, available instance types.
+    ``daemon_overhead``, ``exclusive_resources``: what DaemonSet pods will use.
+    ``limits``, ``remaining``: the provisioner's limits, and what is left of them.
+    ``problem``: why it is unusable, or ""; ``is_config_valid``: the spec is not the cause.
+    ``hold``: why it is not used for now.
+    ``defaults``: label keys with defaulted requirements; ``excluded_types``: excluded only by
+    those.
+    """
+
+    provisioner: str
+    weight: int = 0
+    requirements: Requirements
+    taints: tuple[Taint, ...] = ()
+    types: tuple[InstanceType, ...] = ()
+    daemon_overhead: Resources = {}
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
+    limits: Resources = {}
+    remaining: Resources = {}
+    defaults: frozenset[str] = frozenset()
+    excluded_types: tuple[InstanceType, ...] = ()
+    problem: str = ""
+    is_config_valid: bool = False
+    hold: ProvisionerHold | None = None
+    remedy: str = ""
+    """Set when the problem is in the node class."""
+    resolved: Mapping[str, InstanceType] = {}
+    """By name, every type as its node class makes it, whatever the requirements."""
+    volume_limits: VolumeLimits = VolumeLimits()
+
+    @property
+    def max_machines(self) -> int | None:
+        """The most machines that one plan may have from this template; None is unlimited."""
+        if self.problem:
+            return 0
+        return None if self.hold is None else int(self.hold.allows_probe)
+
+    @property
+    def sort_key(self) -> tuple[int, str]:
+        """Highest weight first, then by name."""
+        return (-self.weight, self.provisioner)
+
+
+class InFlightMachine(msgspec.Struct, frozen=True, kw_only=True):
+    """A Machine that exists and is not launched yet.
+
+    ``types`` are the available types that its requirements allow; if none is available, all allowed
+    types, since the launch has not been tried yet. ``capacity`` is the largest it can become. The
+    pods it was created for are still pending and are scheduled like any other. For ``name``, see
+    :func:`to_state_name`.
+    """
+
+    name: str
+    provisioner: str
+    requirements: Requirements
+    taints: tuple[Taint, ...] = ()
+    types: tuple[InstanceType, ...] = ()
+    daemon_overhead: Resources = {}
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
+    capacity: Resources = {}
+    volume_limits: VolumeLimits = VolumeLimits()
+
+
+class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a simulation reads. ``view`` provides namespaces and storage.
+
+    ``nodes`` and ``templates`` are ordered by their ``sort_key``, ``in_flight`` by name.
+    ``nominations`` maps a pod key to the node or in-flight machine that an earlier plan chose.
+    Nominated pods that still fit are placed first, in this order.
+    """
+
+    view: View
+    nodes: tuple[StateNode, ...] = ()
+    in_flight: tuple[InFlightMachine, ...] = ()
+    templates: tuple[MachineTemplate, ...] = ()
+    nominations: Mapping[Key, str] = MappingProxyType({})
+
+    def iter_soft_tainted(self) -> Iterator[StateNode | InFlightMachine | MachineTemplate]:
+        """Yield the nodes, machines and templates that have a PreferNoSchedule taint."""
+        collections: tuple[Iterable[StateNode | InFlightMachine | MachineTemplate], ...]
+        collections = (self.nodes, self.in_flight, self.templates)
+        yield from (
+            target for targets in collections for target in targets if _has_soft_taint(target)
+        )
+
+    @property
+    def has_soft_taints(self) -> bool:
+        """Whether any node, machine or template has a PreferNoSchedule taint."""
+        return any(True for _ in self.iter_soft_tainted())
+
+    def without(self, removed: Collection[str]) -> ClusterState:
+        """Return the state without these nodes and in-flight machines, and without their pods.
+
+        Their capacity is returned to the provisioners' limits.
+        """
+        freed: dict[str, list[Resources]] = {}
+        for node in self.nodes:
+            if node.name in removed:
+                freed.setdefault(node.provisioner, []).append(node.capacity)
+        for machine in self.in_flight:
+            if machine.name in removed:
+                freed.setdefault(machine.provisioner, []).append(machine.capacity)
+        return msgspec.structs.replace(
+            self,
+            nodes=tuple(node for node in self.nodes if node.name not in removed),
+            in_flight=tuple(machine for machine in self.in_flight if machine.name not in removed),
+            templates=tuple(
+                msgspec.structs.replace(
+                    template,
+                    remaining=release_capacity(
+                        template.remaining, freed.get(template.provisioner, ())
+                    ),
+                )
+                for template in self.templates
+            ),
+        )
+
+
+def is_same_state(current: ClusterState, previous: ClusterState) -> bool:
+    """Check that a simulation would give the same result for both states."""
+    return (
+        len(current.nodes) == len(previous.nodes)
+        and all(map(is_, current.nodes, previous.nodes))
+        and current.in_flight == previous.in_flight
+        and current.templates == previous.templates
+        and current.nominations == previous.nominations
+        and is_view_unchanged(current.view, previous.view)
+    )
+
+
+def is_view_unchanged(current: View, previous: View) -> bool:
+    """Check that no object of VIEW_KINDS differs between the views."""
+    return current is previous or all(_is_unchanged(current, previous, kind) for kind in VIEW_KINDS)
+
+
+def _is_unchanged(current: View, previous: View, kind: str) -> bool:
+    changed = current.changed_since(previous, KINDS[kind])
+    if changed is not None:
+        return not changed
+    # The views come from different stores. A live view does not retain its earlier content.
+    before = previous.all(KINDS[kind])
+    return isinstance(before, TableSnapshot) and before == current.all(KINDS[kind])
+
+
+def trim_common_pods(
+    before: tuple[Pod, ...], after: tuple[Pod, ...]
+) -> tuple[tuple[Pod, ...], tuple[Pod, ...]]:
+    """Return both tuples without their common prefix and suffix, compared by identity."""
+    mismatch = bytes(map(is_, before, after)).find(0)
+    start = min(len(before), len(after)) if mismatch < 0 else mismatch
+    before, after = before[start:], after[start:]
+    mismatch = bytes(map(is_, reversed(before), reversed(after))).find(0)
+    end = min(len(before), len(after)) if mismatch < 0 else mismatch
+    return before[: len(before) - end], after[: len(after) - end]
+
+
+def _has_soft_taint(target: StateNode | InFlightMachine | MachineTemplate) -> bool:
+    return any(node_taint.effect == taint.PREFER_NO_SCHEDULE for node_taint in target.taints)
+
+
+def release_capacity(remaining: Resources, capacities: Iterable[Resources]) -> dict[str, int]:
+    """Return the remaining limits after machines with these capacities are removed."""
+    freed = resources.total(capacities)
+    return {name: amount + freed.get(name, 0) for name, amount in remaining.items()}

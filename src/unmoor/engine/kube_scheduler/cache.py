@@ -1,0 +1,414 @@
+"""The scheduler cache: nodes, their pods, and those pods' affinity terms.
+
+Nodes are as kube-scheduler sees them: their own labels, taints and allocatable, with all bound,
+non-terminal pods. A node is rebuilt only when it changes, and pods are counted by namespace and
+labels, so one more pod is cheap in a large cluster. The cache can be dropped at any time.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from itertools import compress
+from typing import TypeAlias
+
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.score import HARD_AFFINITY_WEIGHT, bound_pod_requests
+from unmoor.engine.pods.affinity_terms import AffinityTerm, PodSelector, build_term, content_key
+from unmoor.engine.pods.pod_info import (
+    PodInfo,
+    SpreadConstraint,
+    build_pod_info,
+    max_relaxation,
+    required_anti_affinity,
+)
+from unmoor.engine.pods.volumes import get_claim_names
+from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.nodes import ExistingNode, PodUsageCache
+from unmoor.engine.scheduling.topology import is_node_eligible
+from unmoor.engine.snapshot.state_node import get_volume_limits
+from unmoor.model import resources
+from unmoor.model.core.node import Node
+from unmoor.model.core.node_selector import FIELD_NAME
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import PodAffinity
+from unmoor.model.kinds import CSI_NODES, NODES, PODS
+from unmoor.model.quantity import QuantityError
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+
+MIN_REBUILD_CLASSES = 4_000
+"""Above this many classes, the cache is rebuilt whenever their number has doubled."""
+_PodClass: TypeAlias = tuple[str, bytes, bool]
+"""Pods that no selector can tell apart: namespace, labels, and whether they are terminating."""
+
+
+class SchedulerPodCache(PodUsageCache):
+    """Also caches each pod's scoring requests and PodInfo."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        super().__init__()
+        self._scored: dict[int, Resources] = {}
+        self._view: View | None = None
+        self._pod_infos: dict[tuple[int, int | None], PodInfo] = {}
+
+    def scoring_requests(self, pod: Pod) -> Resources:
+        """Return a bound pod's requests as LeastAllocated counts them."""
+        try:
+            key = id(self.requests.get(pod))  # Cached, and shared only by pods of one size.
+        except QuantityError:
+            return _safe_scoring_requests(pod)
+        if key not in self._scored:
+            self._scored[key] = _safe_scoring_requests(pod)
+        return self._scored[key]
+
+    def get_pod_info(self, pod: Pod, view: View, relaxation: int | None = None) -> PodInfo:
+        """Return the PodInfo at a relaxation level; None drops all preferences.
+
+        It is cached until another view is passed, so ``view`` must be immutable.
+        """
+        if view is not self._view:
+            self._view, self._pod_infos = view, {}
+        key = (id(pod), relaxation)  # The PodInfo keeps the pod alive.
+        if key not in self._pod_infos:
+            relaxation = (
+                max_relaxation(pod, has_soft_taints=True) if relaxation is None else relaxation
+            )
+            self._pod_infos[key] = build_pod_info(pod, view, relaxation, has_soft_taints=True)
+        return self._pod_infos[key]
+
+
+class NodeInfo(ExistingNode):
+    """A node with the aggregates that filters and scores read."""
+
+    def __init__(self, state_node: StateNode, view: View, usage: SchedulerPodCache) -> None:
+        """Start with the bound pods."""
+        super().__init__(state_node, view, usage)
+        self.labels = state_node.labels
+        self.filter_key = content_key(filters.node_filter_inputs(state_node))
+        self.non_zero_requested: Resources = resources.add(
+            state_node.daemon_reserved, *map(usage.scoring_requests, state_node.pods)
+        )
+        self.requested = resources.subtract(state_node.allocatable, self.free)
+        self.is_overcommitted = not resources.fits({}, self.free)
+
+    def assume(self, pod_info: PodInfo, usage: SchedulerPodCache) -> None:
+        """Add a bound or assumed pod."""
+        self.add_pod(pod_info)
+        self.non_zero_requested = resources.add(
+            self.non_zero_requested, usage.scoring_requests(pod_info.pod)
+        )
+        self.requested = resources.subtract(self.state_node.allocatable, self.free)
+        self.is_overcommitted = not resources.fits({}, self.free)
+
+
+class TermIndex:
+    """Affinity terms of bound pods, each distinct one once, with its total weight on each node."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self._terms: dict[str | None, dict[Hashable, tuple[AffinityTerm, Counter[str]]]] = {}
+        """By the one namespace that a term selects in; None for any other term."""
+
+    def add(self, term: AffinityTerm, pods: Mapping[str, int], weight: int) -> None:
+        """Add the weight for each pod in ``pods``, counted by node name; negate it to remove."""
+        content, terms = (
+            term.content,
+            self._terms.setdefault(_single_namespace(term.pod_selector), {}),
+        )
+        _, nodes = terms.setdefault(content, (term, Counter()))
+        _add(nodes, pods, weight)
+        if not nodes:
+            del terms[content]
+
+    def selecting(self, pod: Pod) -> Iterator[tuple[AffinityTerm, Counter[str]]]:
+        """Yield the terms that select the pod, with their weights by node name."""
+        for namespace in (pod.namespace, None):
+            terms = self._terms.get(namespace, {}).values()
+            yield from (entry for entry in terms if entry[0].pod_selector.matches_pod(pod))
+
+
+class Cache:
+    """All nodes by name, updated incrementally after invalidation."""
+
+    def __init__(self, view: View) -> None:
+        """Start stale, so that the first refresh reads everything."""
+        self.view = view
+        self.nodes: dict[str, NodeInfo] = {}
+        self.anti_affinity_terms = TermIndex()
+        """Required anti-affinity."""
+        self.scoring_terms = TermIndex()
+        self._usage = SchedulerPodCache()
+        self._stale: set[str] = set()
+        self._is_stale = True
+        self._pod_counts: dict[_PodClass, Counter[str]] = {}
+        self._labels: dict[str | None, list[tuple[_PodClass, dict[str, str]]]] = {}
+        """The classes of each namespace; None holds all."""
+        self._selected: dict[object, tuple[int, list[_PodClass]]] = {}
+        self._max_classes = MIN_REBUILD_CLASSES
+        self._values: dict[str, list[str | None]] = {}
+        self._representatives: dict[frozenset[str], list[NodeInfo]] = {}
+        self._matching: dict[bytes, list[NodeInfo]] = {}
+        self._domains: dict[Hashable, dict[str, str]] = {}
+
+    @classmethod
+    def from_nodes(
+        cls, view: View, state_nodes: Iterable[StateNode], usage: SchedulerPodCache
+    ) -> Cache:
+        """Build a cache of these nodes, in this order, instead of the view's."""
+        cache, signatures = cls(view), usage.get_signatures(view)
+        replicas: dict[Hashable, tuple[Pod, dict[str, int]]] = {}
+        for state_node in state_nodes:
+            cache.nodes[state_node.name] = NodeInfo(state_node, view, usage)
+            for pod, signature in zip(
+                state_node.pods, signatures.for_node(state_node, view), strict=True
+            ):
+                _, nodes = replicas.setdefault((signature, id(pod.spec.affinity)), (pod, {}))
+                nodes[state_node.name] = nodes.get(state_node.name, 0) + 1
+        for pod, nodes in replicas.values():
+            cache._count(pod, nodes)
+        return cache
+
+    def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
+        """Return a cached PodInfo. Only for ``from_nodes`` caches, whose view is immutable."""
+        return self._usage.get_pod_info(pod, self.view, relaxation)
+
+    def invalidate(self, node: str) -> None:
+        """Mark a node stale after it or one of its pods has changed."""
+        self._stale.add(node)
+
+    def invalidate_volumes(self) -> None:
+        """Mark the nodes with volumes stale after a claim, volume or storage class has changed."""
+        self._stale.update(
+            name
+            for name, node_info in self.nodes.items()
+            if node_info.state_node.volume_limits
+            and (
+                node_info.attached
+                or any(map(get_claim_names, node_info.pods))
+                or self.view.attachments_on(name)
+            )
+        )
+
+    def invalidate_all(self) -> None:
+        """Mark every node stale."""
+        self._is_stale = True
+
+    def refresh(self, assumed: Iterable[tuple[str, PodInfo]]) -> None:
+        """Rebuild the stale nodes. ``assumed`` are bound pods that the view does not show yet."""
+        if self._is_stale or len(self._pod_counts) > self._max_classes:
+            self._reset()
+        if not self._stale:
+            return
+        self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
+        stale, self._stale = self._stale, set()
+        if self._usage.count > 2 * len(self.view.all(PODS)):
+            self._usage = SchedulerPodCache()
+        is_sorted = stale <= self.nodes.keys()
+        for name in sorted(stale):
+            self._rebuild(name)
+        for name, pod_info in assumed:
+            if name in stale and name in self.nodes:
+                self.assume(name, pod_info)
+        if not is_sorted:
+            self.nodes = dict(sorted(self.nodes.items()))
+
+    def _rebuild(self, name: str) -> None:
+        """Read one node again; only the pods that differ are counted again."""
+        old, node = self.nodes.get(name), self.view.node(name)
+        removed = {id(pod): pod for pod in old.pods} if old is not None else {}
+        if node is None:
+            self.nodes.pop(name, None)
+        else:
+            node_info = self.nodes[name] = NodeInfo(
+                self._to_state_node(node), self.view, self._usage
+            )
+            for pod in node_info.pods:
+                if removed.pop(id(pod), None) is None:
+                    self._count(pod, {name: 1})
+        for pod in removed.values():
+            self._count(pod, {name: -1})
+
+    def _reset(self) -> None:
+        self._max_classes = max(MIN_REBUILD_CLASSES, 2 * sum(map(bool, self._pod_counts.values())))
+        self.nodes, self._pod_counts, self._labels, self._selected = {}, {}, {}, {}
+        self.anti_affinity_terms, self.scoring_terms = TermIndex(), TermIndex()
+        self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
+        self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
+
+    def assume(self, name: str, pod_info: PodInfo) -> None:
+        """Add a pod that the view does not show on the node yet."""
+        self.nodes[name].assume(pod_info, self._usage)
+        self._count(pod_info.pod, {name: 1})
+
+    def terminate(self, pod: Pod) -> None:
+        """Count a pod as terminating, if it is on its node. It keeps its resources."""
+        if self._has(pod):
+            self._count(pod, {pod.node_name: -1})
+            self._count(pod, {pod.node_name: 1}, is_terminating=True)
+
+    def finish(self, pod: Pod) -> None:
+        """Stop counting a pod that was passed to ``terminate``. Its resources are not freed."""
+        if self._has(pod):
+            self._count(pod, {pod.node_name: -1}, is_terminating=True)
+
+    def _has(self, pod: Pod) -> bool:
+        node_info = self.nodes.get(pod.node_name)
+        return node_info is not None and any(bound is pod for bound in node_info.pods)
+
+    def label_values(self, key: str) -> list[str | None]:
+        """Return each node's value of a label, None where it has none."""
+        if key not in self._values:
+            self._values[key] = [node_info.labels.get(key) for node_info in self.nodes.values()]
+        return self._values[key]
+
+    def representatives(self, keys: Iterable[str]) -> list[NodeInfo]:
+        """Map each node to the first with the same values of these labels and ``filter_key``."""
+        labels, node_infos = frozenset(keys), self.nodes.values()
+        if FIELD_NAME in labels:
+            return list(node_infos)
+        if labels not in self._representatives:
+            columns = [
+                [node_info.filter_key for node_info in node_infos],
+                *map(self.label_values, sorted(labels)),
+            ]
+            first: dict[Hashable, NodeInfo] = {}
+            self._representatives[labels] = list(
+                map(first.setdefault, zip(*columns, strict=True), node_infos)
+            )
+        return self._representatives[labels]
+
+    def matching_nodes(self, pod_info: PodInfo) -> Sequence[NodeInfo]:
+        """Return the nodes that pass the filters that do not depend on other pods."""
+        cache_key = content_key(filters.pod_filter_inputs(pod_info))
+        if cache_key not in self._matching:
+            self._matching[cache_key] = self._filter_nodes(
+                pod_info, lambda node_info: not filters.filter_node(pod_info, node_info.state_node)
+            )
+        return self._matching[cache_key]
+
+    def domains(
+        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
+    ) -> Mapping[str, str]:
+        """Return the domain of each node that counts for a spread constraint, by node name.
+
+        ``keys``: other labels without which a node does not count.
+        """
+        required = frozenset((spread.key, *keys))
+        filter_inputs = content_key(filters.pod_filter_inputs(pod_info))
+        cache_key = (
+            filter_inputs,
+            spread.key,
+            required,
+            spread.honors_affinity,
+            spread.honors_taints,
+        )
+        if cache_key not in self._domains:
+            self._domains[cache_key] = {
+                node_info.name: node_info.labels[spread.key]
+                for node_info in self._filter_nodes(
+                    pod_info, partial(is_node_eligible, pod_info, spread)
+                )
+                if required <= node_info.labels.keys()
+            }
+        return self._domains[cache_key]
+
+    def _filter_nodes(
+        self, pod_info: PodInfo, predicate: Callable[[NodeInfo], bool]
+    ) -> list[NodeInfo]:
+        """Return the matching nodes, evaluating one node per equivalence class."""
+        representatives = self.representatives(filters.filter_label_keys(pod_info))
+        results = {node_info: predicate(node_info) for node_info in dict.fromkeys(representatives)}
+        return list(compress(self.nodes.values(), map(results.__getitem__, representatives)))
+
+    def count(
+        self, selector: PodSelector, *others: PodSelector, with_terminating: bool
+    ) -> dict[str, int]:
+        """Count the pods that match all selectors, by node name; nodes with none are omitted."""
+        classes = self._select_classes(selector)
+        for other in others:
+            classes = list(filter(set(self._select_classes(other)).__contains__, classes))
+        counts: dict[str, int] = {}
+        for pod_class in classes:
+            if with_terminating or not pod_class[2]:
+                for name, pods in self._pod_counts[pod_class].items():
+                    counts[name] = counts.get(name, 0) + pods
+        return counts
+
+    def _select_classes(self, selector: PodSelector) -> list[_PodClass]:
+        content, entries = selector.content, self._labels.get(_single_namespace(selector), [])
+        seen, selected = self._selected.get(content, (0, []))
+        for pod_class, labels in entries[seen:]:
+            if selector.selects(pod_class[0], labels):
+                selected.append(pod_class)
+        self._selected[content] = (len(entries), selected)
+        return selected
+
+    def _count(self, pod: Pod, pods: Mapping[str, int], *, is_terminating: bool = False) -> None:
+        """Adjust the counts of this pod's class by ``pods``, keyed by node name."""
+        pod_class = (
+            pod.namespace,
+            content_key(pod.metadata.labels),
+            is_terminating or pod.is_deleting,
+        )
+        counts = self._pod_counts.get(pod_class)
+        if counts is None:
+            counts = self._pod_counts[pod_class] = Counter()
+            for namespace in (pod.namespace, None):
+                self._labels.setdefault(namespace, []).append((pod_class, pod.metadata.labels))
+        _add(counts, pods, 1)
+        for term in required_anti_affinity(pod, self.view):
+            self.anti_affinity_terms.add(term, pods, 1)
+        for term, weight in _scoring_terms(pod, self.view):
+            self.scoring_terms.add(term, pods, weight)
+
+    def _to_state_node(self, node: Node) -> StateNode:
+        pods = self.view.pods_on(node.name)
+        try:
+            allocatable: Resources = resources.parse_resources(node.status.allocatable)
+        except QuantityError:
+            allocatable = {}
+        return StateNode(
+            name=node.name,
+            labels=node.metadata.labels,
+            taints=node.spec.taints,
+            is_cordoned=node.is_cordoned,
+            allocatable=allocatable,
+            pods=tuple(pod for pod in pods if not pod.is_terminal),
+            volume_limits=get_volume_limits(self.view.get(CSI_NODES, node.name)),
+        )
+
+
+def _single_namespace(selector: PodSelector) -> str | None:
+    """Return the selector's namespace, or None unless there is exactly one."""
+    namespaces = selector.namespaces
+    return min(namespaces) if namespaces is not None and len(namespaces) == 1 else None
+
+
+def _add(counts: Counter[str], pods: Mapping[str, int], weight: int) -> None:
+    for name, count in pods.items():
+        counts[name] = counts.get(name, 0) + count * weight
+        if not counts[name]:
+            del counts[name]
+
+
+def _scoring_terms(pod: Pod, view: View) -> list[tuple[AffinityTerm, int]]:
+    """Return the pod's terms that count in the InterPodAffinity score, with their weights."""
+    affinity = pod.spec.affinity
+    if affinity is None:
+        return []
+    pod_affinity = affinity.pod_affinity or PodAffinity()
+    pod_anti_affinity = affinity.pod_anti_affinity or PodAffinity()
+    weighted = [(term, HARD_AFFINITY_WEIGHT) for term in pod_affinity.required]
+    weighted += [(term.pod_affinity_term, term.weight) for term in pod_affinity.preferred]
+    weighted += [(term.pod_affinity_term, -term.weight) for term in pod_anti_affinity.preferred]
+    return [(build_term(pod, term, view), weight) for term, weight in weighted]
+
+
+def _safe_scoring_requests(pod: Pod) -> Resources:
+    try:
+        return bound_pod_requests(pod)
+    except QuantityError:
+        return {resources.PODS: 1}

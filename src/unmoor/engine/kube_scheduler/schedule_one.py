@@ -1,0 +1,294 @@
+"""Selects a node for one pod: the engine's filters, then kube-scheduler's default scores.
+
+Only required constraints filter; preferences count in the score.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+import msgspec
+
+from unmoor.engine.kube_scheduler import score as kube_scheduler_score
+from unmoor.engine.kube_scheduler.cache import Cache, NodeInfo
+from unmoor.engine.kube_scheduler.filter import (
+    count_pods_by_domain,
+    feasible_nodes,
+    filter_all_nodes,
+)
+from unmoor.engine.kube_scheduler.score import ScorePlugin
+from unmoor.engine.pods.affinity_terms import build_term
+from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, build_spread, max_relaxation
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.engine.scheduling import filters
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.label_selector import LabelSelector, SelectorError
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import (
+    SCHEDULE_ANYWAY,
+    PodAffinity,
+    PreferredSchedulingTerm,
+    TopologySpreadConstraint,
+)
+from unmoor.model.core.workload import ReplicaSet, StatefulSet
+from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.resources import PODS
+from unmoor.model.state.snapshot import View
+
+DEFAULT_SPREAD_CONSTRAINTS: tuple[tuple[str, int], ...] = ((names.HOSTNAME, 3), (names.ZONE, 5))
+"""Topology key and maxSkew for an owner's pods that have no constraints of their own."""
+FILTER_ORDER: tuple[Constraint, ...] = (
+    Constraint.UNSCHEDULABLE,
+    Constraint.TAINT,
+    Constraint.NODE_SELECTOR,
+    Constraint.NODE_AFFINITY,
+    Constraint.HOST_PORT,
+    Constraint.RESOURCES,
+    Constraint.DISK,
+    Constraint.VOLUME_LIMIT,
+    Constraint.VOLUME,
+    Constraint.SPREAD,
+    Constraint.POD_AFFINITY,
+    Constraint.POD_ANTI_AFFINITY,
+)
+"""The order of kube-scheduler's filters; the first failure is reported."""
+
+
+class FitError(msgspec.Struct, frozen=True):
+    """Why no node fits: node counts by reason, or the problem with the pod itself."""
+
+    nodes: int
+    reasons: dict[str, int] = {}
+    problem: str = ""
+
+    def __str__(self) -> str:
+        """``0/2 nodes are available: 1 Insufficient cpu, 1 node(s) were unschedulable.``"""
+        if not self.nodes:
+            return "no nodes available to schedule pods"
+        parts = sorted(f"{count} {reason}" for reason, count in self.reasons.items())
+        return f"0/{self.nodes} nodes are available: {self.problem or ', '.join(parts)}."
+
+
+def build_required_pod_info(pod: Pod, view: View) -> PodInfo:
+    """Return the pod's PodInfo with all preferences dropped."""
+    return build_pod_info(
+        pod, view, max_relaxation(pod, has_soft_taints=True), has_soft_taints=True
+    )
+
+
+def schedule_pod(pod_info: PodInfo, cache: Cache) -> str | FitError:
+    """Return the name of the best feasible node, or why there is none."""
+    if (node := select_node(pod_info, cache)) is not None:
+        return node
+    if failures := filters.prefilter_pod(pod_info):
+        return FitError(
+            len(cache.nodes),
+            problem=", ".join(_format_pod_failure(failure) for failure in failures),
+        )
+    return FitError(len(cache.nodes), _count_reasons(filter_all_nodes(pod_info, cache)))
+
+
+def select_node(pod_info: PodInfo, cache: Cache) -> str | None:
+    """Return the name of the best feasible node, or None."""
+    feasible = [] if filters.prefilter_pod(pod_info) else feasible_nodes(pod_info, cache)
+    if len(feasible) <= 1:
+        return feasible[0].name if feasible else None
+    return kube_scheduler_score.select_best(
+        [node.name for node in feasible], score_nodes(pod_info, feasible, cache)
+    )
+
+
+def score_nodes(
+    pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
+) -> dict[ScorePlugin, kube_scheduler_score.Scores]:
+    """Return each plugin's unweighted scores for the nodes."""
+    pod = pod_info.pod
+    requests = kube_scheduler_score.incoming_pod_requests(pod)
+    fit = [
+        kube_scheduler_score.least_allocated(
+            node.non_zero_requested, node.state_node.allocatable, requests
+        )
+        for node in nodes
+    ]
+    balanced = [
+        kube_scheduler_score.balanced_allocation(
+            node.requested, pod_info.requests, node.state_node.allocatable
+        )
+        for node in nodes
+    ]
+    scores: dict[ScorePlugin, kube_scheduler_score.Scores] = {
+        ScorePlugin.FIT: fit,
+        ScorePlugin.BALANCED: balanced,
+    }
+    plugins: tuple[
+        tuple[ScorePlugin, Callable[[PodInfo, Sequence[NodeInfo], Cache], list[int]]], ...
+    ] = (
+        (ScorePlugin.SPREAD, _score_topology_spread),
+        (ScorePlugin.POD_AFFINITY, _score_pod_affinity),
+        (ScorePlugin.NODE_AFFINITY, _score_node_affinity),
+        (ScorePlugin.TAINTS, _score_taints),
+    )
+    return scores | {plugin: score(pod_info, nodes, cache) for plugin, score in plugins}
+
+
+def _count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
+    counts: dict[str, int] = {}
+    for node_failures, nodes in Counter(failures).items():
+        for message in scheduler_messages(node_failures):
+            counts[message] = counts.get(message, 0) + nodes
+    return counts
+
+
+def scheduler_messages(failures: Sequence[FilterFailure]) -> Iterator[str]:
+    """Yield the message of the first failing filter, or one per insufficient resource.
+
+    kube-scheduler stops filtering a node at its first failure.
+    """
+    first = min((failure.constraint for failure in failures), key=FILTER_ORDER.index)
+    if first is not Constraint.RESOURCES:
+        yield first.scheduler_message
+        return
+    for name in (failure.subject for failure in failures if failure.constraint is first):
+        yield "Too many pods" if name == PODS else f"Insufficient {name}"
+
+
+def _format_pod_failure(failure: FilterFailure) -> str:
+    if failure.constraint is Constraint.VOLUME:
+        return f'persistentvolumeclaim "{failure.subject}": {failure.message}'
+    return str(failure)
+
+
+def _score_topology_spread(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    pod = pod_info.pod
+    explicit = pod.spec.topology_spread_constraints
+    spreads = [
+        build_spread(pod, spread, is_hard=False)
+        for spread in explicit or _default_constraints(pod, cache.view)
+        if spread.when_unsatisfiable == SCHEDULE_ANYWAY and spread.topology_key
+    ]
+    keys = {spread.key for spread in spreads if explicit}
+    labeled = [node for node in nodes if keys <= node.labels.keys()] if keys else nodes
+    if not spreads or not labeled:
+        return [0] * len(nodes)
+    weights = [
+        kube_scheduler_score.spread_weight(
+            len(labeled if spread.key == names.HOSTNAME else _distinct_values(spread.key, labeled))
+        )
+        for spread in spreads
+    ]
+
+    def raw_score(counts: tuple[int | None, ...]) -> int | None:
+        """``counts``: per constraint, the pods in a node's domain; None without the label."""
+        if keys and None in counts:
+            return None
+        parts = zip(counts, spreads, weights, strict=True)
+        return kube_scheduler_score.raw_spread_score(
+            [(pods, spread.max_skew, weight) for pods, spread, weight in parts if pods is not None]
+        )
+
+    columns = []
+    for spread in spreads:
+        pods = count_pods_by_domain(pod_info, spread, cache, keys)
+        domains = [node.labels.get(spread.key) for node in nodes]
+        columns.append([None if domain is None else pods.get(domain, 0) for domain in domains])
+    rows = list(zip(*columns, strict=True))
+    raw_scores = {counts: raw_score(counts) for counts in dict.fromkeys(rows)}
+    return kube_scheduler_score.normalize_spread([raw_scores[counts] for counts in rows])
+
+
+def _distinct_values(key: str, nodes: Iterable[NodeInfo]) -> dict[str | None, None]:
+    """Return the distinct values of a label; a missing label counts as one."""
+    return {node.labels.get(key): None for node in nodes}
+
+
+def _default_constraints(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
+    """Return kube-scheduler's default constraints for an owner's pods, ignoring Services."""
+    selector = _get_owner_selector(pod, view)
+    if selector is None or selector.is_empty:
+        return ()
+    return tuple(
+        TopologySpreadConstraint(
+            topology_key=key,
+            max_skew=max_skew,
+            when_unsatisfiable=SCHEDULE_ANYWAY,
+            label_selector=selector,
+        )
+        for key, max_skew in DEFAULT_SPREAD_CONSTRAINTS
+    )
+
+
+def _get_owner_selector(pod: Pod, view: View) -> LabelSelector | None:
+    controller = pod.metadata.controller
+    owner: ReplicaSet | StatefulSet | None = None
+    if controller is not None and controller.kind == REPLICA_SETS.kind:
+        owner = view.get(REPLICA_SETS, controller.name, pod.namespace)
+    elif controller is not None and controller.kind == STATEFUL_SETS.kind:
+        owner = view.get(STATEFUL_SETS, controller.name, pod.namespace)
+    return None if owner is None else owner.spec.selector
+
+
+def _score_pod_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    """Score the pod's preferred terms and the terms of bound pods that select it."""
+    pod, affinity = pod_info.pod, pod_info.pod.spec.affinity
+    pod_affinity = (affinity and affinity.pod_affinity) or PodAffinity()
+    pod_anti_affinity = (affinity and affinity.pod_anti_affinity) or PodAffinity()
+    domain_scores: dict[str, Counter[str]] = {}
+
+    def add_score(node: NodeInfo, key: str, weight: int) -> None:
+        domain = node.labels.get(key)
+        if domain is not None:
+            domain_scores.setdefault(key, Counter())[domain] += weight
+
+    for terms, sign in ((pod_affinity.preferred, 1), (pod_anti_affinity.preferred, -1)):
+        for preferred in terms:
+            term = build_term(pod, preferred.pod_affinity_term, cache.view)
+            for name, pods in cache.count(term.pod_selector, with_terminating=True).items():
+                add_score(cache.nodes[name], term.key, sign * preferred.weight * pods)
+    for term, weights in cache.scoring_terms.selecting(pod):
+        for name, weight in weights.items():
+            add_score(cache.nodes[name], term.key, weight)
+    if not domain_scores:
+        return [0] * len(nodes)
+    sums = [
+        sum(
+            by_domain[node.labels[key]]
+            for key, by_domain in domain_scores.items()
+            if key in node.labels
+        )
+        for node in nodes
+    ]
+    return kube_scheduler_score.normalize_min_max(sums)
+
+
+def _score_node_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    del cache
+    affinity = pod_info.pod.spec.affinity
+    node_affinity = affinity.node_affinity if affinity is not None else None
+    preferred = node_affinity.preferred if node_affinity is not None else ()
+    if not preferred:
+        return [0] * len(nodes)
+    sums = [
+        sum(term.weight for term in preferred if _matches_preference(term, node)) for node in nodes
+    ]
+    return kube_scheduler_score.normalize(sums)
+
+
+def _matches_preference(term: PreferredSchedulingTerm, node: NodeInfo) -> bool:
+    try:
+        return term.preference.matches(node.labels, node.name)
+    except SelectorError:
+        return False
+
+
+def _score_taints(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    del cache
+    tolerations = pod_info.pod.spec.tolerations
+    by_key: dict[bytes, int] = {}
+    for node in nodes:
+        if node.filter_key not in by_key:
+            taints, effects = node.state_node.taints, (taint.PREFER_NO_SCHEDULE,)
+            by_key[node.filter_key] = len(filters.filter_taints(tolerations, taints, effects))
+    counts = [by_key[node.filter_key] for node in nodes]
+    return kube_scheduler_score.normalize_reverse(counts)

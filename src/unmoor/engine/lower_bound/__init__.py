@@ -1,0 +1,1 @@
+"""A lower bound on cluster cost, from a linear program."""

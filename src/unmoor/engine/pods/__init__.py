@@ -1,0 +1,1 @@
+"""Scheduling requirements of a pod."""

@@ -1,0 +1,135 @@
+"""The pod selectors of topology spread constraints and inter-pod affinity terms.
+
+A missing or invalid selector matches no pod, and an empty one matches all. ``matchLabelKeys`` and
+``mismatchLabelKeys`` are merged in with the pod's own values, which is a no-op if the API server
+has already done so.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable, Mapping
+
+import msgspec
+
+from unmoor.model.core.label_selector import (
+    LabelSelector,
+    LabelSelectorRequirement,
+    SelectorError,
+    matches,
+)
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import PodAffinityTerm, TopologySpreadConstraint
+from unmoor.model.kinds import NAMESPACES
+from unmoor.model.state.snapshot import View
+
+_encode = msgspec.msgpack.Encoder(order="deterministic").encode
+_NO_MSGPACK = b"\xc1"
+"""A byte that never starts a msgpack value."""
+
+
+def content_key(value: object) -> bytes:
+    """Encode a value so that equal values give equal bytes."""
+    try:
+        return _encode(value)
+    except OverflowError:  # An integer beyond 64 bits: use a slower encoding.
+        plain: object = msgspec.to_builtins(value, order="deterministic")
+        return _NO_MSGPACK + repr(plain).encode()
+
+
+class PodSelector(msgspec.Struct, frozen=True, gc=False):
+    """Pods with these labels in these namespaces; ``namespaces`` None means all of them."""
+
+    namespaces: frozenset[str] | None
+    selector: LabelSelector | None
+
+    def selects(self, namespace: str, labels: Mapping[str, str]) -> bool:
+        """Check whether a pod in ``namespace`` with these ``labels`` matches."""
+        if self.namespaces is not None and namespace not in self.namespaces:
+            return False
+        try:
+            return matches(self.selector, labels)
+        except SelectorError:
+            return False
+
+    def matches_pod(self, pod: Pod) -> bool:
+        """Check whether this pod matches."""
+        return self.selects(pod.namespace, pod.metadata.labels)
+
+    @property
+    def content(self) -> Hashable:
+        """A hashable key that is equal for equal selectors."""
+        namespaces = self.namespaces
+        return (
+            None if namespaces is None else tuple(sorted(namespaces)),
+            content_key(self.selector),
+        )
+
+
+class AffinityTerm(msgspec.Struct, frozen=True, gc=False):
+    """A pod selector and a topology ``key``."""
+
+    key: str
+    pod_selector: PodSelector
+
+    @property
+    def content(self) -> Hashable:
+        """A hashable key that is equal for equal terms."""
+        return (self.key, self.pod_selector.content)
+
+
+def build_spread_selector(pod: Pod, constraint: TopologySpreadConstraint) -> PodSelector:
+    """Return the selector of a spread constraint, limited to the pod's namespace."""
+    selector = _merge_label_keys(constraint.label_selector, pod, constraint.match_label_keys, ())
+    return PodSelector(frozenset((pod.namespace,)), selector)
+
+
+def build_term(pod: Pod, term: PodAffinityTerm, view: View) -> AffinityTerm:
+    """Resolve one of the pod's affinity or anti-affinity terms."""
+    selector = _merge_label_keys(
+        term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys
+    )
+    return AffinityTerm(
+        term.topology_key, PodSelector(_resolve_namespaces(pod, term, view), selector)
+    )
+
+
+def build_terms(pod: Pod, terms: Iterable[PodAffinityTerm], view: View) -> tuple[AffinityTerm, ...]:
+    """Resolve terms that a single pod must match together."""
+    return tuple(build_term(pod, term, view) for term in terms)
+
+
+def _resolve_namespaces(pod: Pod, term: PodAffinityTerm, view: View) -> frozenset[str] | None:
+    """Default to the pod's namespace; an empty namespaceSelector means all (None)."""
+    if term.namespace_selector is None:
+        return frozenset(term.namespaces) or frozenset((pod.namespace,))
+    if term.namespace_selector.is_empty:
+        return None
+    selected = set(term.namespaces)
+    for namespace in view.all(NAMESPACES).values():
+        try:
+            if term.namespace_selector.matches(namespace.metadata.labels):
+                selected.add(namespace.name)
+        except SelectorError:
+            break
+    return frozenset(selected)
+
+
+def _merge_label_keys(
+    selector: LabelSelector | None,
+    pod: Pod,
+    match_keys: Iterable[str],
+    mismatch_keys: Iterable[str],
+) -> LabelSelector | None:
+    """Keys that the pod does not have are ignored."""
+    labels = pod.metadata.labels
+    extra = [
+        LabelSelectorRequirement(key=key, operator=operator, values=(labels[key],))
+        for keys, operator in ((match_keys, "In"), (mismatch_keys, "NotIn"))
+        for key in keys
+        if key in labels
+    ]
+    if selector is None or not extra:
+        return selector
+    return msgspec.structs.replace(
+        selector, match_expressions=(*selector.match_expressions, *extra)
+    )

@@ -1,0 +1,437 @@
+"""A pod's parsed requests and constraints at one relaxation level.
+
+A preference is treated as required until it is relaxed. An unschedulable pod relaxes one at a time,
+in this order: preferred pod affinity, then preferred pod anti-affinity, each by descending weight;
+preferred node affinity, of which only the heaviest term applies at a time; ScheduleAnyway spread
+constraints in spec order; finally it tolerates PreferNoSchedule taints.
+
+For new nodes, the node selector, node affinity terms and volume topologies are multiplied out into
+alternative requirement sets, which are tried in order. Existing nodes are matched against the terms
+directly, as in kube-scheduler.
+
+Invalid input is reported in ``PodInfo.problems``; nothing here raises.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import product
+
+import msgspec
+
+from unmoor.engine.pods import volumes
+from unmoor.engine.pods.affinity_terms import (
+    AffinityTerm,
+    PodSelector,
+    build_spread_selector,
+    build_term,
+    build_terms,
+)
+from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.pods.requests import (
+    RequestsCache,
+    check_int32_fields,
+    check_int32_ports,
+    pod_requests,
+)
+from unmoor.engine.pods.volumes import VolumeRequirement
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.model.core import pod_spec, taint
+from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
+from unmoor.model.core.pod import Pod, PodSpec
+from unmoor.model.core.pod_spec import Affinity, NodeAffinity, PodAffinity, TopologySpreadConstraint
+from unmoor.model.core.taint import Toleration
+from unmoor.model.formatting import join_limited
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import (
+    IN,
+    NOT_IN,
+    NodeSelectorRequirement,
+    Requirement,
+    RequirementError,
+    Requirements,
+)
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+
+MAX_ALTERNATIVES = 64
+"""A pod with more combinations is rejected as invalid."""
+
+
+def build_alternatives(
+    selector: Mapping[str, str],
+    terms: tuple[NodeSelectorTerm, ...] | None,
+    preference: NodeSelectorTerm | None,
+    needs: Iterable[VolumeRequirement],
+) -> tuple[tuple[Requirements, ...], tuple[FilterFailure, ...]]:
+    """Return the alternative requirement sets, or the failure if none is valid."""
+    always = [Requirement.parse(key, IN, (value,)) for key, value in selector.items()]
+    choices = [
+        (None,) if terms is None else terms,
+        *(topology for need in needs for topology in need.topologies),
+    ]
+    count = 1
+    for choice in choices:
+        count *= len(choice)
+    if count > MAX_ALTERNATIVES:
+        message = (
+            f"terms and volumes combine in {count} ways, more than {MAX_ALTERNATIVES}: use fewer "
+            "terms"
+        )
+        return (), (FilterFailure(Constraint.INVALID, "node affinity", message),)
+    alternatives, problem = [], ""
+    for combination in product(*choices):
+        parts = [term for term in (*combination, preference) if term is not None]
+        try:
+            requirements = [
+                requirement for term in parts for requirement in _term_requirements(term)
+            ]
+        except RequirementError as error:
+            problem = problem or str(error)
+            continue
+        alternatives.append(Requirements.all_of((*always, *requirements)))
+    if alternatives:
+        return tuple(alternatives), ()
+    return (), (
+        FilterFailure(Constraint.NODE_AFFINITY, "node affinity", problem or "no term at all"),
+    )
+
+
+def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
+    """Raises RequirementError also for terms that no new node can match: empty, or by name.
+
+    A term that only excludes a node name is fine, since a new node has another name.
+    """
+    if not term.match_expressions and not term.match_fields:
+        raise RequirementError("an empty term matches no node")
+    if not all(_excludes_one_node(field) for field in term.match_fields):
+        raise RequirementError("a term that names a node never matches one that is to come")
+    return [
+        Requirement.parse(expression.key, expression.operator, expression.values)
+        for expression in term.match_expressions
+    ]
+
+
+def _excludes_one_node(field: NodeSelectorRequirement) -> bool:
+    return (field.key, field.operator, len(field.values)) == (FIELD_NAME, NOT_IN, 1)
+
+
+MAX_TERMS = 64
+"""The most node selector terms, pod affinity terms or spread constraints of one pod."""
+SIZE_FIELDS = ("containers", "init_containers", "overhead", "resources")
+"""The pod spec fields that make up its size. Pods equal in all others share a base PodInfo."""
+_NO_SIZE = {name: getattr(PodSpec(), name) for name in SIZE_FIELDS}
+_TOLERATE_SOFT_TAINTS = Toleration(operator=taint.EXISTS, effect=taint.PREFER_NO_SCHEDULE)
+
+
+class SpreadConstraint(msgspec.Struct, frozen=True, gc=False):
+    """A topology spread constraint that is in effect.
+
+    ``honors_affinity`` and ``honors_taints`` are its node inclusion policies.
+    """
+
+    key: str
+    pod_selector: PodSelector
+    max_skew: int
+    min_domains: int
+    is_hard: bool
+    honors_affinity: bool
+    honors_taints: bool
+
+    def counts(self, pod: Pod) -> bool:
+        """Check whether a placed pod is counted. Terminating pods are not.
+
+        Unlike elsewhere in Kubernetes, an empty selector matches nothing here.
+        """
+        selector = self.pod_selector.selector
+        is_empty = selector is None or selector.is_empty
+        return not is_empty and not pod.is_deleting and self.pod_selector.matches_pod(pod)
+
+
+class PodInfo(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """A pod's requests and constraints at one relaxation level.
+
+    ``alternatives``: the requirement sets, one of which a new node must satisfy.
+    ``new_node_failures``: why there are no alternatives.
+    ``strict_alternatives``: the alternatives without ``preferred_term``.
+    ``spread_alternatives``: also without volumes, as kube-scheduler selects nodes for spreading.
+    ``required_terms``: required node affinity for existing nodes, or None; one must match.
+    ``preferred_term``: the preferred node affinity term in effect.
+    ``pod_affinity``: groups of terms; a single pod must match all terms of a group.
+    ``relaxed``: descriptions of the dropped preferences.
+    """
+
+    pod: Pod
+    relaxation: int
+    requests: Resources
+    tolerations: tuple[Toleration, ...]
+    alternatives: tuple[Requirements, ...] = ()
+    new_node_failures: tuple[FilterFailure, ...] = ()
+    strict_alternatives: tuple[Requirements, ...] = ()
+    spread_alternatives: tuple[Requirements, ...] = ()
+    required_terms: tuple[NodeSelectorTerm, ...] | None = None
+    preferred_term: NodeSelectorTerm | None = None
+    spreads: tuple[SpreadConstraint, ...] = ()
+    pod_affinity: tuple[tuple[AffinityTerm, ...], ...] = ()
+    pod_anti_affinity: tuple[AffinityTerm, ...] = ()
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
+    volumes: tuple[VolumeRequirement, ...] = ()
+    problems: tuple[FilterFailure, ...] = ()
+    relaxed: tuple[str, ...] = ()
+
+
+def build_pod_info(
+    pod: Pod, view: View, relaxation: int = 0, *, has_soft_taints: bool = False
+) -> PodInfo:
+    """Build the PodInfo of ``pod`` with ``relaxation`` preferences dropped.
+
+    At ``max_relaxation(pod)`` only required constraints remain. ``has_soft_taints`` means that some
+    node or template has a PreferNoSchedule taint, which adds one level.
+    """
+    return with_size(build_base_info(pod, view, relaxation, has_soft_taints=has_soft_taints), pod)
+
+
+def with_size(base_info: PodInfo, pod: Pod, requests_cache: RequestsCache | None = None) -> PodInfo:
+    """Add the requests and exclusive resources of ``pod`` to a base PodInfo."""
+    problems = (*base_info.problems, *check_int32_ports(pod))
+    try:
+        requests: Resources = (
+            pod_requests(pod) if requests_cache is None else requests_cache.get(pod)
+        )
+    except QuantityError as error:
+        requests = {}
+        problems = (*problems, FilterFailure(Constraint.INVALID, "resources", str(error)))
+    return msgspec.structs.replace(
+        base_info,
+        pod=pod,
+        requests=requests,
+        exclusive_resources=get_exclusive_resources(pod),
+        problems=problems,
+    )
+
+
+def build_base_info(
+    pod: Pod, view: View, relaxation: int = 0, *, has_soft_taints: bool = False
+) -> PodInfo:
+    """Build a PodInfo without requests and exclusive resources.
+
+    The size fields are cleared first, so nothing from them leaks to other pods that share the
+    result.
+    """
+    pod = msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, **_NO_SIZE))
+    preferences = _list_preferences(pod, has_soft_taints=has_soft_taints)
+    relaxed = preferences[: min(relaxation, len(preferences))]
+    kept = preferences[len(relaxed) :]
+    affinity = pod.spec.affinity or Affinity()
+    node_affinity = affinity.node_affinity or NodeAffinity()
+    spreads, problems = _build_spreads(pod, kept)
+    pod_affinity, pod_anti_affinity = _build_affinity_terms(pod, view, affinity, kept)
+    problems += _check_topology_keys((*pod_affinity, pod_anti_affinity))
+    terms = None if node_affinity.required is None else node_affinity.required.node_selector_terms
+    preferred = [item.index for item in kept if item.kind == _NODE_AFFINITY]
+    preference = node_affinity.preferred[preferred[0]].preference if preferred else None
+    needs = volumes.get_volume_requirements(pod, view)
+    selector = pod.spec.node_selector
+    alternatives, new_node_failures = build_alternatives(selector, terms, preference, needs)
+    tolerates_soft_taints = any(item.kind == _SOFT_TAINT for item in relaxed)
+    problems += _check_term_counts(pod, affinity, terms)
+    return PodInfo(
+        pod=pod,
+        relaxation=relaxation,
+        requests={},
+        tolerations=(*pod.spec.tolerations, _TOLERATE_SOFT_TAINTS)
+        if tolerates_soft_taints
+        else pod.spec.tolerations,
+        alternatives=alternatives,
+        new_node_failures=new_node_failures,
+        strict_alternatives=alternatives
+        if preference is None
+        else build_alternatives(selector, terms, None, needs)[0],
+        spread_alternatives=build_alternatives(selector, terms, None, ())[0],
+        required_terms=terms,
+        preferred_term=preference,
+        spreads=spreads,
+        pod_affinity=pod_affinity,
+        pod_anti_affinity=pod_anti_affinity,
+        volumes=needs,
+        problems=(
+            *_check_gates(pod),
+            *_check_resource_claims(pod),
+            *check_int32_fields(pod, affinity),
+            *problems,
+        ),
+        relaxed=tuple(item.description for item in relaxed),
+    )
+
+
+def max_relaxation(pod: Pod, *, has_soft_taints: bool = False) -> int:
+    """Return the number of preferences that the pod can relax."""
+    return len(_list_preferences(pod, has_soft_taints=has_soft_taints))
+
+
+_POD_AFFINITY, _POD_ANTI_AFFINITY, _NODE_AFFINITY, _SPREAD, _SOFT_TAINT = (
+    "near",
+    "apart",
+    "node",
+    "spread",
+    "taint",
+)
+
+
+class _Preference(msgspec.Struct, frozen=True):
+    """A preference: its kind, its index in that list, and a description."""
+
+    kind: str
+    index: int
+    description: str
+
+
+def _list_preferences(pod: Pod, *, has_soft_taints: bool) -> tuple[_Preference, ...]:
+    """Return the pod's preferences in relaxation order."""
+    affinity = pod.spec.affinity or Affinity()
+    preferences: list[_Preference] = []
+    for kind, terms, label in (
+        (_POD_AFFINITY, affinity.pod_affinity, "preferred pod affinity"),
+        (_POD_ANTI_AFFINITY, affinity.pod_anti_affinity, "preferred pod anti-affinity"),
+    ):
+        preferred = terms.preferred if terms is not None else ()
+        for index in _heaviest_first([term.weight for term in preferred]):
+            key = preferred[index].pod_affinity_term.topology_key
+            preferences.append(_Preference(kind, index, f"{label} on {key}"))
+    node_affinity = affinity.node_affinity or NodeAffinity()
+    for index in _heaviest_first([term.weight for term in node_affinity.preferred]):
+        selector_term = node_affinity.preferred[index].preference
+        expressions = join_limited(
+            str(expression) for expression in selector_term.match_expressions
+        )
+        preferences.append(
+            _Preference(_NODE_AFFINITY, index, f"preferred node affinity {expressions}")
+        )
+    for index, spread in enumerate(pod.spec.topology_spread_constraints):
+        if spread.when_unsatisfiable == pod_spec.SCHEDULE_ANYWAY:
+            preferences.append(_Preference(_SPREAD, index, f"spreading over {spread.topology_key}"))
+    if has_soft_taints:
+        preferences.append(
+            _Preference(_SOFT_TAINT, 0, "keeping off nodes with PreferNoSchedule taints")
+        )
+    return tuple(preferences)
+
+
+def _heaviest_first(weights: list[int]) -> list[int]:
+    return sorted(range(len(weights)), key=lambda index: (-weights[index], index))
+
+
+def _build_spreads(
+    pod: Pod, kept: Iterable[_Preference]
+) -> tuple[tuple[SpreadConstraint, ...], list[FilterFailure]]:
+    soft = {preference.index for preference in kept if preference.kind == _SPREAD}
+    spreads, problems = [], []
+    for index, constraint in enumerate(pod.spec.topology_spread_constraints):
+        is_hard = constraint.when_unsatisfiable != pod_spec.SCHEDULE_ANYWAY
+        if not is_hard and index not in soft:
+            continue
+        if constraint.max_skew < 1 or not constraint.topology_key:
+            field, message = (
+                ("maxSkew", f"it is {constraint.max_skew}: use at least 1")
+                if constraint.topology_key
+                else ("topologyKey", "there is none: name a label")
+            )
+            field = f"spec.topologySpreadConstraints[{index}].{field}"
+            problems.append(FilterFailure(Constraint.INVALID, field, message))
+            continue
+        spreads.append(build_spread(pod, constraint, is_hard=is_hard))
+    return tuple(spreads), problems
+
+
+def build_spread(
+    pod: Pod, constraint: TopologySpreadConstraint, *, is_hard: bool
+) -> SpreadConstraint:
+    """Resolve one of the pod's spread constraints."""
+    return SpreadConstraint(
+        key=constraint.topology_key,
+        pod_selector=build_spread_selector(pod, constraint),
+        max_skew=constraint.max_skew,
+        min_domains=max(constraint.min_domains or 1, 1),
+        is_hard=is_hard,
+        honors_affinity=constraint.node_affinity_policy != pod_spec.IGNORE,
+        honors_taints=constraint.node_taints_policy == pod_spec.HONOR,
+    )
+
+
+def _build_affinity_terms(
+    pod: Pod, view: View, affinity: Affinity, kept: tuple[_Preference, ...]
+) -> tuple[tuple[tuple[AffinityTerm, ...], ...], tuple[AffinityTerm, ...]]:
+    pod_affinity = affinity.pod_affinity or PodAffinity()
+    pod_anti_affinity = affinity.pod_anti_affinity or PodAffinity()
+    required = [pod_affinity.required] if pod_affinity.required else []
+    kept_affinity = sorted(
+        preference.index for preference in kept if preference.kind == _POD_AFFINITY
+    )
+    kept_anti_affinity = sorted(
+        preference.index for preference in kept if preference.kind == _POD_ANTI_AFFINITY
+    )
+    groups = (
+        *required,
+        *((pod_affinity.preferred[index].pod_affinity_term,) for index in kept_affinity),
+    )
+    anti_terms = (
+        *pod_anti_affinity.required,
+        *(pod_anti_affinity.preferred[index].pod_affinity_term for index in kept_anti_affinity),
+    )
+    return (
+        tuple(build_terms(pod, group, view) for group in groups),
+        tuple(build_term(pod, term, view) for term in anti_terms),
+    )
+
+
+def _check_topology_keys(groups: Iterable[tuple[AffinityTerm, ...]]) -> Iterator[FilterFailure]:
+    """The API server rejects such terms, but a file may contain them."""
+    if any(not term.key for group in groups for term in group):
+        message = "a pod affinity term has no topologyKey: name a label"
+        yield FilterFailure(Constraint.INVALID, "spec.affinity", message)
+
+
+def required_anti_affinity(pod: Pod, view: View) -> tuple[AffinityTerm, ...]:
+    """Return a pod's required anti-affinity terms, which also apply to incoming pods."""
+    affinity = pod.spec.affinity
+    pod_anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
+    return (
+        ()
+        if pod_anti_affinity is None
+        else tuple(build_term(pod, term, view) for term in pod_anti_affinity.required)
+    )
+
+
+def _check_gates(pod: Pod) -> Iterator[FilterFailure]:
+    for gate in pod.spec.scheduling_gates:
+        message = "the pod is not to be scheduled yet"
+        yield FilterFailure(Constraint.GATE, gate.name, message)
+
+
+def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:
+    for claim in pod.spec.resource_claims:
+        message = (
+            "spec.resourceClaims are not counted, so no node can be promised; "
+            "ask for the devices as a resource"
+        )
+        yield FilterFailure(Constraint.DEVICE, claim.name, message)
+
+
+def _check_term_counts(
+    pod: Pod, affinity: Affinity, terms: tuple[NodeSelectorTerm, ...] | None
+) -> Iterator[FilterFailure]:
+    pod_affinity, pod_anti_affinity = affinity.pod_affinity, affinity.pod_anti_affinity
+    counts = {
+        "required node affinity terms": len(terms or ()),
+        "pod affinity terms": len((*pod_affinity.required, *pod_affinity.preferred))
+        if pod_affinity
+        else 0,
+        "pod anti-affinity terms": len((*pod_anti_affinity.required, *pod_anti_affinity.preferred))
+        if pod_anti_affinity
+        else 0,
+        "topologySpreadConstraints": len(pod.spec.topology_spread_constraints),
+    }
+    for field, count in counts.items():
+        if count > MAX_TERMS:
+            message = f"the pod has {count} {field}, more than {MAX_TERMS}: use fewer"
+            yield FilterFailure(Constraint.INVALID, field, message)

@@ -1,0 +1,272 @@
+"""The node constraints and attach counts of a pod's volumes.
+
+As in kube-scheduler, a bound claim follows its volume's topology, and a WaitForFirstConsumer claim
+follows its class's. An unbound Immediate claim makes the pod unschedulable, as does an ephemeral
+volume's claim that the pod does not own.
+
+A generic ephemeral volume is deleted with its pod, so a bound pod that is rescheduled may go
+wherever a WaitForFirstConsumer class can provision. An unbound claim of a "no-provisioner" class is
+unschedulable, since the volume that it will get is unknown.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.meta import with_meta
+from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
+from unmoor.model.kinds import CLAIMS, STORAGE_CLASSES, VOLUMES
+from unmoor.model.requirement import NodeSelectorRequirement
+from unmoor.model.state.snapshot import View
+
+NO_PROVISIONER = "kubernetes.io/no-provisioner"
+READ_WRITE_ONCE_POD = "ReadWriteOncePod"
+ZONE_DELIMITER = "__"
+"""Separates the zones in the label of a multi-zone volume."""
+MIGRATED_DRIVERS = {
+    "kubernetes.io/aws-ebs": "ebs.csi.aws.com",
+    "kubernetes.io/gce-pd": "pd.csi.storage.gke.io",
+    "kubernetes.io/azure-disk": "disk.csi.azure.com",
+    "kubernetes.io/azure-file": "file.csi.azure.com",
+    "kubernetes.io/cinder": "cinder.csi.openstack.org",
+    "kubernetes.io/vsphere-volume": "csi.vsphere.vmware.com",
+    "kubernetes.io/portworx-volume": "pxd.portworx.com",
+}
+"""The CSI driver that replaces each in-tree plugin."""
+_TOPOLOGY_LABELS = (
+    names.ZONE,
+    names.REGION,
+    "failure-domain.beta.kubernetes.io/zone",
+    "failure-domain.beta.kubernetes.io/region",
+)
+
+
+class VolumeRequirement(msgspec.Struct, frozen=True, gc=False):
+    """What one claim requires of a node.
+
+    ``problem``: why no node can work, or "".
+    ``topologies``: lists of terms; one term of each list must match the node.
+    ``driver``, ``handle``: the attachment; a handle counts once, and "" counts against no limit.
+    ``is_exclusive``: the claim is ReadWriteOncePod.
+    """
+
+    claim: str
+    problem: str = ""
+    topologies: tuple[tuple[NodeSelectorTerm, ...], ...] = ()
+    driver: str = ""
+    handle: str = ""
+    is_exclusive: bool = False
+
+
+def get_volume_requirements(pod: Pod, view: View) -> tuple[VolumeRequirement, ...]:
+    """Return the requirement of each claim, in volume order."""
+    return tuple(
+        _resolve_claim(pod, name, ephemeral_volume, view)
+        for name, ephemeral_volume in _claims_by_name(pod).items()
+    )
+
+
+def get_claim_names(pod: Pod) -> tuple[str, ...]:
+    """Return the pod's claim names; ephemeral ones are named ``<pod>-<volume>``."""
+    return tuple(_claims_by_name(pod))
+
+
+def _claims_by_name(pod: Pod) -> dict[str, str]:
+    """Map each claim to its ephemeral volume's name, or "" for an ordinary claim."""
+    claims: dict[str, str] = {}
+    for volume in pod.spec.volumes:
+        if volume.persistent_volume_claim is not None:
+            claims.setdefault(volume.persistent_volume_claim.claim_name, "")
+        elif volume.ephemeral is not None:
+            claims[f"{pod.name}-{volume.name}"] = volume.name
+    return claims
+
+
+def get_attached_volumes(node: str, pods: Iterable[Pod], view: View) -> dict[str, set[str]]:
+    """Return the handles attached to a node with these pods, by driver.
+
+    An attachment that no pod uses is recorded as :func:`orphaned_handle`.
+    """
+    attached: dict[str, set[str]] = {}
+    for pod in pods:
+        if pod.spec.volumes:
+            for need in get_volume_requirements(pod, view):
+                if need.driver:
+                    attached.setdefault(need.driver, set()).add(need.handle)
+    for driver, handle in _attachments(node, view):
+        handles = attached.setdefault(driver, set())
+        if handle not in handles:
+            handles.add(orphaned_handle(handle))
+    return attached
+
+
+def count_by_driver(needs: Iterable[VolumeRequirement]) -> dict[str, int]:
+    """Count the volumes that these claims attach, by CSI driver; a shared volume counts once."""
+    return Counter(driver for driver, _ in {(need.driver, need.handle) for need in needs} if driver)
+
+
+def orphaned_handle(handle: str) -> str:
+    """Return the handle for an attached volume that no pod uses.
+
+    kube-scheduler counts it in addition to the same volume of an incoming pod.
+    """
+    return f"{handle} left behind"
+
+
+def _attachments(node: str, view: View) -> Iterator[tuple[str, str]]:
+    for attachment in view.attachments_on(node):
+        volume = view.get(VOLUMES, attachment.spec.source.persistent_volume_name or "")
+        if volume is not None and volume.spec.csi is not None and attachment.spec.attacher:
+            yield attachment.spec.attacher, _driver_and_handle(volume)[1]
+
+
+def _resolve_claim(pod: Pod, name: str, ephemeral_volume: str, view: View) -> VolumeRequirement:
+    claim = view.get(CLAIMS, name, pod.namespace)
+    if claim is None:
+        return VolumeRequirement(name, problem="there is no such claim")
+    if claim.is_deleting:
+        return VolumeRequirement(name, problem="the claim is being deleted")
+    if ephemeral_volume and (problem := _check_ephemeral_owner(claim, pod, ephemeral_volume)):
+        return VolumeRequirement(name, problem=problem)
+    is_exclusive = READ_WRITE_ONCE_POD in claim.spec.access_modes
+    need = _resolve_bound(claim, view) if claim.spec.volume_name else _resolve_unbound(claim, view)
+    if ephemeral_volume and pod.node_name:
+        recreated = _resolve_unbound(with_meta(claim, annotations={}), view)
+        need = (
+            need
+            if recreated.problem
+            else msgspec.structs.replace(need, topologies=recreated.topologies)
+        )
+    return msgspec.structs.replace(need, is_exclusive=is_exclusive)
+
+
+def _check_ephemeral_owner(claim: PersistentVolumeClaim, pod: Pod, volume: str) -> str:
+    """Return why an ephemeral volume's claim does not belong to the pod, or "".
+
+    Kubernetes compares the pod's UID, so an earlier pod of the same name does not count.
+    """
+    controller = claim.metadata.controller
+    if controller is None:
+        owner = "names no controller"
+    elif controller.uid == pod.uid:
+        return ""
+    else:
+        owner = f"names {controller.kind} {controller.name} with uid {controller.uid}"
+    return (
+        f"spec.volumes[{volume}].ephemeral needs a claim made for pod {pod.name} with uid "
+        f"{pod.uid}, but its metadata.ownerReferences {owner}: delete the claim, and it is made "
+        "anew, or give the pod or the volume another name"
+    )
+
+
+def _resolve_bound(claim: PersistentVolumeClaim, view: View) -> VolumeRequirement:
+    if not claim.is_bound:
+        volume_name = claim.spec.volume_name
+        return VolumeRequirement(
+            claim.name, problem=f"it names volume {volume_name} and is not bound to it yet"
+        )
+    volume = view.get(VOLUMES, claim.spec.volume_name)
+    if volume is None:
+        return VolumeRequirement(
+            claim.name, problem=f"its volume {claim.spec.volume_name} does not exist"
+        )
+    affinity = volume.spec.node_affinity
+    required = affinity.required if affinity is not None else None
+    topologies = [] if required is None else [required.node_selector_terms]
+    topologies += [(_in_term(key, *values),) for key, values in _zones(volume)]
+    driver, handle = _driver_and_handle(volume)
+    return VolumeRequirement(claim.name, topologies=tuple(topologies), driver=driver, handle=handle)
+
+
+def _zones(volume: PersistentVolume) -> Iterator[tuple[str, tuple[str, ...]]]:
+    for key in _TOPOLOGY_LABELS:
+        value = volume.metadata.labels.get(key)
+        if value:
+            yield names.normalize_label(key), tuple(value.split(ZONE_DELIMITER))
+
+
+def _driver_and_handle(volume: PersistentVolume) -> tuple[str, str]:
+    if volume.spec.csi is not None:
+        return volume.spec.csi.driver, volume.spec.csi.volume_handle or volume.name
+    if volume.spec.aws_elastic_block_store is not None:
+        return MIGRATED_DRIVERS["kubernetes.io/aws-ebs"], volume.name
+    return "", ""
+
+
+def _resolve_unbound(claim: PersistentVolumeClaim, view: View) -> VolumeRequirement:
+    class_name = claim.spec.storage_class_name
+    storage_class = (
+        default_class(view) if class_name is None else view.get(STORAGE_CLASSES, class_name)
+    )
+    if storage_class is None:
+        cause = (
+            "it names no class, and none is the default"
+            if not class_name
+            else (f"its class {class_name} does not exist")
+        )
+        return VolumeRequirement(claim.name, problem=f"it is not bound, and {cause}")
+    if not storage_class.waits_for_consumer:
+        return VolumeRequirement(
+            claim.name, problem=f"it is not bound yet, and class {storage_class.name} does not wait"
+        )
+    if storage_class.provisioner == NO_PROVISIONER:
+        return VolumeRequirement(
+            claim.name, problem=f"it is not bound, and class {storage_class.name} makes none"
+        )
+    driver = MIGRATED_DRIVERS.get(storage_class.provisioner, storage_class.provisioner)
+    topologies = [
+        terms
+        for terms in (_allowed_topologies(storage_class), _selected_node_terms(claim))
+        if terms
+    ]
+    handle = f"{claim.namespace}/{claim.name}"
+    return VolumeRequirement(claim.name, topologies=tuple(topologies), driver=driver, handle=handle)
+
+
+def _selected_node_terms(claim: PersistentVolumeClaim) -> tuple[NodeSelectorTerm, ...]:
+    """Pin to the node that kube-scheduler selected while the volume is being provisioned."""
+    node = claim.metadata.annotations.get(names.SELECTED_NODE)
+    if not node:
+        return ()
+    requirement = NodeSelectorRequirement(key=FIELD_NAME, operator="In", values=(node,))
+    return (NodeSelectorTerm(match_fields=(requirement,)),)
+
+
+def default_class(view: View) -> StorageClass | None:
+    """Return the newest default class; ties go to the first by name."""
+    defaults = [
+        storage_class for storage_class in view.sorted(STORAGE_CLASSES) if storage_class.is_default
+    ]
+    stamps = [storage_class.metadata.creation_timestamp for storage_class in defaults]
+    newest = max((stamp for stamp in stamps if stamp is not None), default=None)
+    return next(
+        (
+            storage_class
+            for storage_class, created in zip(defaults, stamps, strict=True)
+            if created == newest
+        ),
+        None,
+    )
+
+
+def _allowed_topologies(storage_class: StorageClass) -> tuple[NodeSelectorTerm, ...]:
+    return tuple(
+        NodeSelectorTerm(
+            match_expressions=tuple(
+                NodeSelectorRequirement(key=expression.key, operator="In", values=expression.values)
+                for expression in term.match_label_expressions
+            )
+        )
+        for term in storage_class.allowed_topologies
+    )
+
+
+def _in_term(key: str, *values: str) -> NodeSelectorTerm:
+    requirement = NodeSelectorRequirement(key=key, operator="In", values=values)
+    return NodeSelectorTerm(match_expressions=(requirement,))

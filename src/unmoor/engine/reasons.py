@@ -1,0 +1,126 @@
+"""Filter failures: which constraint rejects a pod, for what, and by how much.
+
+Events, verdicts and log lines are all rendered from these values.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Self, TypeAlias
+
+import msgspec
+
+from unmoor.model.formatting import join_limited
+
+
+class Constraint(StrEnum):
+    """The closed set of constraints that can reject a pod. Values appear in messages.
+
+    ``scheduler_message`` is kube-scheduler's message for such a node; "" if no node fails this way,
+    or if the message names the resource.
+    """
+
+    scheduler_message: str
+
+    def __new__(cls, value: str, scheduler_message: str = "") -> Self:
+        """Create a member from its value and kube-scheduler's message."""
+        member = str.__new__(cls, value)
+        member._value_ = value
+        member.scheduler_message = scheduler_message
+        return member
+
+    UNSCHEDULABLE = "unschedulable", "node(s) were unschedulable"
+    TAINT = "taint", "node(s) had untolerated taint(s)"
+    NODE_SELECTOR = "node selector", "node(s) didn't match Pod's node affinity/selector"
+    NODE_AFFINITY = "node affinity", "node(s) didn't match Pod's node affinity/selector"
+    RESOURCES = "resources"
+    HOST_PORT = "host port", "node(s) didn't have free ports for the requested pod ports"
+    VOLUME = "volume", "node(s) didn't match PersistentVolume's node affinity"
+    """A claim, class or volume is missing, unbound, in use, or in another topology."""
+    VOLUME_LIMIT = "volume limit", "node(s) exceed max volume count"
+    DISK = "disk", "node(s) had no available disk"
+    """Another pod on the node uses the same inline disk."""
+    DEVICE = "device"
+    """The pod has a ResourceClaim, which is not simulated."""
+    SPREAD = "topology spread", "node(s) didn't match pod topology spread constraints"
+    POD_AFFINITY = "pod affinity", "node(s) didn't match pod affinity rules"
+    POD_ANTI_AFFINITY = "pod anti-affinity", "node(s) didn't match pod anti-affinity rules"
+    REQUIREMENTS = "requirements"
+    """The pod's requirements are incompatible with the provisioner's."""
+    INSTANCE_TYPE = "instance type"
+    """No instance type is compatible, large enough and available."""
+    LIMITS = "limits"
+    PROVISIONER = "provisioner"
+    """The provisioner is unusable, or there is none."""
+    ON_HOLD = "provisioner on hold"
+    """The provisioner could host the pod, but launches nothing for now."""
+    GATE = "scheduling gate"
+    INVALID = "invalid"
+    """The pod spec is invalid; the failure names the field and value."""
+
+
+UNRESOLVABLE = frozenset(
+    (
+        Constraint.UNSCHEDULABLE,
+        Constraint.TAINT,
+        Constraint.NODE_SELECTOR,
+        Constraint.NODE_AFFINITY,
+        Constraint.REQUIREMENTS,
+        Constraint.PROVISIONER,
+    )
+)
+"""Constraints that neither more capacity nor moving other pods would satisfy."""
+
+
+class FilterFailure(msgspec.Struct, frozen=True):
+    """One reason why a pod does not fit.
+
+    ``subject``: the taint, label, resource, port, claim or topology key.
+    ``shortfall``: in the resource's unit, or in pods for topology spread; otherwise 0.
+    ``destination``: the node, machine or provisioner; "" if the pod itself is the cause.
+    """
+
+    constraint: Constraint
+    subject: str
+    message: str
+    shortfall: int = 0
+    destination: str = ""
+
+    def __str__(self) -> str:
+        """``resources: cpu: 500m short``; a provisioner's problem already names the provisioner."""
+        if self.constraint is Constraint.PROVISIONER and self.message.startswith("provisioner/"):
+            return self.message
+        subject = f"{join_limited((self.subject,))}: " if self.subject else ""
+        return f"{self.constraint}: {subject}{self.message}"
+
+
+INSUFFICIENT_CAPACITY = "stock"
+"""The subject when a provisioner is valid but the cloud has no capacity for it."""
+
+
+FilterFailures: TypeAlias = tuple[FilterFailure, ...]
+"""The failures of one destination."""
+
+
+def rank_failures(failures: FilterFailures) -> tuple[int, int]:
+    """Rank how far a destination is from fitting the pod; one that is only on hold is nearest."""
+    others = [
+        failure.constraint for failure in failures if failure.constraint is not Constraint.ON_HOLD
+    ]
+    return (sum(constraint in UNRESOLVABLE for constraint in others), len(others))
+
+
+def rank_provisioner_failures(failures: FilterFailures) -> tuple[bool, tuple[int, int]]:
+    """Rank first a provisioner that fails only on taints, since a toleration fixes that."""
+    has_other_failures = any(failure.constraint is not Constraint.TAINT for failure in failures)
+    return (has_other_failures, rank_failures(failures))
+
+
+def rank_limit_failures(failures: FilterFailures) -> tuple[int, int]:
+    """Rank how far an instance type exceeds the remaining limits."""
+    return (len(failures), sum(failure.shortfall for failure in failures))
+
+
+def with_destination(destination: str, failures: FilterFailures) -> FilterFailures:
+    """Return the failures attributed to this node, machine or provisioner."""
+    return tuple(msgspec.structs.replace(failure, destination=destination) for failure in failures)

@@ -1,0 +1,1 @@
+"""Simulation of node removal, with its caches."""

@@ -1,0 +1,320 @@
+"""Simulates node removal: the state is converted to arrays once and queried many times.
+
+Each query removes the nodes and their pods from the arrays, reschedules the pods with the bin
+packer, and undoes the changes. The result equals the reference scheduler's on
+``ClusterState.without``. The arrays are discarded after an exception.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.engine.binpacking import scheduler
+from unmoor.engine.binpacking.approximate_scoring import (
+    ApproximateScorer,
+    OwnerPodCounts,
+    count_pods_by_owner,
+)
+from unmoor.engine.binpacking.instance_types import InstanceTypeCache, PriceIndex
+from unmoor.engine.binpacking.scheduler import (
+    BinPacker,
+    Diagnoser,
+    LazyFailures,
+    build_result,
+    reuse_result,
+)
+from unmoor.engine.cluster_state import ClusterState, release_capacity
+from unmoor.engine.removal import result_cache
+from unmoor.engine.removal.result_cache import (
+    ResultCache,
+    StateDelta,
+    build_cache_entry,
+    get_free_resources,
+)
+from unmoor.engine.removal.unremovable import BlockingPod, UnremovableNodes
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+
+MAX_RETAINED_PODS_PER_NODE = 20
+"""Removed and pending pods stay referenced; above this many per node, everything is rebuilt."""
+MAX_CACHED_RESULTS = 20_000
+"""The latest results are kept, about 3 kB each; enough for several per node."""
+MAX_CACHED_SCORED_RESULTS = 200
+"""Scored simulations cover large node sets, so fewer are kept."""
+
+
+class _Compiled(NamedTuple):
+    """The packer and the caches that depend on its ids."""
+
+    packer: BinPacker
+    prices: PriceIndex
+    unremovable: UnremovableNodes
+    results: ResultCache
+
+
+def needs_rescheduling(pod: Pod) -> bool:
+    """Check whether a pod must be rescheduled when its node is removed."""
+    return not (pod.is_of_its_node or pod.is_terminal)
+
+
+class RemovalSimulator:
+    """Answers repeated removal queries on one state. Not thread-safe."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        is_reschedulable: Callable[[Pod], bool] = needs_rescheduling,
+        max_results: int = MAX_CACHED_RESULTS,
+        usage_cache: PodUsageCache | None = None,
+    ) -> None:
+        """Start on ``state``. ``is_reschedulable`` selects the pods that leave a removed node."""
+        self._is_reschedulable = is_reschedulable
+        self.usage_cache = usage_cache or PodUsageCache()
+        self._type_cache = InstanceTypeCache()
+        self._max_results = max_results
+        self._compiled: _Compiled | None = None
+        self.simulation_count = 0
+        """The number of ``simulate_removal`` calls that missed the caches."""
+        self._reset(state)
+
+    def _set_state(self, state: ClusterState) -> None:
+        """Switch states; earlier results survive only in the result cache."""
+        self.state = state
+        self._results: dict[frozenset[str], SchedulingResult] = {}
+        self._scored_results: dict[frozenset[str], SchedulingResult] = {}
+        self._blocking: dict[str, BlockingPod | None] = {}
+        self._owner_counts: OwnerPodCounts | None = None
+        self._pods_by_index: dict[int, list[Pod]] = {}
+        self._diagnoser: tuple[list[Pod], Diagnoser] | None = None  # It references an old view.
+
+    def _reset(self, state: ClusterState) -> None:
+        """Start over on an unrelated state."""
+        self._set_state(state)
+        if self.usage_cache.count > 2 * sum(len(node.pods) for node in state.nodes):
+            self.usage_cache = PodUsageCache()  # Most cached pods no longer exist.
+        self._removed_pods: list[Pod] = []
+        self._pending_pods: dict[int, Pod] = {}
+        # A starting machine may have the same name as another machine's node.
+        self._indices: dict[str, list[int]] = {}
+        for index, node in enumerate(state.nodes):
+            self._indices.setdefault(node.name, []).append(index)
+        self._in_flight = {machine.name: machine for machine in state.in_flight}
+        # A template has no name, so it is never removed.
+        self._soft_tainted = {getattr(target, "name", "") for target in state.iter_soft_tainted()}
+
+    def update(self, state: ClusterState) -> None:
+        """Switch to a new state.
+
+        If only pods changed, only their nodes are rebuilt. Otherwise everything is rebuilt on the
+        next query.
+        """
+        before, compiled, self._compiled = self.state, self._compiled, None
+        indices = result_cache.find_changed_nodes(before, state) if compiled is not None else None
+        if compiled is None or indices is None:
+            self._reset(state)
+            return
+        # The caches are keyed by identity, so equal templates and machines keep their old objects,
+        # and removed pods must stay alive.
+        self._set_state(replace(state, in_flight=before.in_flight, templates=before.templates))
+        deltas = result_cache.diff_pods(before, state, indices)
+        self._removed_pods += [pod for delta in deltas for pod in delta.removed]
+        added = [pod for delta in deltas for pod in delta.added if self._is_reschedulable(pod)]
+        retained = len(self._removed_pods) + len(self._pending_pods)
+        is_small = retained <= MAX_RETAINED_PODS_PER_NODE * len(state.nodes)
+        if is_small and result_cache.has_columns_for(compiled.packer, added):
+            relevant = result_cache.filter_relevant_changes(
+                compiled.packer, state, indices, self._is_reschedulable
+            )
+            free = get_free_resources(compiled.packer.existing, relevant)
+            changed_groups = result_cache.apply_deltas(compiled.packer, self.state, deltas)
+            compiled.results.advance(StateDelta(compiled.packer, relevant, free, changed_groups))
+            compiled.unremovable.update(compiled.packer, indices, changed_groups)
+            self._compiled = compiled
+        else:
+            self._removed_pods, self._pending_pods, self.usage_cache = [], {}, PodUsageCache()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the next query can run without a rebuild."""
+        return self._compiled is not None
+
+    def pods_to_reschedule(self, removed: Collection[str]) -> list[Pod]:
+        """Return the pods that must be rescheduled when these nodes are removed."""
+        indices = self._get_indices(removed)
+        for index in indices:
+            if index not in self._pods_by_index:
+                self._pods_by_index[index] = [
+                    *filter(self._is_reschedulable, self.state.nodes[index].pods)
+                ]
+        return [pod for index in indices for pod in self._pods_by_index[index]]
+
+    def simulate_removal(self, removed: Collection[str]) -> SchedulingResult:
+        """Remove these nodes and in-flight machines, and reschedule their pods.
+
+        Unknown names are ignored. Never raises for the content of an API object. The same query
+        returns the same result object.
+        """
+        key = self._filter_known(removed)
+        result = self._results.get(key)
+        if result is not None:
+            return reuse_result(result)
+        while len(self._results) >= self._max_results:
+            del self._results[next(iter(self._results))]
+        result = self._results[key] = self._compute_result(key)
+        return result
+
+    def place_pending(self, pods: Sequence[Pod]) -> Mapping[Key, str]:
+        """Return the placements of unbound pods, with no node removed.
+
+        On existing nodes they equal those of ``solve``; the cost optimizer does not run.
+        """
+        with self._checkout(pods) as (packer, *_):
+            self._pending_pods |= {
+                id(pod): pod for pod in pods
+            }  # The caches are keyed by identity.
+            packer.begin(pods)
+            packer.run()
+            placements = packer.placements
+            packer.undo()
+        return placements
+
+    def simulate_removal_with_scoring(self, removed: Collection[str]) -> SchedulingResult:
+        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first."""
+        key = self._filter_known(removed)
+        if self._removes_all_soft_taints(key):
+            return self.simulate_removal(removed)
+        if key in self._scored_results:
+            return reuse_result(self._scored_results[key])
+        if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
+            self._scored_results.clear()
+        if self._owner_counts is None:
+            self._owner_counts = count_pods_by_owner(self.state.nodes)
+        with self._checkout() as (packer, prices, *_):
+            existing, first_fit = packer.existing, packer.first_fit
+            scorer = ApproximateScorer(existing, first_fit, packer.columns, self._owner_counts)
+            self._scored_results[key] = self._run(
+                packer, prices, key, self.pods_to_reschedule(key), scorer
+            )
+            packer.undo()
+        return self._scored_results[key]
+
+    def _filter_known(self, names: Collection[str]) -> frozenset[str]:
+        return frozenset(name for name in names if name in self._indices or name in self._in_flight)
+
+    def find_unremovable(self, names: Iterable[str]) -> dict[str, BlockingPod]:
+        """Return the nodes that certainly cannot be removed on their own, with a blocking pod.
+
+        The check runs on all nodes at once and is cached. It finds only failures that are
+        independent of placement order, so it may miss some nodes.
+        """
+        requested = list(names)
+        new = {
+            name: self._indices[name][0]
+            for name in requested
+            if name not in self._blocking and self._is_single_node(name)
+        }
+        if new:
+            with self._checkout() as (packer, _, unremovable, _):
+                for name, index in new.items():
+                    if not unremovable.is_tracked(index):
+                        unremovable.add(packer, index, self.pods_to_reschedule((name,)))
+                blocking = unremovable.evaluate(packer, new.values())
+            self._blocking |= {name: blocking.get(index) for name, index in new.items()}
+        cached = ((name, self._blocking.get(name)) for name in requested)
+        return {name: blocking for name, blocking in cached if blocking is not None}
+
+    def _get_indices(self, removed: Iterable[str]) -> list[int]:
+        return sorted(index for name in set(removed) for index in self._indices.get(name, ()))
+
+    def _is_single_node(self, name: str) -> bool:
+        return len(self._indices.get(name, ())) == 1 and name not in self._in_flight
+
+    def _compute_result(self, removed: frozenset[str]) -> SchedulingResult:
+        pods = self.pods_to_reschedule(removed)
+        if self._removes_all_soft_taints(removed):
+            return scheduler.solve(self.state.without(removed), pods)
+        with self._checkout() as (packer, prices, _, results):
+            entry = None if self.state.nominations else results.lookup(removed)
+            if entry is None:
+                self.simulation_count += 1
+                entry = build_cache_entry(packer, self._run(packer, prices, removed, pods))
+                packer.undo()
+            else:  # Failures contain amounts, so they are recomputed on the current state.
+                get_diagnoser = partial(self._get_diagnoser, self.state, removed, pods)
+                result = replace(
+                    entry.result,
+                    unschedulable=LazyFailures(entry.result.unschedulable, get_diagnoser),
+                )
+                entry = entry._replace(result=result)
+            if not self.state.nominations and len(results.current) < self._max_results:
+                results.current[removed] = entry
+        return entry.result
+
+    @contextmanager
+    def _checkout(self, pods: Sequence[Pod] = ()) -> Iterator[_Compiled]:
+        """Lend out the packer, building it if needed. It is discarded if the block raises.
+
+        ``pods`` are unbound pods that will be scheduled.
+        """
+        compiled, self._compiled = self._compiled, None
+        if compiled is None or (pods and not result_cache.has_columns_for(compiled.packer, pods)):
+            packer = BinPacker(self.state, list(pods), self._type_cache, self.usage_cache)
+            compiled = _Compiled(
+                packer, PriceIndex(packer.types), UnremovableNodes(), ResultCache()
+            )
+        yield compiled
+        self._compiled = compiled
+
+    def _removes_all_soft_taints(self, removed: frozenset[str]) -> bool:
+        """Without any PreferNoSchedule taint, pods have one relaxation level fewer."""
+        return bool(self._soft_tainted) and removed.issuperset(self._soft_tainted)
+
+    def _run(
+        self,
+        packer: BinPacker,
+        prices: PriceIndex,
+        removed: frozenset[str],
+        pods: list[Pod],
+        scorer: ApproximateScorer | None = None,
+    ) -> SchedulingResult:
+        """Run one simulation, which the caller has to undo."""
+        indices = self._get_indices(removed)
+        packer.existing.remove(indices)
+        packer.begin(pods, removed, scorer)
+        for node in (self.state.nodes[index] for index in indices):
+            self._release_limits(packer, node.provisioner, node.capacity)
+        for name in sorted(removed & self._in_flight.keys()):
+            self._release_limits(
+                packer, self._in_flight[name].provisioner, self._in_flight[name].capacity
+            )
+        packer.run()
+        return build_result(packer, prices, partial(self._get_diagnoser, self.state, removed, pods))
+
+    def _get_diagnoser(
+        self, state: ClusterState, removed: frozenset[str], pods: list[Pod]
+    ) -> Diagnoser:
+        """Return a diagnoser for one query. It runs its own simulation and is kept until the
+        next.
+        """
+        cached = self._diagnoser
+        if cached is None or cached[0] is not pods:
+            usage_cache = self.usage_cache if state is self.state else None
+            packer = BinPacker(state.without(removed), pods, self._type_cache, usage_cache)
+            packer.begin(pods)
+            packer.run()
+            cached = self._diagnoser = (pods, Diagnoser(packer))
+        return cached[1]
+
+    def _release_limits(
+        self, packer: BinPacker, provisioner: str, capacity: Mapping[str, int]
+    ) -> None:
+        remaining = packer.remaining.get(provisioner)
+        if remaining:
+            packer.remaining[provisioner] = release_capacity(remaining, [capacity])

@@ -1,0 +1,62 @@
+"""The result of a simulation: placements, new machines and unschedulable pods."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from unmoor.engine.reasons import FilterFailure
+from unmoor.model.core.meta import Key
+from unmoor.model.requirement import Requirements
+from unmoor.model.resources import Resources
+
+
+def placeholder_name(number: int) -> str:
+    """Return the name of a result's new machine with this number.
+
+    It is not a valid object name, so it cannot collide with a real node or hostname.
+    """
+    return f"machine#{number}"
+
+
+class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
+    """A machine to launch.
+
+    ``name`` is valid only within one result (``machine#0``). ``requirements`` apply to node and
+    machine, and omit the type list. ``instance_types`` are the cheapest compatible ones, cheapest
+    first. ``requests`` cover its pods and DaemonSet overhead (cpu in millicores, the rest in whole
+    units). ``price_usd_per_h`` is that of the cheapest offering, None if unknown; ``price_book``
+    names its source.
+    """
+
+    name: str
+    provisioner: str
+    requirements: Requirements
+    instance_types: tuple[str, ...]
+    requests: Resources
+    pods: tuple[Key, ...]
+    price_usd_per_h: float | None = None
+    price_book: str = ""
+
+
+class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome for each pod, which is in either ``placements`` or ``unschedulable``.
+
+    ``placements`` maps a pod key to the name of a ``StateNode`` or machine, in placement order;
+    pods created in that order all fit. ``unschedulable`` maps a pod key to each provisioner's
+    failures, nearest first, preceded by those of a node or machine that is nearer; () once the
+    diagnosis budget is spent. ``relaxed`` describes the preferences that each pod dropped.
+    """
+
+    placements: dict[Key, str] = {}
+    machines: tuple[NewMachine, ...] = ()
+    unschedulable: Mapping[Key, tuple[FilterFailure, ...]] = {}
+    relaxed: dict[Key, tuple[str, ...]] = {}
+
+    @property
+    def price_usd_per_h(self) -> float | None:
+        """The total price of the new machines; None if any price is unknown."""
+        prices = [machine.price_usd_per_h for machine in self.machines]
+        known_prices = [price for price in prices if price is not None]
+        return sum(known_prices) if len(known_prices) == len(prices) else None

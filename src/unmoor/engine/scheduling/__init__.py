@@ -1,0 +1,1 @@
+"""Scheduling filters, topology and the reference scheduler."""

@@ -1,0 +1,418 @@
+"""Explains why no instance type satisfies a set of requirements.
+
+A requirement whose values no type offers is reported first, with the closest existing value, since
+it is usually a typo. Otherwise the one or two requirements whose removal leaves a type are
+reported. Unavailable offerings count as offered.
+
+If a provisioner's default requirement is the cause, the message names it and the fix. If size is
+the cause, it names the largest type.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from difflib import SequenceMatcher, get_close_matches
+from itertools import combinations
+
+import msgspec
+
+from unmoor.engine.cluster_state import MachineTemplate
+from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.reasons import Constraint, FilterFailure, FilterFailures
+from unmoor.engine.scheduling.nodes import (
+    NON_TYPE_LABELS,
+    OFFERING_KEYS,
+    available_offerings,
+    filter_compatible,
+    is_compatible,
+    label_values,
+    offering_filter,
+    offering_values,
+    type_label,
+)
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.formatting import MAX_LISTED_NAMES, format_names, join_limited, pluralize
+from unmoor.model.karpenter.provisioner import INSTANCE_TYPE_KEYS
+from unmoor.model.requirement import Requirement, Requirements, parse_int
+from unmoor.model.resources import PODS, Resources
+
+MAX_REQUIREMENTS_FOR_PAIRS = 12
+"""Above this, pairs of requirements are not tried, since each pair scans all types."""
+MAX_TRIED_REQUIREMENTS = 100
+"""The most requirements that are tried for removal."""
+MAX_CORRECTED_VALUES = 20
+"""The most unknown values for which a correction is searched."""
+MIN_SIMILARITY = 0.85
+"""The similarity (1 is equal) that counts as a typo; arm64 and amd64 are below it."""
+MAX_COMPARED_VALUES = 1_000
+"""The most values that a correction is searched among."""
+
+
+def is_offered(types: Iterable[InstanceType], requirements: Requirements) -> bool:
+    """Check that some compatible type has an allowed offering, available or not."""
+    allows = offering_filter(requirements)
+    return any(
+        allows(*offering_values(offering))
+        for instance_type in filter_compatible(types, requirements)
+        for offering in instance_type.offerings
+    )
+
+
+def explain_requirements(
+    requirements: Requirements,
+    types: Sequence[InstanceType],
+    defaults: Collection[str],
+    max_shown: int = MAX_LISTED_NAMES,
+) -> str:
+    """Return why no offering satisfies the requirements; "" if one does, or without types.
+
+    ``defaults`` are the label keys with defaulted requirements. ``max_shown`` caps the reported
+    requirements with unknown values.
+    """
+    if not types or is_offered(types, requirements):
+        return ""
+    if names.ZONE_ID in requirements and not _offered_values(names.ZONE_ID, types):
+        return (
+            f"{requirements.get(names.ZONE_ID)} cannot be evaluated, because no subnet or node "
+            f"gives the id of a zone; require {names.ZONE} instead"
+        )
+    if unknown := list(_explain_unknown_values(requirements, types, defaults)):
+        more = len(unknown) - max_shown
+        return "; ".join(unknown[:max_shown]) + (f"; and {more} more" if more > 0 else "")
+    candidates = [
+        requirement for requirement in requirements if requirement.key not in NON_TYPE_LABELS
+    ]
+    candidates.sort(
+        key=lambda requirement: requirement.key not in defaults
+    )  # Try the defaults first.
+    max_size = 2 if len(candidates) <= MAX_REQUIREMENTS_FOR_PAIRS else 1
+    for count in range(1, max_size + 1):
+        for conflicting in combinations(candidates[:MAX_TRIED_REQUIREMENTS], count):
+            if is_offered(types, _without(requirements, conflicting)):
+                return _explain_conflict(conflicting, requirements, types, defaults)
+    return "no instance type suits all of them"
+
+
+def check_provisioner_exists(
+    pod_info: PodInfo, provisioners: Collection[str]
+) -> FilterFailure | None:
+    """Return a failure if the pod selects only provisioners that do not exist."""
+    requirements = [
+        alternative.get(names.PROVISIONER_NAME) for alternative in pod_info.alternatives
+    ]
+    requested = sorted({value for requirement in requirements for value in requirement.values})
+    if (
+        not requested
+        or any(requirement.is_complement for requirement in requirements)
+        or set(requested) & set(provisioners)
+    ):
+        return None
+    suggestions = _suggest(requested, provisioners)
+    hint = (
+        f"did you mean {format_names(tuple(suggestions))}?"
+        if suggestions
+        else _format_options(provisioners)
+    )
+    message = f"no provisioner is called {format_names(tuple(requested))}; {hint}"
+    return FilterFailure(Constraint.REQUIREMENTS, names.PROVISIONER_NAME, message)
+
+
+def filter_selected_templates(
+    pod_info: PodInfo, templates: Sequence[MachineTemplate]
+) -> Sequence[MachineTemplate]:
+    """Return the templates that the pod does not exclude by name; all if it excludes all."""
+    requirements = [
+        alternative.get(names.PROVISIONER_NAME) for alternative in pod_info.alternatives
+    ]
+    selected = [
+        template
+        for template in templates
+        if any(requirement.allows(template.provisioner) for requirement in requirements)
+    ]
+    return selected or templates
+
+
+def describe_largest_type(types: Iterable[InstanceType], requests: Resources) -> str:
+    """Name the largest type in a resource that no type has enough of; "" if there is none."""
+    candidates = list(types)
+    for name, amount in requests.items():
+        biggest = max(
+            candidates,
+            key=lambda instance_type: instance_type.allocatable.get(name, 0),
+            default=None,
+        )
+        if biggest is not None and biggest.allocatable.get(name, 0) < amount:
+            if not biggest.allocatable.get(name, 0):
+                return f"none has any {name}"
+            available = resources.humanize(name, biggest.allocatable[name])
+            return f"the largest in {name} is {biggest.name} with {available}"
+    return ""
+
+
+def _suggest(requested: Sequence[str], options: Collection[str]) -> list[str]:
+    return [
+        match
+        for value in requested[:MAX_CORRECTED_VALUES]
+        if (match := closest_match(value, options))
+    ]
+
+
+def closest_match(value: str, options: Collection[str]) -> str:
+    """Return the closest option; "" if none is close, or if several tie."""
+    matches = get_close_matches(value, sorted(options)[:MAX_COMPARED_VALUES], 2, MIN_SIMILARITY)
+    if len(matches) > 1 and _similarity(value, matches[0]) == _similarity(value, matches[1]):
+        return ""
+    return matches[0] if matches else ""
+
+
+def _similarity(value: str, other: str) -> float:
+    return SequenceMatcher(None, other, value).ratio()
+
+
+def _explain_unknown_values(
+    requirements: Requirements, types: Sequence[InstanceType], defaults: Collection[str]
+) -> Iterator[str]:
+    """Yield a message for each requirement whose values no type or offering has."""
+    for requirement in requirements:
+        options = (
+            frozenset() if requirement.is_complement else _offered_values(requirement.key, types)
+        )
+        if options and requirement.values and not requirement.values & options:
+            suggestions = _suggest(sorted(requirement.values), options)
+            hint = (
+                f"did you mean {format_names(tuple(suggestions))}?"
+                if suggestions
+                else _format_options(options)
+            )
+            yield (
+                f"nothing is sold with {requirement}{_default_note(requirement, defaults)}; {hint}"
+            )
+
+
+def _offered_values(key: str, types: Iterable[InstanceType]) -> frozenset[str]:
+    if key in OFFERING_KEYS:
+        return label_values(key, (offering for kind in types for offering in kind.offerings))
+    return frozenset(
+        value for instance_type in types if (value := type_label(instance_type, key)) is not None
+    )
+
+
+def _explain_conflict(
+    conflicting: Sequence[Requirement],
+    requirements: Requirements,
+    types: Sequence[InstanceType],
+    defaults: Collection[str],
+) -> str:
+    """Name the conflicting requirements, and the values that the remaining types offer."""
+    [first, *_] = conflicting
+    remaining = _without(requirements, conflicting)
+    others = [
+        instance_type
+        for instance_type in filter_compatible(types, remaining)
+        if is_offered((instance_type,), remaining)
+    ]
+    text = " and ".join(
+        f"{requirement}{_default_note(requirement, defaults)}" for requirement in conflicting
+    )
+    offered = (
+        _format_options(_offered_values(first.key, others))
+        if len(conflicting) == 1
+        else "change one of them"
+    )
+    return f"no type that suits the others goes with {text}; {offered}"
+
+
+def _format_options(options: Collection[str]) -> str:
+    ordered = sorted(options, key=lambda value: (parse_int(value) or 0, value))
+    return f"there is {format_names(tuple(ordered))}" if options else "leave it out"
+
+
+def _default_note(requirement: Requirement, defaults: Collection[str]) -> str:
+    return " (a default: add a requirement on it)" if requirement.key in defaults else ""
+
+
+def _without(requirements: Requirements, conflicting: Collection[Requirement]) -> Requirements:
+    return Requirements.all_of(
+        requirement for requirement in requirements if requirement not in conflicting
+    )
+
+
+NONE_AVAILABLE = " none is to be had"
+"""The part of the message that precedes the list of requirements."""
+
+
+def format_requests(requests: Resources) -> str:
+    """Format requests, omitting the implicit pod slot."""
+    shown = {name: amount for name, amount in requests.items() if (name, amount) != (PODS, 1)}
+    return join_limited(
+        f"{name} {resources.humanize(name, shown[name], up=True)}" for name in sorted(shown)
+    )
+
+
+def no_instance_type_failure(
+    types: Iterable[InstanceType], requirements: Requirements, requests: Resources
+) -> FilterFailure:
+    """Return the failure for no remaining type: either size, or requirements and offerings."""
+    large_enough = [
+        instance_type
+        for instance_type in types
+        if resources.fits(requests, instance_type.allocatable)
+    ]
+    requested = format_requests(requests)
+    if not large_enough:
+        return FilterFailure(
+            Constraint.INSTANCE_TYPE, "resources", f"no type has room for {requested}"
+        )
+    message = (
+        f"of {pluralize(len(large_enough), 'type')} with room for {requested}{NONE_AVAILABLE} with "
+        f"{requirements}"
+    )
+    return FilterFailure(Constraint.INSTANCE_TYPE, "requirements", message)
+
+
+def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
+    """Return the template without the defaults that exclude types; None if none are excluded."""
+    if not template.excluded_types:
+        return None
+    return msgspec.structs.replace(
+        template,
+        requirements=Requirements.all_of(
+            requirement
+            for requirement in template.requirements
+            if requirement.key not in template.defaults & INSTANCE_TYPE_KEYS
+        ),
+        types=template.types + template.excluded_types,
+        defaults=template.defaults - INSTANCE_TYPE_KEYS,
+        excluded_types=(),
+    )
+
+
+def explain_defaults(
+    failures: FilterFailures,
+    template: MachineTemplate,
+    pod_info: PodInfo,
+    remaining_failures: FilterFailures,
+) -> FilterFailures:
+    """Return the failures, naming the provisioner default wherever one is the cause.
+
+    ``remaining_failures`` are those that would remain without the type defaults.
+    """
+    return tuple(
+        _explain_failure(failure, template, pod_info, remaining_failures) for failure in failures
+    )
+
+
+def _explain_failure(
+    failure: FilterFailure,
+    template: MachineTemplate,
+    pod_info: PodInfo,
+    remaining_failures: FilterFailures,
+) -> FilterFailure:
+    if failure.constraint is Constraint.REQUIREMENTS and failure.subject in template.defaults:
+        hint = "that is the default where there is no requirement on it: add one"
+    elif failure.constraint is Constraint.INSTANCE_TYPE:
+        return _explain_type_failure(failure, template, pod_info, remaining_failures)
+    else:
+        hint = ""
+    if not hint:
+        return failure
+    return msgspec.structs.replace(failure, message=f"{failure.message} ({hint})")
+
+
+def _explain_type_failure(
+    failure: FilterFailure,
+    template: MachineTemplate,
+    pod_info: PodInfo,
+    remaining_failures: FilterFailures,
+) -> FilterFailure:
+    """Once the cause is known, the full list of requirements is dropped from the message."""
+    cause = _explain_excluded_types(template, pod_info, remaining_failures)
+    if not cause and (blocking := _explain_blocking_requirement(template, pod_info)):
+        return msgspec.structs.replace(failure, message=blocking)
+    cause = cause or _explain_size(template, pod_info)
+    if not cause:
+        return failure
+    head, separator, _ = failure.message.partition(NONE_AVAILABLE)
+    return msgspec.structs.replace(failure, message=f"{head}{separator} ({cause})")
+
+
+def _explain_excluded_types(
+    template: MachineTemplate, pod_info: PodInfo, remaining_failures: FilterFailures
+) -> str:
+    """Name the types that only the defaults exclude, and the fix."""
+    excluded = _fitting_types(template.excluded_types, template, pod_info)
+    if not excluded or _fitting_types(template.types, template, pod_info):
+        return ""
+    remedy = (
+        f"even with these: {remaining_failures[0]}"
+        if remaining_failures
+        else _remedy(excluded, template)
+    )
+    return (
+        f"{format_names(tuple(kind.name for kind in excluded))} would do, but provisioner "
+        f"{template.provisioner} says nothing of instance types, and by default gets "
+        f"{_format_defaults(template)}: {remedy}"
+    )
+
+
+def _explain_blocking_requirement(template: MachineTemplate, pod_info: PodInfo) -> str:
+    """Name the requirement that fails at any size; "" if some alternative leaves a type."""
+    combined = (
+        template.requirements.intersection(alternative) for alternative in pod_info.alternatives
+    )
+    messages = [
+        explain_requirements(requirements, template.types, template.defaults)
+        for requirements in combined
+    ]
+    return messages[0] if messages and all(messages) else ""
+
+
+def _explain_size(template: MachineTemplate, pod_info: PodInfo) -> str:
+    """Describe the largest type that satisfies the pod's requirements."""
+    requests = resources.add(template.daemon_overhead, pod_info.requests)
+    combined = [
+        template.requirements.intersection(alternative) for alternative in pod_info.alternatives
+    ]
+    compatible = [
+        instance_type
+        for alternative in combined
+        for instance_type in filter_compatible(template.types, alternative)
+        if available_offerings(instance_type, alternative)
+    ]
+    return describe_largest_type(compatible, requests)
+
+
+def _fitting_types(
+    types: Iterable[InstanceType], template: MachineTemplate, pod_info: PodInfo
+) -> list[InstanceType]:
+    """Return the types that fit the pod and satisfy its requirements."""
+    requests = resources.add(template.daemon_overhead, pod_info.requests)
+    large_enough = [
+        instance_type
+        for instance_type in types
+        if resources.fits(requests, instance_type.allocatable)
+    ]
+    return [
+        instance_type
+        for instance_type in large_enough
+        if any(is_compatible(instance_type, alternative) for alternative in pod_info.alternatives)
+    ]
+
+
+def _remedy(types: list[InstanceType], template: MachineTemplate) -> str:
+    allowed = template.requirements.get(names.INSTANCE_CATEGORY)
+    missing = [category for category in _categories(types) if not allowed.allows(category)]
+    if not missing:
+        return f"add a requirement on {names.INSTANCE_GENERATION}"
+    return f"allow {' or '.join(missing)} by a requirement on {names.INSTANCE_CATEGORY}"
+
+
+def _format_defaults(template: MachineTemplate) -> str:
+    chosen = sorted(template.defaults & INSTANCE_TYPE_KEYS)
+    return " and ".join(str(template.requirements.get(key)) for key in chosen)
+
+
+def _categories(types: list[InstanceType]) -> list[str]:
+    categories = {instance_type.labels.get(names.INSTANCE_CATEGORY, "") for instance_type in types}
+    return sorted(categories - {""})

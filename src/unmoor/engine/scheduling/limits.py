@@ -1,0 +1,81 @@
+"""Provisioner limits: what remains of them, and which machines would exceed them.
+
+A limit caps the total capacity of a provisioner's machines in one resource. It may be reached but
+not exceeded, so a limit of zero allows only machines without that resource. Once any limit is
+exceeded, nothing is launched. A machine that is not launched yet counts as its largest possible
+type. Unparsable or negative limits allow nothing.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.model import resources
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.resources import Resources
+from unmoor.model.validation import ErrorList
+
+IN_FLIGHT_NOTE = "until it is launched, a machine counts as the largest that it may become"
+"""Explains why usage can look higher than it is, and why launches come in smaller batches."""
+
+
+class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
+    """What remains of a provisioner's limits.
+
+    ``amounts``: by limited resource, in the units of ``model.resources``; negative if exceeded.
+    ``has_in_flight``: the usage includes machines that are not launched yet.
+    ``problem``: the field, value and fix if the limits are invalid, otherwise "".
+    """
+
+    provisioner: str
+    amounts: Resources
+    limits: Resources = {}
+    has_in_flight: bool = False
+    problem: str = ""
+
+    def check(self, capacity: Resources) -> tuple[FilterFailure, ...]:
+        """Return a failure for each limit that a machine of this capacity would exceed."""
+        if self.problem:
+            subject = "spec.limits.resources"
+            return (
+                FilterFailure(
+                    Constraint.PROVISIONER, subject, self.problem, destination=self.provisioner
+                ),
+            )
+        return tuple(
+            self._build_failure(name, capacity.get(name, 0))
+            for name in resources.exceeds(capacity, self.amounts)
+        )
+
+    def _build_failure(self, name: str, amount: int) -> FilterFailure:
+        remaining = self.amounts[name]
+        limit = self.limits.get(
+            name, remaining
+        )  # Without a known limit, assume that nothing is used.
+        limit_text = resources.humanize(name, limit)
+        used, needed = (
+            resources.humanize(name, value, up=True) for value in (limit - remaining, amount)
+        )
+        message = (
+            f"provisioner {self.provisioner} may have {limit_text} (spec.limits.resources), {used} "
+        )
+        message += "already in use" if remaining < 0 else "in use"
+        if self.has_in_flight:
+            message += f" or on order ({IN_FLIGHT_NOTE})"
+        if remaining >= 0:
+            message += f", this machine {needed}"
+        return FilterFailure(Constraint.LIMITS, name, message, amount - remaining, self.provisioner)
+
+
+def compute_remaining(provisioner: Provisioner, used: Resources) -> RemainingLimits:
+    """Return the limits that remain after ``used``. Never raises."""
+    findings = ErrorList(f"provisioner/{provisioner.name}")
+    findings.check_amounts("spec.limits.resources", provisioner.limits)
+    if findings.errors:
+        problem = str(findings.errors[0])
+        return RemainingLimits(provisioner=provisioner.name, amounts={}, problem=problem)
+    limits = resources.parse_resources(provisioner.limits)
+    counted = {name: used.get(name, 0) for name in limits}
+    amounts = resources.subtract(limits, counted)
+    return RemainingLimits(provisioner=provisioner.name, amounts=amounts, limits=limits)

@@ -1,0 +1,416 @@
+"""The destinations of a solve: existing nodes and pending machines.
+
+An existing node is in one domain per label. A pending machine may be in several until it is
+narrowed; its pods count as possible in each of them and certain in none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cached_property
+
+import msgspec
+
+from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.pods import volumes
+from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.requests import RequestsCache
+from unmoor.engine.scheduling.pod_signatures import PodSignatures
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType, Offering
+from unmoor.model.core.meta import Object
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import NAMESPACES
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import Requirement, Requirements
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+
+ZONE_AND_CAPACITY_TYPE = (names.ZONE, names.CAPACITY_TYPE)
+"""The machine labels that the instance type does not determine."""
+OFFERING_KEYS = (*ZONE_AND_CAPACITY_TYPE, names.ZONE_ID)
+"""Every label that follows from the offering, in the order of :func:`offering_values`."""
+NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.HOSTNAME))
+"""Labels that no instance type has and that any may get."""
+
+
+class PodUsage(msgspec.Struct, frozen=True, gc=False):
+    """A bound pod's resource usage and exclusive resources."""
+
+    pod: Pod
+    used: Resources
+    exclusive_resources: tuple[ExclusiveResource, ...]
+
+
+class NodeUsage:
+    """A node's used and free resources, including those reserved for DaemonSet pods."""
+
+    def __init__(self, state_node: StateNode, used: Iterable[Resources]) -> None:
+        """Sum ``used``, which has one entry per pod."""
+        self.state_node = state_node
+        self.used: Resources = resources.exact_total([state_node.daemon_reserved, *used])
+        self.free: Resources = resources.subtract(
+            state_node.allocatable, resources.clamp(self.used)
+        )
+
+    @cached_property
+    def exclusive_resources(self) -> tuple[ExclusiveResource, ...]:
+        """The exclusive resources in use; computed lazily, since they are rarely needed."""
+        return (
+            *self.state_node.exclusive_resources,
+            *[
+                resource
+                for pod in self.state_node.pods
+                for resource in get_exclusive_resources(pod)
+            ],
+        )
+
+
+class PodUsageCache:
+    """Caches the usage of pods and nodes. It keeps every queried pod alive."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self.requests = RequestsCache()
+        self._by_pod: dict[int, PodUsage] = {}
+        self._by_node: dict[str, NodeUsage] = {}
+        self._node_pod_count = 0
+        self._signatures = PodSignatures()
+        self._namespaces: tuple[Object, ...] = ()
+
+    @property
+    def count(self) -> int:
+        """A lower bound on the number of pods kept alive."""
+        return max(
+            len(self._by_pod), len(self._signatures.pods), self.requests.count, self._node_pod_count
+        )
+
+    def get_signatures(self, view: View) -> PodSignatures:
+        """Return the signature cache, reset if the Namespaces have changed, since terms select
+        them.
+        """
+        if (namespaces := tuple(view.all(NAMESPACES).values())) != self._namespaces:
+            self._signatures, self._namespaces = PodSignatures(), namespaces
+        return self._signatures
+
+    def for_pod(self, pod: Pod) -> PodUsage:
+        """Return a bound pod's usage."""
+        cached = self._by_pod.get(id(pod))
+        if cached is None:
+            cached = self._by_pod[id(pod)] = PodUsage(
+                pod, self._safe_usage(pod), get_exclusive_resources(pod)
+            )
+        return cached
+
+    def _safe_usage(self, pod: Pod) -> Resources:
+        """A pod with unparsable requests uses only a pod slot."""
+        try:
+            return self.requests.get_usage(pod)
+        except QuantityError:
+            return {resources.PODS: 1}
+
+    def for_node(self, state_node: StateNode) -> NodeUsage:
+        """Return a node's usage, cached until another node object of that name is passed."""
+        cached = self._by_node.get(state_node.name)
+        if cached is None or cached.state_node is not state_node:
+            self._node_pod_count += len(state_node.pods) - (
+                len(cached.state_node.pods) if cached else 0
+            )
+            cached = self._by_node[state_node.name] = NodeUsage(
+                state_node, map(self._safe_usage, state_node.pods)
+            )
+        return cached
+
+
+class ExistingNode:
+    """An existing node with the pods placed on it during a solve."""
+
+    def __init__(
+        self,
+        state_node: StateNode,
+        view: View,
+        usage_cache: PodUsageCache | None = None,
+        attached: dict[str, set[str]] | None = None,
+    ) -> None:
+        """Start with the bound pods. ``attached`` (handles by driver) is computed if None."""
+        usage = (usage_cache or PodUsageCache()).for_node(state_node)
+        self.state_node = state_node
+        self.name = state_node.name
+        self.pods: list[Pod] = list(state_node.pods)
+        self.used = usage.used
+        """The usage of the initial pods; exact, so that it can be subtracted again."""
+        self.free = usage.free
+        self.exclusive_resources = list(usage.exclusive_resources)
+        self.attached = (
+            volumes.get_attached_volumes(state_node.name, state_node.pods, view)
+            if attached is None and state_node.volume_limits
+            else attached or {}
+        )
+
+    def with_pod_changes(
+        self,
+        state_node: StateNode,
+        added: Iterable[Pod],
+        removed: Iterable[Pod],
+        usage_cache: PodUsageCache,
+    ) -> ExistingNode | None:
+        """Return a copy updated for changed pods, or None if the node must be rebuilt.
+
+        No pods may have been placed on it, and ``added`` and ``removed`` must have no volumes. The
+        cost is proportional to the change.
+        """
+        if state_node.exclusive_resources != self.state_node.exclusive_resources:
+            return None
+        used = dict(self.used)
+        if state_node.daemon_reserved != self.state_node.daemon_reserved:
+            _accumulate(used, state_node.daemon_reserved, 1)
+            _accumulate(used, self.state_node.daemon_reserved, -1)
+        for pods, sign in ((added, 1), (removed, -1)):
+            for pod in pods:
+                usage = usage_cache.for_pod(pod)
+                if usage.exclusive_resources:
+                    return None
+                _accumulate(used, usage.used, sign)
+        if not all(used.values()):  # A rebuild might not have this resource key.
+            return None
+        clone = self.copy()
+        clone.state_node, clone.pods = state_node, list(state_node.pods)
+        if used != self.used or state_node.allocatable != self.state_node.allocatable:
+            clone.used = used
+            clone.free = resources.subtract(state_node.allocatable, resources.clamp(used))
+        return clone
+
+    def domains(self, key: str) -> frozenset[str]:
+        """Return the node's value of the label ``key`` as a set, empty if it has none."""
+        value = self.state_node.labels.get(key)
+        return frozenset() if value is None else frozenset((value,))
+
+    def copy(self) -> ExistingNode:
+        """Return a copy that can take pods independently."""
+        clone: ExistingNode = ExistingNode.__new__(ExistingNode)
+        clone.__dict__.update(self.__dict__)
+        clone.pods, clone.exclusive_resources = list(self.pods), list(self.exclusive_resources)
+        clone.attached = {driver: set(handles) for driver, handles in self.attached.items()}
+        return clone
+
+    def add_pod(self, pod_info: PodInfo) -> None:
+        """Reserve capacity for a pod."""
+        self.pods.append(pod_info.pod)
+        self.free = resources.subtract(self.free, pod_info.requests)
+        self.exclusive_resources += pod_info.exclusive_resources
+        for volume in pod_info.volumes:
+            if volume.driver in self.state_node.volume_limits:
+                handles = self.attached.setdefault(volume.driver, set())
+                handles.add(volume.handle)
+                handles.discard(volumes.orphaned_handle(volume.handle))
+
+
+def _accumulate(used: dict[str, int], part: Resources, sign: int) -> None:
+    for name, amount in part.items():
+        used[name] = used.get(name, 0) + sign * amount
+
+
+class PendingMachine:
+    """A new or in-flight machine during a solve: its remaining options and its pods."""
+
+    def __init__(
+        self, name: str, base: MachineTemplate | InFlightMachine, types: tuple[InstanceType, ...]
+    ) -> None:
+        """Start without pods, as one of ``types``."""
+        self.name = name
+        self.base = base
+        self.provisioner = base.provisioner
+        self.requirements = base.requirements
+        self.types = types
+        self.requests = base.daemon_overhead
+        self.is_in_flight = isinstance(base, InFlightMachine)
+        self.pods: list[Pod] = []
+        self.exclusive_resources: list[ExclusiveResource] = list(base.exclusive_resources)
+        self.volumes: tuple[volumes.VolumeRequirement, ...] = ()
+
+    def domains(self, key: str) -> frozenset[str]:
+        """Return the machine's possible values of the label ``key``."""
+        if key == names.HOSTNAME:
+            return frozenset((self.name,))
+        return possible_label_values(key, self.requirements, self.types)
+
+    def add_pod(
+        self, pod_info: PodInfo, narrowed: Requirements, types: tuple[InstanceType, ...]
+    ) -> None:
+        """Add a pod, and narrow the machine's requirements and types."""
+        self.pods.append(pod_info.pod)
+        self.exclusive_resources += pod_info.exclusive_resources
+        self.volumes += pod_info.volumes
+        self.requests = resources.add(self.requests, pod_info.requests)
+        self.requirements = narrowed
+        self.types = types
+
+
+def possible_label_values(
+    key: str, requirements: Requirements, types: Iterable[InstanceType]
+) -> frozenset[str]:
+    """Return the values that the label ``key`` can have on a machine of these types.
+
+    For a label that the types lack, the values come from the requirements.
+    """
+    requirement = requirements.get(key)
+    if key in OFFERING_KEYS:
+        offerings = (
+            offering
+            for instance_type in types
+            for offering in available_offerings(instance_type, requirements)
+        )
+        return label_values(key, offerings)
+    type_values = {
+        label for instance_type in types if (label := type_label(instance_type, key)) is not None
+    }
+    if type_values:
+        return frozenset(value for value in type_values if requirement.allows(value))
+    return custom_label_values(requirement)
+
+
+def custom_label_values(requirement: Requirement) -> frozenset[str]:
+    """Return the possible values of a label that no instance type has."""
+    if not requirement.is_complement:
+        return requirement.values
+    value = pick_label_value(requirement)
+    return frozenset((value,)) if value else frozenset()
+
+
+def pick_label_value(requirement: Requirement) -> str:
+    """Return the first allowed value of a custom label; "" if the label may be absent."""
+    is_custom = requirement.key not in names.PROVIDER_LABELS
+    if not is_custom or requirement.may_be_absent or names.check_restricted_label(requirement.key):
+        return ""
+    if not requirement.is_complement:
+        return min(requirement.values, default="")
+    numbers = map(str, range(*_bounds(requirement)))
+    return next((number for number in numbers if requirement.allows(number)), "")
+
+
+def _bounds(requirement: Requirement) -> tuple[int, int]:
+    start = max(0 if requirement.greater_than is None else requirement.greater_than + 1, 0)
+    stop = start + len(requirement.values) + 1
+    return start, stop if requirement.less_than is None else min(stop, requirement.less_than)
+
+
+def type_label(instance_type: InstanceType, key: str) -> str | None:
+    """Return the label's value on every machine of this type, or None."""
+    if key == names.INSTANCE_TYPE:
+        return instance_type.name
+    return instance_type.arch if key == names.ARCH else instance_type.labels.get(key)
+
+
+def available_offerings(
+    instance_type: InstanceType, requirements: Requirements
+) -> tuple[Offering, ...]:
+    """Return the type's available offerings that the requirements allow."""
+    allows = offering_filter(requirements)
+    return tuple(
+        offering
+        for offering in instance_type.offerings
+        if offering.is_available and allows(offering.zone, offering.capacity_type, offering.zone_id)
+    )
+
+
+def offering_values(offering: Offering) -> tuple[str, str, str]:
+    """Return the values of OFFERING_KEYS; an unknown zone id is ""."""
+    return (offering.zone, offering.capacity_type, offering.zone_id)
+
+
+def label_values(key: str, offerings: Iterable[Offering]) -> frozenset[str]:
+    """Return the known values that one of OFFERING_KEYS has among these offerings."""
+    index = OFFERING_KEYS.index(key)
+    return frozenset(offering_values(offering)[index] for offering in offerings) - {""}
+
+
+def offering_filter(requirements: Requirements) -> Callable[[str, str, str], bool]:
+    """Return a predicate on :func:`offering_values`. An unknown zone id fails any requirement."""
+    zones, capacity_types = (requirements.get(key) for key in ZONE_AND_CAPACITY_TYPE)
+    zone_ids = requirements.by_key.get(names.ZONE_ID)
+
+    def allows(zone: str, capacity_type: str, zone_id: str) -> bool:
+        return (
+            zones.allows(zone)
+            and capacity_types.allows(capacity_type)
+            and (zone_ids is None or (bool(zone_id) and zone_ids.allows(zone_id)))
+        )
+
+    return allows
+
+
+def is_compatible(instance_type: InstanceType, requirements: Requirements) -> bool:
+    """Check whether a type can satisfy the requirements, ignoring offerings.
+
+    A well-known label that the type lacks is absent on the machine too.
+    """
+    return all(_type_satisfies(instance_type, requirement) for requirement in requirements)
+
+
+def filter_compatible(
+    types: Iterable[InstanceType], requirements: Requirements
+) -> tuple[InstanceType, ...]:
+    """Return the types for which :func:`is_compatible` holds, checking each label value once."""
+    remaining = tuple(types)
+    for requirement in requirements:
+        if requirement.key not in OFFERING_KEYS and requirement.key not in NON_TYPE_LABELS:
+            labels = [type_label(instance_type, requirement.key) for instance_type in remaining]
+            matches = {
+                label: _label_satisfies(requirement, label) for label in dict.fromkeys(labels)
+            }
+            remaining = tuple(
+                instance_type
+                for instance_type, label in zip(remaining, labels, strict=True)
+                if matches[label]
+            )
+    return remaining
+
+
+def filter_available(
+    types: Iterable[InstanceType], requirements: Requirements
+) -> tuple[InstanceType, ...]:
+    """Return the types with :func:`available_offerings`, checking each offering key once."""
+    allows = offering_filter(requirements)
+    allowed: dict[tuple[str, str, str], bool] = {}
+    remaining = []
+    for instance_type in types:
+        for offering in instance_type.offerings:
+            if not offering.is_available:
+                continue
+            key = (offering.zone, offering.capacity_type, offering.zone_id)
+            is_allowed = allowed.get(key)
+            if is_allowed is None:
+                is_allowed = allowed[key] = allows(*key)
+            if is_allowed:
+                remaining.append(instance_type)
+                break
+    return tuple(remaining)
+
+
+def _type_satisfies(instance_type: InstanceType, requirement: Requirement) -> bool:
+    key = requirement.key
+    if key in OFFERING_KEYS or key in NON_TYPE_LABELS:
+        return True
+    return _label_satisfies(requirement, type_label(instance_type, key))
+
+
+def _label_satisfies(requirement: Requirement, label: str | None) -> bool:
+    return (label is None and requirement.key not in names.PROVIDER_LABELS) or requirement.allows(
+        label
+    )
+
+
+def filter_instance_types(
+    types: Iterable[InstanceType], requirements: Requirements, requests: Resources
+) -> tuple[InstanceType, ...]:
+    """Return the types that are compatible, fit ``requests`` and are available."""
+    compatible = filter_compatible(types, requirements)
+    return filter_available(
+        (
+            instance_type
+            for instance_type in compatible
+            if resources.fits(requests, instance_type.allocatable)
+        ),
+        requirements,
+    )

@@ -1,0 +1,523 @@
+"""The reference scheduler: simple, slow, and the specification of the bin packer.
+
+Nominated pods go to their nominees first, if they still fit. The rest go largest first: to the
+first feasible existing node, else to the pending machine with the fewest pods, else to a new
+machine of the highest-weight provisioner that fits. A pod that does not fit relaxes one preference
+and is requeued. After a full round without a placement or relaxation, the remaining pods are
+unschedulable.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, datetime
+from heapq import heapify, heappop, heapreplace
+from itertools import chain
+
+import msgspec
+
+from unmoor.engine.cluster_state import ClusterState, MachineTemplate
+from unmoor.engine.pods.affinity_terms import AffinityTerm
+from unmoor.engine.pods.exclusive_resources import find_conflicts
+from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, max_relaxation
+from unmoor.engine.pods.volumes import count_by_driver
+from unmoor.engine.reasons import (
+    INSUFFICIENT_CAPACITY,
+    Constraint,
+    FilterFailure,
+    FilterFailures,
+    rank_failures,
+    rank_limit_failures,
+    rank_provisioner_failures,
+    with_destination,
+)
+from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
+from unmoor.engine.scheduling import diagnosis, filters, topology
+from unmoor.engine.scheduling.diagnosis import (
+    explain_defaults,
+    no_instance_type_failure,
+    without_type_defaults,
+)
+from unmoor.engine.scheduling.instance_selection import cheapest_first
+from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.engine.scheduling.nodes import (
+    ExistingNode,
+    PendingMachine,
+    filter_instance_types,
+    possible_label_values,
+)
+from unmoor.engine.scheduling.topology import PotentialDomains, SchedulingNode, Topology
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.resources import CPU, MEMORY, Resources
+
+
+def nominated_pods_in_order(queue: Iterable[Key], nominations: Mapping[Key, str]) -> Iterator[Key]:
+    """Yield nominated pods, keeping the nomination order per node and the queue order across nodes.
+
+    Each pod is then filtered against the same neighbours as when it was nominated.
+    """
+    order = {key: index for index, key in enumerate(queue) if key in nominations}
+    by_node: dict[str, deque[Key]] = {}
+    for key in nominations:
+        if key in order:
+            by_node.setdefault(nominations[key], deque()).append(key)
+    heads = [(order[node_queue[0]], name) for name, node_queue in by_node.items()]
+    heapify(heads)
+    while heads:
+        _, name = heads[0]
+        node_queue = by_node[name]
+        yield node_queue.popleft()
+        if node_queue:
+            heapreplace(heads, (order[node_queue[0]], name))
+        else:
+            heappop(heads)
+
+
+_NEVER = datetime.max.replace(tzinfo=UTC)
+MAX_NOMINATION_ROUNDS = 3
+"""Nominations are retried, since a later pod may unblock an earlier one."""
+
+
+class MachineFit(msgspec.Struct, frozen=True):
+    """A machine's requirements and types after it takes a pod."""
+
+    requirements: Requirements
+    types: tuple[InstanceType, ...]
+
+
+def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+    """Place ``pods``. Never raises: an invalid pod is reported with field and value."""
+    return ReferenceScheduler(state).solve(pods)
+
+
+def queue_key(pod: Pod, pod_info: PodInfo) -> tuple[int, int, datetime, Key, str]:
+    """Sort largest first, then oldest (R78). ``pod_info`` may be that of an identical pod."""
+    created = pod.metadata.creation_timestamp or _NEVER
+    requests = pod_info.requests
+    return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.key, pod.uid)
+
+
+def filter_existing_node(
+    pod_info: PodInfo, pod_topology: Topology, node: ExistingNode
+) -> FilterFailures:
+    """Return all failures of a pod on an existing node; () if it fits."""
+    return (
+        *filters.filter_node(pod_info, node.state_node),
+        *filters.filter_volume_limits(
+            pod_info.volumes, node.attached, node.state_node.volume_limits
+        ),
+        *find_conflicts(pod_info.exclusive_resources, node.exclusive_resources),
+        *filters.filter_resources(pod_info.requests, node.free),
+        *topology.filter_topology(pod_topology, node),
+    )
+
+
+def fit_machine(
+    pod_info: PodInfo, pod_topology: Topology, machine: PendingMachine
+) -> MachineFit | FilterFailures:
+    """Return the narrowed machine if it can take the pod, otherwise the failures."""
+    failures = (
+        *filters.filter_machine_base(pod_info, machine.base),
+        *find_conflicts(pod_info.exclusive_resources, machine.exclusive_resources),
+        *pod_topology.claim_conflicts,
+    )
+    if failures:
+        return failures
+    first_failures: FilterFailures = pod_info.new_node_failures
+    for alternative in pod_info.alternatives:
+        fit = _fit_alternative(pod_info, pod_topology, machine, alternative)
+        if isinstance(fit, MachineFit):
+            return fit
+        first_failures = first_failures or fit
+    return first_failures
+
+
+def _fit_alternative(
+    pod_info: PodInfo, pod_topology: Topology, machine: PendingMachine, alternative: Requirements
+) -> MachineFit | FilterFailures:
+    conflict = machine.requirements.first_incompatibility(
+        alternative, undefined=names.PROVIDER_LABELS
+    )
+    if conflict is not None:
+        return (FilterFailure(Constraint.REQUIREMENTS, conflict.key, str(conflict)),)
+    requests = resources.add(machine.requests, pod_info.requests)
+    requirements = machine.requirements.intersection(alternative)
+    types = filter_instance_types(machine.types, requirements, requests)
+    if not types:
+        return (no_instance_type_failure(machine.types, requirements, requests),)
+    if pod_info.volumes:
+        limits, counts = (
+            machine.base.volume_limits,
+            count_by_driver((*machine.volumes, *pod_info.volumes)),
+        )
+        attaching = tuple(kind for kind in types if limits.allows(kind, counts))
+        if not attaching:
+            return _volume_limit_failures([limits.for_type(kind) for kind in types], counts)
+        types = attaching
+    fit: MachineFit | FilterFailures = MachineFit(requirements, types)
+    for key in pod_topology.keys:
+        if isinstance(fit, MachineFit):
+            fit = _narrow_to_domains(pod_topology, machine, fit, key, requests)
+    return fit
+
+
+def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int]) -> FilterFailures:
+    """Report the exceeded drivers of the closest type. ``limits`` has one entry per type."""
+
+    def excesses(by_driver: dict[str, int]) -> dict[str, int]:
+        over = {name: counts.get(name, 0) - limit for name, limit in sorted(by_driver.items())}
+        return {name: number for name, number in over.items() if number > 0}
+
+    nearest = min(map(excesses, limits), key=lambda over: (sum(over.values()), [*over.items()]))
+    return tuple(
+        FilterFailure(
+            Constraint.VOLUME_LIMIT,
+            driver,
+            f"a new node attaches {counts[driver] - over} volumes, {over} too many",
+            over,
+        )
+        for driver, over in nearest.items()
+    )
+
+
+def _narrow_to_domains(
+    pod_topology: Topology,
+    machine: PendingMachine,
+    current: MachineFit,
+    key: str,
+    requests: Resources,
+) -> MachineFit | FilterFailures:
+    """Narrow a machine to the domains of ``key`` that satisfy the pod's topology."""
+    is_host = key == names.HOSTNAME
+    requirements, types = current.requirements, current.types
+    domains = machine.domains(key) if is_host else possible_label_values(key, requirements, types)
+    if not domains:
+        if not pod_topology.requires_label(key):
+            return current
+        return (pod_topology.missing_label_failure(key, "a new node has no known value for it"),)
+    ranked = sorted(domains, key=lambda domain: pod_topology.rank(key, domain))
+    allowed = [domain for domain in ranked if not pod_topology.filter_domains(key, domain)]
+    if not allowed:
+        return pod_topology.filter_domains(key, *ranked)
+    must_pin = pod_topology.must_pin(key)
+    if is_host or (len(allowed) == len(domains) and not must_pin):
+        return current
+    for choice in [(domain,) for domain in allowed] if must_pin else [tuple(allowed)]:
+        narrowed = requirements.intersection(_one_of(key, *choice))
+        remaining = filter_instance_types(types, narrowed, requests)
+        if remaining:
+            return MachineFit(narrowed, remaining)
+    return (no_instance_type_failure(types, requirements, requests),)
+
+
+def _one_of(key: str, *values: str) -> Requirements:
+    return Requirements.all_of((Requirement.parse(key, IN, values),))
+
+
+class ReferenceScheduler:
+    """The state of one simulation."""
+
+    def __init__(self, state: ClusterState, existing: list[ExistingNode] | None = None) -> None:
+        """Start from ``state``, or with ``existing`` in place of its nodes."""
+        self.state = state
+        self.existing = existing or [
+            ExistingNode(state_node, state.view) for state_node in state.nodes
+        ]
+        self.machines = [
+            PendingMachine(machine.name, machine, machine.types) for machine in state.in_flight
+        ]
+        self.remaining = {template.provisioner: template.remaining for template in state.templates}
+        self.has_soft_taints = state.has_soft_taints
+        self.watched: tuple[AffinityTerm, ...] = ()
+        self.placements: dict[Key, str] = {}
+        self.relaxed: dict[Key, tuple[str, ...]] = {}
+
+    def solve(self, pods: Iterable[Pod]) -> SchedulingResult:
+        """Process the queue and return the result."""
+        unschedulable: dict[Key, FilterFailures] = {}
+        initial = {pod.key: self.get_pod_info(pod, 0) for pod in pods}
+        for key, pod_info in initial.items():
+            if failures := filters.prefilter_pod(pod_info):
+                unschedulable[key] = failures
+        valid = (pod_info for key, pod_info in initial.items() if key not in unschedulable)
+        queue = deque(sorted(valid, key=lambda pod_info: queue_key(pod_info.pod, pod_info)))
+        self.watched = topology.collect_watched_terms(queue)
+        self._place_nominated(queue)
+        failed = 0
+        while queue and failed < len(queue):
+            pod_info = queue.popleft()
+            if self._place(pod_info):
+                failed = 0
+            elif pod_info.relaxation < max_relaxation(
+                pod_info.pod, has_soft_taints=self.has_soft_taints
+            ):
+                queue.append(self.get_pod_info(pod_info.pod, pod_info.relaxation + 1))
+                failed = 0
+            else:
+                queue.append(pod_info)
+                failed += 1
+        unschedulable |= {pod_info.pod.key: self.explain(pod_info) for pod_info in queue}
+        return SchedulingResult(
+            placements=self.placements,
+            machines=tuple(self._build_new_machines()),
+            unschedulable=unschedulable,
+            relaxed=self.relaxed,
+        )
+
+    def _place_nominated(self, queue: deque[PodInfo]) -> None:
+        """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
+        for _ in range(MAX_NOMINATION_ROUNDS):
+            pod_infos = {pod_info.pod.key: pod_info for pod_info in queue}
+            waiting = [
+                pod_infos[key] for key in nominated_pods_in_order(pod_infos, self.state.nominations)
+            ]
+            placed = {pod_info.pod.key for pod_info in waiting if self._try_nomination(pod_info)}
+            remaining = [pod_info for pod_info in queue if pod_info.pod.key not in placed]
+            queue.clear()
+            queue.extend(remaining)
+
+    def _try_nomination(self, pod_info: PodInfo) -> bool:
+        """The pod relaxes as far as needed to fit its nominee, to avoid launching another
+        machine.
+        """
+        name = self.state.nominations[pod_info.pod.key]
+        nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, self.machines)
+        node = next((candidate for candidate in nodes if candidate.name == name), None)
+        levels = range(max_relaxation(pod_info.pod, has_soft_taints=self.has_soft_taints) + 1)
+        pod_infos = (self.get_pod_info(pod_info.pod, relaxation) for relaxation in levels)
+        return node is not None and any(
+            self._try_add(pod_info, self.get_topology(pod_info), node) for pod_info in pod_infos
+        )
+
+    def watch(self, pods: Iterable[Pod]) -> None:
+        """Record the spread selectors of these pods, ignoring invalid pods."""
+        pod_infos = (self.get_pod_info(pod, 0) for pod in pods)
+        valid = (pod_info for pod_info in pod_infos if not filters.prefilter_pod(pod_info))
+        ordered = sorted(valid, key=lambda pod_info: queue_key(pod_info.pod, pod_info))
+        self.watched = topology.collect_watched_terms(ordered)
+
+    def get_pod_info(self, pod: Pod, relaxation: int) -> PodInfo:
+        """Return the PodInfo with ``relaxation`` preferences dropped."""
+        return build_pod_info(
+            pod, self.state.view, relaxation, has_soft_taints=self.has_soft_taints
+        )
+
+    @property
+    def nodes(self) -> list[SchedulingNode]:
+        """All existing nodes and pending machines."""
+        return [*self.existing, *self.machines]
+
+    def get_topology(self, pod_info: PodInfo) -> Topology:
+        """Count the pod's topology constraints on the current placements."""
+        potential = self._find_potential_domains(pod_info)
+        return topology.build_topology(
+            pod_info, self.state.view, self.nodes, potential, self.watched
+        )
+
+    def _find_potential_domains(self, pod_info: PodInfo) -> PotentialDomains:
+        """Return the domains where a machine for this pod could be launched, by spread key."""
+        keys = {spread.key for spread in pod_info.spreads}
+        by_key: dict[str, frozenset[str]] = {}
+        for template in self.state.templates if keys else ():
+            for alternative in (
+                pod_info.strict_alternatives if self._can_launch_for(template, pod_info) else ()
+            ):
+                if not template.requirements.is_compatible(
+                    alternative, undefined=names.PROVIDER_LABELS
+                ):
+                    continue
+                requirements = template.requirements.intersection(alternative)
+                requests = resources.add(template.daemon_overhead, pod_info.requests)
+                types = filter_instance_types(template.types, requirements, requests)
+                for key in sorted(keys) if types else ():
+                    new = frozenset((topology.NEW_HOST,))
+                    values = (
+                        new
+                        if key == names.HOSTNAME
+                        else possible_label_values(key, requirements, types)
+                    )
+                    by_key[key] = by_key.get(key, frozenset()) | values
+        return by_key
+
+    def _can_launch_for(self, template: MachineTemplate, pod_info: PodInfo) -> bool:
+        failures = find_conflicts(
+            pod_info.exclusive_resources, template.exclusive_resources
+        ) or filters.filter_machine_base(pod_info, template)
+        return template.max_machines != 0 and not failures
+
+    def can_add_machine(self, template: MachineTemplate) -> bool:
+        """Check the template's ``max_machines``, ignoring resource limits."""
+        max_machines = template.max_machines
+        new_machines = (machine for machine in self.machines if not machine.is_in_flight)
+        return (
+            max_machines is None
+            or sum(machine.provisioner == template.provisioner for machine in new_machines)
+            < max_machines
+        )
+
+    def _place(self, pod_info: PodInfo) -> bool:
+        pod_topology = self.get_topology(pod_info)
+        order = sorted(
+            range(len(self.machines)), key=lambda index: (len(self.machines[index].pods), index)
+        )
+        machines = (self.machines[index] for index in order)
+        nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, machines)
+        if any(self._try_add(pod_info, pod_topology, node) for node in nodes):
+            return True
+        for template in filter(self.can_add_machine, self.state.templates):
+            machine = self.next_machine(template)
+            fit = fit_machine(pod_info, pod_topology, machine)
+            if isinstance(fit, MachineFit):
+                machine.add_pod(pod_info, fit.requirements, fit.types)
+                self.machines.append(machine)
+                self._subtract_limits(template, fit.types)
+                return self._record_placement(pod_info, machine.name)
+        return False
+
+    def _try_add(
+        self, pod_info: PodInfo, pod_topology: Topology, node: ExistingNode | PendingMachine
+    ) -> bool:
+        """Add the pod to the node or machine if it fits."""
+        if isinstance(node, ExistingNode):
+            if filter_existing_node(pod_info, pod_topology, node):
+                return False
+            node.add_pod(pod_info)
+            return self._record_placement(pod_info, node.name)
+        fit = fit_machine(pod_info, pod_topology, node)
+        if not isinstance(fit, MachineFit):
+            return False
+        node.add_pod(pod_info, fit.requirements, fit.types)
+        return self._record_placement(pod_info, node.name)
+
+    def _record_placement(self, pod_info: PodInfo, destination: str) -> bool:
+        self.placements[pod_info.pod.key] = destination
+        if pod_info.relaxed:
+            self.relaxed[pod_info.pod.key] = pod_info.relaxed
+        return True
+
+    def next_machine(self, template: MachineTemplate) -> PendingMachine:
+        """Return the provisioner's next machine, without pods."""
+        remaining = self.remaining[template.provisioner]
+        types = (
+            instance_type
+            for instance_type in template.types
+            if all(
+                instance_type.capacity.get(name, 0) <= limit for name, limit in remaining.items()
+            )
+        )
+        return PendingMachine(self._next_name(), template, tuple(types))
+
+    def _next_name(self) -> str:
+        return placeholder_name(sum(not machine.is_in_flight for machine in self.machines))
+
+    def _subtract_limits(self, template: MachineTemplate, types: Iterable[InstanceType]) -> None:
+        """Charge the machine's largest possible capacity against the limits."""
+        largest = resources.max_resources(*(instance_type.capacity for instance_type in types))
+        limits = self.remaining[template.provisioner]
+        spent = {name: largest.get(name, 0) for name in limits}
+        self.remaining[template.provisioner] = resources.subtract(limits, spent)
+
+    def explain(self, pod_info: PodInfo) -> FilterFailures:
+        """Return why the pod is unschedulable: each provisioner's failures, nearest first.
+
+        Those of a node or machine come first if it is nearer than any provisioner.
+        """
+        by_node, by_provisioner = self.destinations(pod_info)
+        nearest = min(by_node, key=rank_failures, default=None)
+        if nearest is not None and (
+            not by_provisioner or rank_failures(nearest) < min(map(rank_failures, by_provisioner))
+        ):
+            by_provisioner.insert(0, nearest)
+        if not by_provisioner:
+            message = "there is no node, and no provisioner that could launch one"
+            return (FilterFailure(Constraint.PROVISIONER, "", message),)
+        return tuple(chain.from_iterable(by_provisioner))
+
+    def destinations(self, pod_info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
+        """Return the failures of each node or machine, and of each provisioner, nearest first."""
+        pod_topology = self.get_topology(pod_info)
+        by_provisioner = sorted(
+            self._provisioner_failures(pod_info, pod_topology), key=rank_provisioner_failures
+        )
+        return list(self._node_failures(pod_info, pod_topology)), by_provisioner
+
+    def _provisioner_failures(
+        self, pod_info: PodInfo, pod_topology: Topology
+    ) -> list[FilterFailures]:
+        """Provisioners that the pod excludes by name are skipped."""
+        provisioners = [template.provisioner for template in self.state.templates]
+        if (
+            provisioners
+            and (unknown := diagnosis.check_provisioner_exists(pod_info, provisioners)) is not None
+        ):
+            return [(unknown,)]
+        return [
+            with_destination(
+                template.provisioner, self._template_failures(pod_info, pod_topology, template)
+            )
+            for template in diagnosis.filter_selected_templates(pod_info, self.state.templates)
+        ]
+
+    def _node_failures(self, pod_info: PodInfo, pod_topology: Topology) -> Iterator[FilterFailures]:
+        for machine in self.machines:
+            fit = fit_machine(pod_info, pod_topology, machine)
+            if not isinstance(fit, MachineFit):  # The cost optimizer may have freed capacity on it.
+                yield with_destination(machine.name, fit)
+        for node in self.existing:
+            yield with_destination(node.name, filter_existing_node(pod_info, pod_topology, node))
+
+    def _template_failures(
+        self, pod_info: PodInfo, pod_topology: Topology, template: MachineTemplate
+    ) -> FilterFailures:
+        if template.problem:
+            subject = INSUFFICIENT_CAPACITY if template.is_config_valid else template.provisioner
+            return (FilterFailure(Constraint.PROVISIONER, subject, template.problem),)
+        # Report other failures before limits, since raising a limit would not fix them.
+        machine = PendingMachine(self._next_name(), template, template.types)
+        fit = fit_machine(pod_info, pod_topology, machine)
+        if not isinstance(fit, MachineFit):
+            if any(failure.constraint is Constraint.TAINT for failure in fit):
+                # A toleration helps only if nothing else fails, so report the rest too.
+                untainted = msgspec.structs.replace(template, taints=())
+                more = self._template_failures(pod_info, pod_topology, untainted)
+                return tuple(dict.fromkeys((*fit, *more)))
+            wider = without_type_defaults(template)
+            remaining_failures = (
+                () if wider is None else self._template_failures(pod_info, pod_topology, wider)
+            )
+            return explain_defaults(fit, template, pod_info, remaining_failures)
+        if template.hold is not None and not self.can_add_machine(template):
+            return (FilterFailure(Constraint.ON_HOLD, template.provisioner, template.hold.message),)
+        limits = RemainingLimits(
+            provisioner=template.provisioner,
+            amounts=self.remaining[template.provisioner],
+            limits=template.limits,
+            has_in_flight=any(
+                machine.provisioner == template.provisioner for machine in self.machines
+            ),
+        )
+        return min(
+            (limits.check(instance_type.capacity) for instance_type in fit.types),
+            key=rank_limit_failures,
+        )
+
+    def _build_new_machines(self) -> Iterator[NewMachine]:
+        for machine in self.machines:
+            if machine.is_in_flight:
+                continue
+            ranked = cheapest_first(machine.types, machine.requirements)
+            yield NewMachine(
+                name=machine.name,
+                provisioner=machine.provisioner,
+                requirements=machine.requirements,
+                instance_types=tuple(choice.type.name for choice in ranked),
+                requests=machine.requests,
+                pods=tuple(pod.key for pod in machine.pods),
+                price_usd_per_h=ranked[0].offering.price_usd_per_h,
+                price_book=ranked[0].price_book,
+            )

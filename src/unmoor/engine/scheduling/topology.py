@@ -1,0 +1,337 @@
+"""Topology spread and inter-pod affinity, counted over all nodes for one pod.
+
+Counting follows kube-scheduler, with two additions for future nodes. A pod on a machine that may be
+in several domains is possible in each and certain in none: upper bounds count both, lower bounds
+only certain pods. A domain where a node could be launched counts as present and empty, so a
+placement cannot violate maxSkew once that node exists.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterable, Sequence
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.engine.pods.affinity_terms import AffinityTerm
+from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint, required_anti_affinity
+from unmoor.engine.pods.volumes import get_claim_names
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.nodes import ExistingNode, PendingMachine
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.state.snapshot import View
+
+SchedulingNode: TypeAlias = ExistingNode | PendingMachine
+NEW_HOST = "a node to come"
+"""The placeholder hostname of a machine that is not added yet."""
+PotentialDomains: TypeAlias = dict[str, frozenset[str]]
+"""By label key, the domains where a machine for this pod could be launched."""
+
+
+class DomainCounts:
+    """Pod counts by domain."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self.certain: Counter[str] = Counter()
+        self.possible: Counter[str] = Counter()
+        self.domains: set[str] = set()
+
+    def add(self, domains: frozenset[str], pods: int) -> None:
+        """Count pods on a node that is in one of these domains."""
+        if len(domains) == 1:
+            self.certain[next(iter(domains))] += pods
+        else:
+            for domain in domains:
+                self.possible[domain] += pods
+
+    def max_count(self, domain: str) -> int:
+        """Return certain plus possible pods."""
+        return self.certain[domain] + self.possible[domain]
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there are no certain and no possible pods."""
+        return not any(self.certain.values()) and not any(self.possible.values())
+
+
+class Topology(msgspec.Struct, frozen=True):
+    """The counts behind one pod's topology constraints."""
+
+    pod_info: PodInfo
+    spreads: tuple[tuple[SpreadConstraint, DomainCounts], ...]
+    pod_affinity: tuple[tuple[tuple[AffinityTerm, DomainCounts], ...], ...]
+    pod_anti_affinity: tuple[tuple[str, DomainCounts], ...]
+    """By topology key, the pods that this pod avoids or that avoid it."""
+    claim_conflicts: tuple[FilterFailure, ...] = ()
+    """ReadWriteOncePod claims that another pod uses, on any node."""
+    watched: tuple[tuple[str, DomainCounts], ...] = ()
+    """By topology key, the counts of other pending pods' spread selectors that match this pod.
+    Those pods can be spread only if this pod's domain is known.
+    """
+
+    @property
+    def keys(self) -> tuple[str, ...]:
+        """The relevant topology keys, sorted."""
+        keys = {spread.key for spread, _ in self.spreads}
+        keys |= {term.key for group in self.pod_affinity for term, _ in group}
+        keys |= {key for key, _ in (*self.pod_anti_affinity, *self.watched)}
+        return tuple(sorted(keys))
+
+    def requires_label(self, key: str) -> bool:
+        """Check whether a node must have the label ``key``."""
+        return any(spread.key == key for spread, _ in self.spreads) or any(
+            term.key == key for group in self.pod_affinity for term, _ in group
+        )
+
+    def missing_label_failure(self, key: str, message: str) -> FilterFailure:
+        """Return the failure of a node that lacks the required label ``key``."""
+        is_spread = any(spread.key == key for spread, _ in self.spreads)
+        return FilterFailure(
+            Constraint.SPREAD if is_spread else Constraint.POD_AFFINITY, key, message
+        )
+
+    def must_pin(self, key: str) -> bool:
+        """Check whether a machine must be pinned to a single domain of ``key`` to take the pod."""
+        if any(spread.key == key for spread, _ in self.spreads):
+            return True
+        return any(other == key for other, _ in self.watched) or any(
+            term.key == key and _can_bootstrap(self.pod_info, group)
+            for group in self.pod_affinity
+            for term, _ in group
+        )
+
+    def rank(self, key: str, domain: str) -> tuple[int, str]:
+        """Rank domains by fewest pods, as counted by the first spread constraint on this key."""
+        counts = [count for spread, count in self.spreads if spread.key == key]
+        counts += [count for other, count in self.watched if other == key]
+        return (counts[0].max_count(domain) if counts else 0, domain)
+
+    def filter_domains(self, key: str, *domains: str) -> tuple[FilterFailure, ...]:
+        """Return the failures in these domains, one per constraint, naming the domains."""
+        failures = [
+            _check_skew(self.pod_info, spread, count, domains)
+            for spread, count in self.spreads
+            if spread.key == key
+        ]
+        for group in self.pod_affinity:
+            if not _can_bootstrap(self.pod_info, group):
+                failures += [
+                    _affinity_failure(
+                        key, [domain for domain in domains if not count.certain[domain]]
+                    )
+                    for term, count in group
+                    if term.key == key
+                ]
+        failures += [
+            _anti_affinity_failure(key, [domain for domain in domains if count.max_count(domain)])
+            for other, count in self.pod_anti_affinity
+            if other == key
+        ]
+        return tuple(dict.fromkeys(failure for failure in failures if failure is not None))
+
+
+def collect_watched_terms(pod_infos: Iterable[PodInfo]) -> tuple[AffinityTerm, ...]:
+    """Return the pods' distinct spread selectors, in order, except those on hostname."""
+    terms: dict[Hashable, AffinityTerm] = {}
+    for pod_info in pod_infos:
+        for spread in pod_info.spreads:
+            if spread.key != names.HOSTNAME:
+                term = AffinityTerm(spread.key, spread.pod_selector)
+                terms.setdefault(term.content, term)
+    return tuple(terms.values())
+
+
+def build_topology(
+    pod_info: PodInfo,
+    view: View,
+    nodes: Sequence[SchedulingNode],
+    potential: PotentialDomains,
+    watched: Iterable[AffinityTerm] = (),
+) -> Topology:
+    """Count the pods relevant to this pod. For ``watched``, see :func:`collect_watched_terms`."""
+    return Topology(
+        pod_info,
+        tuple(
+            (spread, _spread_count(pod_info, spread, nodes, potential))
+            for spread in pod_info.spreads
+        ),
+        tuple(
+            tuple((term, _affinity_count(group, term, nodes)) for term in group)
+            for group in pod_info.pod_affinity
+        ),
+        (
+            *_anti_affinity_counts(pod_info, nodes),
+            *_inverse_anti_affinity_counts(pod_info.pod, view, nodes),
+        ),
+        tuple(_find_claim_conflicts(pod_info, nodes)),
+        tuple(
+            (term.key, _affinity_count((term,), term, nodes))
+            for term in watched
+            if term.pod_selector.matches_pod(pod_info.pod)
+        ),
+    )
+
+
+def filter_topology(topology: Topology, node: ExistingNode) -> tuple[FilterFailure, ...]:
+    """Return the pod's topology failures on an existing node."""
+    failures = list(topology.claim_conflicts)
+    for key in topology.keys:
+        domains = node.domains(key)
+        if domains:
+            failures += topology.filter_domains(key, next(iter(domains)))
+        elif topology.requires_label(key):
+            failures.append(topology.missing_label_failure(key, "the node has no such label"))
+    return tuple(failures)
+
+
+def _spread_count(
+    pod_info: PodInfo,
+    spread: SpreadConstraint,
+    nodes: Iterable[SchedulingNode],
+    potential: PotentialDomains,
+) -> DomainCounts:
+    count = DomainCounts()
+    keys = {spread.key, *(other.key for other in pod_info.spreads if other.is_hard)}
+    for node in nodes:
+        if not all(node.domains(key) for key in keys) or not is_node_eligible(
+            pod_info, spread, node
+        ):
+            continue
+        domains = node.domains(spread.key)
+        is_existing = isinstance(node, ExistingNode)
+        count.domains |= {
+            domain
+            for domain in domains
+            if is_existing or is_domain_eligible(pod_info, spread, domain)
+        }
+        count.add(domains, sum(spread.counts(pod) for pod in node.pods))
+    count.domains |= potential.get(spread.key, frozenset())
+    return count
+
+
+def is_node_eligible(pod_info: PodInfo, spread: SpreadConstraint, node: SchedulingNode) -> bool:
+    """Check the constraint's node inclusion policies."""
+    taints = node.state_node.taints if isinstance(node, ExistingNode) else node.base.taints
+    if spread.honors_taints and not taint.tolerates_all(pod_info.tolerations, taints):
+        return False
+    if not spread.honors_affinity:
+        return True
+    if isinstance(node, ExistingNode):
+        return filters.matches_node_affinity(pod_info, node.state_node)
+    return any(
+        node.requirements.has_intersection(alternative)
+        for alternative in pod_info.spread_alternatives
+    )
+
+
+def is_domain_eligible(pod_info: PodInfo, spread: SpreadConstraint, domain: str) -> bool:
+    """Check whether a pending machine would be eligible in this domain.
+
+    A domain that the pod's node affinity excludes counts neither for nodes nor for machines.
+    """
+    if not spread.honors_affinity or spread.key == names.HOSTNAME:
+        return True
+    return any(
+        alternative.get(spread.key).allows(domain) for alternative in pod_info.spread_alternatives
+    )
+
+
+def _check_skew(
+    pod_info: PodInfo, spread: SpreadConstraint, count: DomainCounts, domains: Sequence[str]
+) -> FilterFailure | None:
+    """The shortfall is that of the domain closest to accepting the pod."""
+    min_count, domain_count = (
+        min((count.certain[domain] for domain in count.domains), default=0),
+        len(count.domains),
+    )
+    emptiest = f"the emptiest {min_count}"
+    if domain_count < spread.min_domains:
+        min_count = 0
+        only = f"{pluralize(domain_count, 'domain')} of minDomains {spread.min_domains}"
+        emptiest = f"and with {only} the emptiest counts as 0"
+    self_match = spread.pod_selector.matches_pod(pod_info.pod)
+    over = {
+        domain: count.max_count(domain) + self_match - min_count - spread.max_skew
+        for domain in domains
+    }
+    full = [domain for domain in domains if over[domain] > 0]
+    if not full:
+        return None
+    shortfall = min(over[domain] for domain in full)
+    details = format_names(tuple(f"{domain} has {count.max_count(domain)}" for domain in full))
+    message = f"{details}, {emptiest}: one more is {shortfall} above maxSkew {spread.max_skew}"
+    return FilterFailure(Constraint.SPREAD, spread.key, message, shortfall)
+
+
+def _affinity_count(
+    group: tuple[AffinityTerm, ...], term: AffinityTerm, nodes: Iterable[SchedulingNode]
+) -> DomainCounts:
+    """As in kube-scheduler, a single pod must match all terms of a group."""
+    count = DomainCounts()
+    for node in nodes:
+        matching = sum(
+            all(member.pod_selector.matches_pod(pod) for member in group) for pod in node.pods
+        )
+        count.add(node.domains(term.key), matching)
+    return count
+
+
+def _can_bootstrap(pod_info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts], ...]) -> bool:
+    """The pod can be the first if no matching pod exists and it matches its own terms."""
+    return all(count.is_empty for _, count in group) and all(
+        term.pod_selector.matches_pod(pod_info.pod) for term, _ in group
+    )
+
+
+def _anti_affinity_counts(
+    pod_info: PodInfo, nodes: Sequence[SchedulingNode]
+) -> Iterable[tuple[str, DomainCounts]]:
+    for term in pod_info.pod_anti_affinity:
+        count = DomainCounts()
+        for node in nodes:
+            count.add(
+                node.domains(term.key), sum(term.pod_selector.matches_pod(pod) for pod in node.pods)
+            )
+        yield term.key, count
+
+
+def _inverse_anti_affinity_counts(
+    pod: Pod, view: View, nodes: Iterable[SchedulingNode]
+) -> Iterable[tuple[str, DomainCounts]]:
+    """Required anti-affinity is symmetric; preferred is not (T357)."""
+    counts: dict[str, DomainCounts] = {}
+    for node in nodes:
+        for other in node.pods:
+            for term in required_anti_affinity(other, view):
+                if term.pod_selector.matches_pod(pod):
+                    counts.setdefault(term.key, DomainCounts()).add(node.domains(term.key), 1)
+    return sorted(counts.items(), key=lambda item: item[0])
+
+
+def _find_claim_conflicts(
+    pod_info: PodInfo, nodes: Sequence[SchedulingNode]
+) -> Iterable[FilterFailure]:
+    for need in pod_info.volumes:
+        if need.is_exclusive and any(
+            pod.namespace == pod_info.pod.namespace and need.claim in get_claim_names(pod)
+            for node in nodes
+            for pod in node.pods
+        ):
+            message = "another pod has it, and it is for one pod only (ReadWriteOncePod)"
+            yield FilterFailure(Constraint.VOLUME, need.claim, message)
+
+
+def _affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
+    message = f"no pod that it looks for is in {format_names(tuple(domains))}"
+    return FilterFailure(Constraint.POD_AFFINITY, key, message) if domains else None
+
+
+def _anti_affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
+    message = f"a pod that it does not get on with is, or may be, in {format_names(tuple(domains))}"
+    return FilterFailure(Constraint.POD_ANTI_AFFINITY, key, message) if domains else None

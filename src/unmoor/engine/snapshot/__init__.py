@@ -1,0 +1,1 @@
+"""Builds the cluster state from a view, incrementally."""

@@ -1,0 +1,153 @@
+"""Builds a ClusterState from a view, incrementally.
+
+Invalid input affects only its own object: a node with unparsable quantities has no capacity, a
+machine with invalid requirements is omitted, and an unusable provisioner has
+``MachineTemplate.problem``. Nothing here raises for the content of an API object.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+
+from unmoor.engine.cluster_state import ClusterState, Exclusions
+from unmoor.engine.snapshot.change_tracker import ChangeTracker
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetTracker
+from unmoor.engine.snapshot.node_cache import StateNodeCache
+from unmoor.engine.snapshot.state_node import effective_capacity
+from unmoor.engine.snapshot.templates import TemplateBuilder
+from unmoor.model import resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import Key
+from unmoor.model.kinds import (
+    CSI_NODES,
+    DAEMON_SETS,
+    MACHINES,
+    NODE_TEMPLATES,
+    NODES,
+    PODS,
+    PROVISIONERS,
+)
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+
+STATE_KINDS = (
+    NODES.kind,
+    PODS.kind,
+    MACHINES.kind,
+    CSI_NODES.kind,
+    DAEMON_SETS.kind,
+    PROVISIONERS.kind,
+    NODE_TEMPLATES.kind,
+)
+"""The kinds that a state is built from."""
+
+
+def build_cluster_state(
+    view: View,
+    types: Sequence[InstanceType],
+    *,
+    without: Collection[str] = (),
+    rescheduling: Collection[Key] = (),
+    exclusions: Exclusions = Exclusions(),
+) -> ClusterState:
+    """Build the state for a simulation. ``types`` are the cloud's current instance types.
+
+    ``without`` names nodes and machines to omit, with their pods. Deleting nodes are omitted too,
+    unless ``exclusions`` lists them as externally drained. Pods in ``rescheduling`` count on no
+    node.
+    """
+    return ClusterStateBuilder().build(
+        view, types, without=without, rescheduling=rescheduling, exclusions=exclusions
+    )
+
+
+class ClusterStateBuilder:
+    """Builds states, reusing what has not changed since the last one. Not thread-safe.
+
+    It keeps the last view, to diff it against a later view of the same store.
+    """
+
+    def __init__(self) -> None:
+        """Start with empty caches."""
+        self._last: tuple[View, ChangeTracker, DaemonSetTracker] | None = None
+        self._nodes = StateNodeCache()
+        self._templates = TemplateBuilder()
+
+    @property
+    def cached_node_count(self) -> int:
+        """The number of cached nodes."""
+        return len(self._nodes.entries)
+
+    def release_view(self) -> None:
+        """Drop the cached view before an idle period, since an old view keeps growing."""
+        self._last = None
+
+    def build(
+        self,
+        view: View,
+        types: Sequence[InstanceType],
+        *,
+        without: Collection[str] = (),
+        rescheduling: Collection[Key] = (),
+        exclusions: Exclusions = Exclusions(),
+    ) -> ClusterState:
+        """Build the state (see :func:`build_cluster_state`)."""
+        last, self._last = self._last, None  # Taken out, so that an exception discards them.
+        node_cache, self._nodes = self._nodes, StateNodeCache()
+        builder, self._templates = self._templates, TemplateBuilder()
+        removed = frozenset(without)
+        changes = (
+            last[1].update(last[0], view, rescheduling, exclusions) if last is not None else None
+        )
+        if last is None or changes is None:
+            tracker, daemon_sets = (
+                ChangeTracker.from_view(view, rescheduling, exclusions),
+                DaemonSetTracker(view),
+            )
+            node_cache.rebuild(tracker.sources, daemon_sets.all)
+        else:
+            _, tracker, daemon_sets = last
+            daemon_sets.update(last[0], view, changes.old_pods, changes.new_pods)
+            node_cache.update(tracker.sources, changes.nodes, daemon_sets.all)
+        unlaunched = [
+            machine
+            for _, machine in sorted(tracker.unlaunched.items())
+            if machine.name not in removed
+        ]
+        builder.update(view, types, daemon_sets.all, node_cache.volume_limits())
+        in_flight = builder.build_in_flight(view, unlaunched)
+        lost = [machine for machine in tracker.lost.values() if machine.name not in removed]
+        nodes = builder.with_volume_limits(node_cache.list_nodes(removed))
+        provisioners = [
+            provisioner for provisioner in view.sorted(PROVISIONERS) if not provisioner.is_deleting
+        ]
+        used = _sum_limited_capacity(
+            frozenset(provisioner.name for provisioner in provisioners if provisioner.limits),
+            [
+                *node_cache.capacity(removed).items(),
+                *((machine.provisioner, machine.capacity) for machine in in_flight),
+                *(
+                    (machine.provisioner_name, effective_capacity(None, machine))
+                    for machine in lost
+                ),
+            ],
+        )
+        templates = builder.build_templates(provisioners, used, exclusions)
+        self._last, self._nodes, self._templates = (view, tracker, daemon_sets), node_cache, builder
+        return ClusterState(
+            view=view,
+            nodes=nodes,
+            in_flight=tuple(in_flight),
+            templates=tuple(sorted(templates, key=lambda template: template.sort_key)),
+        )
+
+
+def _sum_limited_capacity(
+    limited: frozenset[str], parts: Iterable[tuple[str, Resources]]
+) -> dict[str, Resources]:
+    """Sum the capacity of each provisioner that has limits."""
+    by_provisioner: dict[str, list[Resources]] = {name: [] for name in sorted(limited)}
+    for provisioner, capacity in parts:
+        if provisioner in by_provisioner:
+            by_provisioner[provisioner].append(capacity)
+    return {name: resources.total(parts) for name, parts in by_provisioner.items()}

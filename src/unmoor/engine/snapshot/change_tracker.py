@@ -1,0 +1,264 @@
+"""Tracks the source objects of each StateNode across views.
+
+Between two views of one store it revisits only what the changed keys affect, so the cost is
+proportional to the change.
+"""
+
+from __future__ import annotations
+
+from bisect import insort
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from operator import attrgetter
+from typing import TypeAlias, TypeVar
+
+import msgspec
+
+from unmoor.engine.cluster_state import Exclusions
+from unmoor.engine.snapshot.state_node import NodeSources
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Key, Object
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import CSI_NODES, MACHINES, NODES, PODS, Resource
+from unmoor.model.state.snapshot import View
+
+T = TypeVar("T", bound=Object)
+StateNodeKey: TypeAlias = tuple[bool, str]
+"""Whether it is a node, and the name of the node or machine."""
+
+_KEY: Callable[[Pod], Key] = attrgetter("key")
+_UNCLAIMED = Taint(key=names.UNINITIALIZED, effect=taint.NO_SCHEDULE)
+
+
+class ViewChanges(msgspec.Struct, frozen=True):
+    """The nodes that may have changed, and the changed pods before and after."""
+
+    nodes: Sequence[StateNodeKey]
+    old_pods: Sequence[Pod]
+    new_pods: Sequence[Pod]
+
+
+class ChangeTracker:
+    """The source objects of each StateNode in one view. Discard it after an exception."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self.sources: dict[StateNodeKey, NodeSources] = {}
+        self.unlaunched: dict[Key, Machine] = {}
+        self.lost: dict[Key, Machine] = {}
+        """Machines whose node is gone; the instance may still exist."""
+        self._pods: dict[str, tuple[Pod, ...]] = {}
+        self._overridden: frozenset[str] = frozenset()
+
+    @classmethod
+    def from_view(
+        cls, view: View, rescheduling: Collection[Key], exclusions: Exclusions
+    ) -> ChangeTracker:
+        """Read the whole view. Pods in ``rescheduling`` count on no node."""
+        tracker = cls()
+        tracker._pods = view.pods_by_node()
+        reader = _ViewReader(view, tracker._pods, rescheduling, exclusions)
+        tracker._refresh(reader, view.all(NODES), view.all(MACHINES))
+        tracker._overridden = reader.overridden
+        return tracker
+
+    def update(
+        self, last: View, view: View, rescheduling: Collection[Key], exclusions: Exclusions
+    ) -> ViewChanges | None:
+        """Advance from ``last`` to ``view``, and return what may have changed.
+
+        Returns None, with nothing updated, if the views cannot be diffed.
+        """
+        pods, nodes = _diff(last, view, PODS), _diff(last, view, NODES)
+        machines, csi_nodes = _diff(last, view, MACHINES), view.changed_since(last, CSI_NODES)
+        if pods is None or nodes is None or machines is None or csi_nodes is None:
+            return None
+        with_pod_changes = self._update_pods(*pods)
+        reader = _ViewReader(view, self._pods, rescheduling, exclusions)
+        dirty_nodes: dict[Key, None] = dict.fromkeys(csi_nodes)
+        dirty_machines: dict[Key, None] = {}
+        for node in (node for version in nodes for node in version):
+            dirty_nodes[node.key] = None
+        for machine in (machine for version in machines for machine in version):
+            dirty_machines[machine.key] = None
+        for provider_id in dict.fromkeys(
+            provider_id.provider_id for version in (*nodes, *machines) for provider_id in version
+        ):
+            dirty_nodes |= dict.fromkeys(
+                node.key for node in view.nodes_by_provider_id(provider_id)
+            )
+            dirty_machines |= dict.fromkeys(
+                machine.key for machine in view.machines_by_provider_id(provider_id)
+            )
+        dirty_nodes |= {("", name): None for name in sorted(reader.overridden | self._overridden)}
+        dirty_machines |= {key: None for key in dirty_nodes if key in reader.machines}
+        node_keys = self._refresh(reader, dirty_nodes, dirty_machines)
+        node_keys += self._refresh_pods(
+            name for name in with_pod_changes if ("", name) not in dirty_nodes
+        )
+        self._overridden = reader.overridden
+        return ViewChanges(node_keys, *pods)
+
+    def _update_pods(self, old_pods: Sequence[Pod], new_pods: Sequence[Pod]) -> list[str]:
+        """Replace the old pods with the new ones, sorted by key as in a view."""
+        removed = {id(pod) for pod in old_pods}
+        node_names = dict.fromkeys(pod.node_name for pod in (*old_pods, *new_pods) if pod.node_name)
+        touched = {
+            name: [pod for pod in self._pods.get(name, ()) if id(pod) not in removed]
+            for name in node_names
+        }
+        for pod in new_pods:
+            if pod.node_name:
+                insort(touched[pod.node_name], pod, key=_KEY)
+        for name, node_pods in touched.items():
+            if node_pods:
+                self._pods[name] = tuple(node_pods)
+            else:
+                self._pods.pop(name, None)
+        return list(touched)
+
+    def _refresh(
+        self, reader: _ViewReader, nodes: Iterable[Key], machines: Iterable[Key]
+    ) -> list[StateNodeKey]:
+        changed: list[StateNodeKey] = []
+        for key in nodes:
+            node_key = (True, key[1])
+            _set_or_remove(self.sources, node_key, reader.node_sources(key))
+            changed.append(node_key)
+        for key in machines:
+            machine = reader.get_machine(key)
+            node_key = (False, key[1])
+            _set_or_remove(self.sources, node_key, reader.machine_sources(machine))
+            _set_or_remove(self.unlaunched, key, machine if reader.is_unlaunched(machine) else None)
+            _set_or_remove(self.lost, key, machine if reader.is_lost(machine) else None)
+            changed.append(node_key)
+        return changed
+
+    def _refresh_pods(self, names: Iterable[str]) -> list[StateNodeKey]:
+        """Update only the pods of these nodes."""
+        changed: list[StateNodeKey] = []
+        for name in names:
+            node_key = (True, name)
+            before = self.sources.get(node_key)
+            if before is not None:
+                node_pods = self._pods.get(name, ())
+                self.sources[node_key] = NodeSources(
+                    before.node, before.machine, node_pods, before.csi_node
+                )
+                changed.append(node_key)
+        return changed
+
+
+class _ViewReader:
+    """Reads node and machine sources from one view.
+
+    ``overridden`` names the nodes whose sources depend on more than their own objects.
+    """
+
+    def __init__(
+        self,
+        view: View,
+        pods_by_node: Mapping[str, tuple[Pod, ...]],
+        rescheduling: Collection[Key],
+        exclusions: Exclusions,
+    ) -> None:
+        self._view = view
+        self._nodes, self.machines = view.all(NODES), view.all(MACHINES)
+        self._csi_nodes = view.all(CSI_NODES)
+        self._pods_by_node = pods_by_node
+        self._rescheduling = frozenset(rescheduling)
+        self._overdue, self._externally_drained = (
+            exclusions.overdue_taint_nodes,
+            exclusions.externally_drained,
+        )
+        pods = view.all(PODS)
+        self._losing_pods = {
+            pod.node_name for key in rescheduling if (pod := pods.get(key)) is not None
+        }
+        self._unreadable = view.nodes_with_unreadable_pods()
+        self.overridden = frozenset(
+            (*self._losing_pods, *self._unreadable, *self._overdue, *self._externally_drained)
+        )
+
+    def get_machine(self, key: Key) -> Machine | None:
+        """Return the machine unless it is being deleted."""
+        machine = self.machines.get(key)
+        return None if machine is None or machine.is_deleting else machine
+
+    def node_sources(self, key: Key) -> NodeSources | None:
+        """Return a node's sources, or None if it is not part of the state."""
+        node = self._nodes.get(key)
+        if node is None or _is_unclaimed(node):
+            return None
+        name = node.name
+        machines = self._view.machines_by_provider_id(node.provider_id)
+        is_deleting = node.is_deleting or any(machine.is_deleting for machine in machines)
+        if is_deleting and name not in self._externally_drained:
+            return None
+        node_pods = self._pods_by_node.get(name, ())
+        if name in self._losing_pods:
+            node_pods = tuple(pod for pod in node_pods if pod.key not in self._rescheduling)
+        return NodeSources(
+            node=node,
+            machine=machines[0] if len(machines) == 1 else None,
+            pods=node_pods,
+            csi_node=self._csi_nodes.get(("", name)),
+            has_unreadable_pods=name in self._unreadable,
+            has_overdue_taints=name in self._overdue,
+            is_externally_drained=is_deleting,
+        )
+
+    def machine_sources(self, machine: Machine | None) -> NodeSources | None:
+        """Return the sources of a launched machine without a node; only the first per instance."""
+        if machine is None or not machine.provider_id or machine.node_name:
+            return None
+        if self._has_joined(machine):
+            return None
+        if self._view.machines_by_provider_id(machine.provider_id)[0] is not machine:
+            return None
+        has_name_conflict = machine.key in self._nodes
+        return NodeSources(node=None, machine=machine, pods=(), has_name_conflict=has_name_conflict)
+
+    def is_unlaunched(self, machine: Machine | None) -> bool:
+        """Check whether the machine has no instance yet."""
+        return machine is not None and not machine.provider_id
+
+    def is_lost(self, machine: Machine | None) -> bool:
+        """Check whether the machine had a node that is now gone."""
+        if machine is None or not machine.provider_id or not machine.node_name:
+            return False
+        return not self._has_joined(machine)
+
+    def _has_joined(self, machine: Machine) -> bool:
+        return bool(self._view.nodes_by_provider_id(machine.provider_id))
+
+
+def _is_unclaimed(node: Node) -> bool:
+    """The node has no provider ID yet, so its machine represents it."""
+    if node.provider_id:
+        return False
+    return bool(node.provisioner_name) or taint.has(node.spec.taints, _UNCLAIMED)
+
+
+def _diff(last: View, view: View, kind: Resource[T]) -> tuple[list[T], list[T]] | None:
+    """Return the old and new versions of the objects that may have changed."""
+    keys = view.changed_since(last, kind)
+    if keys is None:
+        return None
+    before, after = last.all(kind), view.all(kind)
+    old = [obj for key in keys if (obj := before.get(key)) is not None]
+    return old, [obj for key in keys if (obj := after.get(key)) is not None]
+
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+def _set_or_remove(table: dict[K, V], key: K, value: V | None) -> None:
+    if value is not None:
+        table[key] = value
+    else:
+        table.pop(key, None)

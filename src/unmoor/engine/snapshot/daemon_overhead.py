@@ -1,0 +1,250 @@
+"""DaemonSet overhead: the resources that DaemonSet pods need on each matching node.
+
+Requests and tolerations come from the newest live pod, since admission may have changed the
+template (LimitRange defaults, tolerations). Node affinity comes from the template, since the
+DaemonSet controller replaces it on each pod. A DaemonSet with an invalid quantity or selector is
+ignored. The overhead is reserved whether or not it fits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+
+import msgspec
+
+from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.pods.pod_info import build_alternatives
+from unmoor.engine.pods.requests import pod_requests, pod_usage
+from unmoor.model import names, resources
+from unmoor.model.core import taint
+from unmoor.model.core.label_selector import SelectorError
+from unmoor.model.core.meta import Key
+from unmoor.model.core.node_selector import NodeSelector
+from unmoor.model.core.pod import Pod, PodSpec
+from unmoor.model.core.taint import Taint, Toleration
+from unmoor.model.core.workload import DAEMON_TOLERATIONS, DaemonSet
+from unmoor.model.kinds import DAEMON_SETS
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import Requirements
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+
+_NEVER = datetime.min.replace(tzinfo=UTC)
+
+
+class DaemonSetInfo(msgspec.Struct, frozen=True):
+    """One DaemonSet's requests and node constraints.
+
+    ``selector`` and ``affinity`` match existing nodes, and ``alternatives`` future ones.
+    ``size_fields`` are the spec fields that ``requests`` was computed from.
+    """
+
+    uid: str
+    size_fields: tuple[object, ...]
+    requests: Resources
+    tolerations: tuple[Toleration, ...]
+    selector: dict[str, str]
+    affinity: NodeSelector | None
+    alternatives: tuple[Requirements, ...]
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
+
+    def matches_node(self, name: str, labels: Mapping[str, str]) -> bool:
+        """Check whether a node with this name and labels gets a pod, ignoring taints."""
+        for key, value in self.selector.items():
+            if labels.get(key) != value:
+                return False
+        try:
+            return self.affinity is None or self.affinity.matches(labels, name)
+        except SelectorError:
+            return False
+
+    def is_compatible(self, requirements: Requirements) -> bool:
+        """Check whether a node with ``requirements`` may get a pod, ignoring taints.
+
+        Well-known labels that the requirements omit may have any value.
+        """
+        well_known = names.PROVIDER_LABELS
+        return any(
+            requirements.is_compatible(alternative, undefined=well_known)
+            for alternative in self.alternatives
+        )
+
+
+class DaemonSetTracker:
+    """Tracks DaemonSets across views. Discard it after an exception."""
+
+    def __init__(self, view: View) -> None:
+        """Read the whole view."""
+        self.all: tuple[DaemonSetInfo, ...]
+        """Sorted by namespace and name, without deleting ones."""
+        self._read_all(view)
+
+    def _read_all(self, view: View) -> None:
+        self._owners = view.sorted(DAEMON_SETS)
+        self._newest = {owner.uid: _newest(view.pods_owned_by(owner.uid)) for owner in self._owners}
+        self._rebuild()
+
+    def _rebuild(self) -> None:
+        infos = (_build_info(owner, self._newest[owner.uid]) for owner in self._owners)
+        self.all = tuple(daemon for daemon in infos if daemon is not None)
+
+    def update(
+        self, last: View, view: View, old_pods: Iterable[Pod], new_pods: Iterable[Pod]
+    ) -> None:
+        """Advance from ``last`` to ``view``, given both versions of every changed pod."""
+        owners = view.changed_since(last, DAEMON_SETS)
+        if owners is None or owners:
+            self._read_all(view)
+            return
+        before = dict(self._newest)
+        for pod in old_pods:
+            for uid in self._owner_uids(pod):
+                if self._newest[uid] is pod:
+                    self._newest[uid] = _newest(view.pods_owned_by(uid))
+        for pod in new_pods:
+            for uid in self._owner_uids(pod):
+                newest = self._newest[uid]
+                if _is_live(pod) and (newest is None or _creation_key(pod) > _creation_key(newest)):
+                    self._newest[uid] = pod
+        if any(self._newest[uid] is not pod for uid, pod in before.items()):
+            self._rebuild()
+
+    def _owner_uids(self, pod: Pod) -> list[str]:
+        references = pod.metadata.owner_references
+        return [reference.uid for reference in references if reference.uid in self._newest]
+
+
+def _newest(pods: tuple[Pod, ...]) -> Pod | None:
+    """Return the newest live pod; ties go to the last by name."""
+    newest, newest_at = None, _NEVER
+    for pod in pods:
+        if not _is_live(pod):
+            continue
+        created = pod.metadata.creation_timestamp or _NEVER
+        if created >= newest_at:  # The pods are sorted by name.
+            newest, newest_at = pod, created
+    return newest
+
+
+def _is_live(pod: Pod) -> bool:
+    return pod.metadata.deletion_timestamp is None and not pod.is_terminal
+
+
+def _creation_key(pod: Pod) -> tuple[datetime, Key]:
+    return (pod.metadata.creation_timestamp or _NEVER, pod.key)
+
+
+def _build_info(owner: DaemonSet, newest: Pod | None) -> DaemonSetInfo | None:
+    if owner.is_deleting:
+        return None
+    template = owner.spec.template.spec
+    spec = template if newest is None else newest.spec
+    node_affinity = template.affinity.node_affinity if template.affinity is not None else None
+    affinity = node_affinity.required if node_affinity is not None else None
+    terms = affinity.node_selector_terms if affinity is not None else None
+    try:
+        requests = pod_requests(Pod(spec=spec))
+    except QuantityError:
+        return None
+    return DaemonSetInfo(
+        uid=owner.uid,
+        size_fields=_size_fields(spec),
+        requests=requests,
+        tolerations=(*spec.tolerations, *DAEMON_TOLERATIONS),
+        selector=spec.node_selector,
+        affinity=affinity,
+        alternatives=build_alternatives(spec.node_selector, terms, None, ())[0],
+        exclusive_resources=get_exclusive_resources(Pod(spec=spec)),
+    )
+
+
+def compute_overhead(
+    daemons: Iterable[DaemonSetInfo], requirements: Requirements, taints: tuple[Taint, ...]
+) -> tuple[dict[str, int], tuple[ExclusiveResource, ...]]:
+    """Return the DaemonSet requests and exclusive resources on a future node."""
+    matching = [
+        daemon
+        for daemon in daemons
+        if taint.tolerates_all(daemon.tolerations, taints) and daemon.is_compatible(requirements)
+    ]
+    return resources.total(daemon.requests for daemon in matching), _all_exclusive_resources(
+        matching
+    )
+
+
+def matching_daemon_sets(
+    daemons: Iterable[DaemonSetInfo],
+    name: str,
+    labels: Mapping[str, str],
+    taints: tuple[Taint, ...],
+) -> tuple[DaemonSetInfo, ...]:
+    """Return the DaemonSets that run a pod on such a node."""
+    return tuple(
+        daemon
+        for daemon in daemons
+        if taint.tolerates_all(daemon.tolerations, taints) and daemon.matches_node(name, labels)
+    )
+
+
+def missing_daemon_requests(
+    daemons: Iterable[DaemonSetInfo], pods: Iterable[Pod]
+) -> dict[str, int]:
+    """Return the DaemonSet requests that the node's ``pods`` do not cover yet.
+
+    Each DaemonSet is counted separately, so an oversized pod of one does not offset another. A pod
+    with unparsable quantities counts as complete.
+    """
+    by_owner: dict[str, list[Pod]] = {}
+    for pod in pods:
+        for uid in daemon_set_uids(pod):
+            by_owner.setdefault(uid, []).append(pod)
+    shortfalls = (_missing_requests(daemon, by_owner.get(daemon.uid, [])) for daemon in daemons)
+    missing = [shortfall for shortfall in shortfalls if shortfall]
+    if not missing:  # The common case.
+        return {}
+    return {key: amount for key, amount in resources.total(missing).items() if amount > 0}
+
+
+def missing_daemon_exclusive_resources(
+    daemons: Iterable[DaemonSetInfo], pods: Iterable[Pod]
+) -> tuple[ExclusiveResource, ...]:
+    """Return the exclusive resources of the DaemonSets that have no pod among ``pods``."""
+    with_exclusive = [daemon for daemon in daemons if daemon.exclusive_resources]
+    if not with_exclusive:  # The common case.
+        return ()
+    present = {uid for pod in pods for uid in daemon_set_uids(pod)}
+    return _all_exclusive_resources(
+        daemon for daemon in with_exclusive if daemon.uid not in present
+    )
+
+
+def _all_exclusive_resources(daemons: Iterable[DaemonSetInfo]) -> tuple[ExclusiveResource, ...]:
+    return tuple(resource for daemon in daemons for resource in daemon.exclusive_resources)
+
+
+def daemon_set_uids(pod: Pod) -> tuple[str, ...]:
+    """Return the UIDs of the pod's controlling DaemonSets, normally at most one."""
+    uids: tuple[str, ...] = ()
+    for reference in pod.metadata.owner_references:
+        if reference.kind == DAEMON_SETS.kind and reference.controller:
+            uids += (reference.uid,)
+    return uids
+
+
+def _missing_requests(daemon: DaemonSetInfo, pods: list[Pod]) -> Resources:
+    if not pods:
+        return daemon.requests
+    if _size_fields(pods[0].spec) == daemon.size_fields:  # The common case.
+        return {}
+    try:
+        used = resources.total(pod_usage(pod) for pod in pods)
+    except QuantityError:
+        return {}
+    missing = resources.subtract(daemon.requests, used)
+    return {name: max(amount, 0) for name, amount in missing.items()}
+
+
+def _size_fields(spec: PodSpec) -> tuple[object, ...]:
+    """Return the spec fields that determine a pod's requests."""
+    return (spec.containers, spec.init_containers, spec.overhead, spec.resources)

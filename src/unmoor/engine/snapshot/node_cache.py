@@ -1,0 +1,131 @@
+"""The StateNode cache."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.node_classes import lowest_volume_limits
+from unmoor.engine.snapshot.change_tracker import StateNodeKey
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetInfo
+from unmoor.engine.snapshot.state_node import CachedStateNode, NodeSources, build_state_node
+from unmoor.model import names, resources
+from unmoor.model.resources import Resources
+
+ReportedLimits = dict[str, dict[str, dict[str, int]]]
+"""Volume limits by provisioner, instance type and CSI driver."""
+
+
+class StateNodeCache:
+    """Caches StateNodes in scheduling order, rebuilding only those whose sources changed.
+
+    Discard it after an exception.
+    """
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self.entries: dict[StateNodeKey, CachedStateNode] = {}
+        self._daemons: tuple[DaemonSetInfo, ...] = ()
+        self._positions: dict[StateNodeKey, int] = {}
+        """Indices into ``_sorted``; empty if it must be sorted again."""
+        self._sorted: list[StateNode] = []
+        self._capacity: Mapping[str, Resources] | None = None
+        self._volume_limits: ReportedLimits | None = None
+
+    def rebuild(
+        self, sources: Mapping[StateNodeKey, NodeSources], daemons: tuple[DaemonSetInfo, ...]
+    ) -> None:
+        """Keep exactly one entry for each of ``sources``."""
+        self._positions, self._capacity, self._volume_limits = {}, None, None
+        reusable = self.entries if daemons == self._daemons else {}
+        self.entries = {key: reusable[key] for key in sources if key in reusable}
+        self._daemons = daemons
+        self._refresh(sources, sources)
+
+    def update(
+        self,
+        sources: Mapping[StateNodeKey, NodeSources],
+        keys: Iterable[StateNodeKey],
+        daemons: tuple[DaemonSetInfo, ...],
+    ) -> None:
+        """Like ``rebuild``, when only these keys may have changed."""
+        if daemons == self._daemons:
+            self._refresh(sources, keys)
+        else:
+            self.rebuild(sources, daemons)
+
+    def _refresh(
+        self, sources: Mapping[StateNodeKey, NodeSources], keys: Iterable[StateNodeKey]
+    ) -> None:
+        for key in keys:
+            before, current = self.entries.get(key), sources.get(key)
+            if current is None:
+                if before is not None:
+                    del self.entries[key]
+                    self._positions, self._capacity, self._volume_limits = {}, None, None
+            elif before is None or before.sources != current:
+                entry = self.entries[key] = build_state_node(current, self._daemons, before)
+                self._store(key, None if before is None else before.state_node, entry.state_node)
+
+    def _store(self, key: StateNodeKey, before: StateNode | None, node: StateNode) -> None:
+        """Update the node in place if its position is unchanged, and invalidate derived values."""
+        if before is None or before.sort_key != node.sort_key:
+            self._positions = {}
+        elif self._positions:
+            self._sorted[self._positions[key]] = node
+        if before is None or _capacity_key(before) != _capacity_key(node):
+            self._capacity = None
+        if before is None or _volume_limit_key(before) != _volume_limit_key(node):
+            self._volume_limits = None
+
+    def volume_limits(self) -> ReportedLimits:
+        """Return the lowest limits that CSINodes report."""
+        if self._volume_limits is None:
+            by_pool: dict[str, list[tuple[str, dict[str, int]]]] = {}
+            for entry in self.entries.values():
+                if entry.state_node.volume_limits:
+                    pool, kind, by_driver = _volume_limit_key(entry.state_node)
+                    by_pool.setdefault(pool, []).append((kind, by_driver))
+            self._volume_limits = {
+                pool: lowest_volume_limits(nodes) for pool, nodes in by_pool.items()
+            }
+        return self._volume_limits
+
+    def list_nodes(self, without: frozenset[str]) -> tuple[StateNode, ...]:
+        """Return the nodes in order, except the nodes and machines named in ``without``."""
+        if not self._positions:
+            # A node sorts before a machine of the same name.
+            ordered = sorted(
+                self.entries.items(), key=lambda item: (item[1].state_node.sort_key, not item[0][0])
+            )
+            self._sorted = [entry.state_node for _, entry in ordered]
+            self._positions = {key: index for index, (key, _) in enumerate(ordered)}
+        if not without:
+            return tuple(self._sorted)
+        removed = {key for key, entry in self.entries.items() if entry.sources.is_named(without)}
+        return tuple(
+            self._sorted[index] for key, index in self._positions.items() if key not in removed
+        )
+
+    def capacity(self, without: frozenset[str]) -> Mapping[str, Resources]:
+        """Return the exact sum of what counts against limits, by provisioner."""
+        if without:
+            return _sum_by_provisioner(self.list_nodes(without))
+        if self._capacity is None:
+            self._capacity = _sum_by_provisioner(self.list_nodes(without))
+        return self._capacity
+
+
+def _volume_limit_key(node: StateNode) -> tuple[str, str, dict[str, int]]:
+    return (node.provisioner, node.labels.get(names.INSTANCE_TYPE, ""), node.volume_limits)
+
+
+def _capacity_key(node: StateNode) -> tuple[str, Resources]:
+    return (node.provisioner, node.capacity)
+
+
+def _sum_by_provisioner(nodes: Iterable[StateNode]) -> dict[str, Resources]:
+    by_provisioner: dict[str, list[Resources]] = {}
+    for node in nodes:
+        by_provisioner.setdefault(node.provisioner, []).append(node.capacity)
+    return {name: resources.exact_total(parts) for name, parts in by_provisioner.items()}

@@ -1,0 +1,232 @@
+"""Builds a StateNode: the effective labels, taints and resources of a node or machine.
+
+Until a node is registered, its machine's labels and taints apply. Until it is initialized, the
+machine fills in resources that the kubelet has not reported, and startup taints are ignored.
+Ephemeral taints are ignored unless they are overdue.
+
+A node with unparsable quantities, or with an undecodable pod, has no allocatable capacity.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from operator import attrgetter
+
+import msgspec
+
+from unmoor.engine.cluster_state import StateNode, to_state_name, trim_common_pods
+from unmoor.engine.snapshot.daemon_overhead import (
+    DaemonSetInfo,
+    daemon_set_uids,
+    matching_daemon_sets,
+    missing_daemon_exclusive_resources,
+    missing_daemon_requests,
+)
+from unmoor.model import names, resources
+from unmoor.model.core import taint
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.storage import CSINode
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import Requirement, RequirementError
+from unmoor.model.resources import Quantities, Resources
+
+_IS_TERMINAL = attrgetter("is_terminal")
+_EPHEMERAL = tuple(Taint(key=key, effect=effect) for key, effect in names.EPHEMERAL_TAINTS)
+
+
+class NodeSources(msgspec.Struct, frozen=True):
+    """The inputs of a StateNode, except DaemonSets: a node, a machine, or both."""
+
+    node: Node | None
+    machine: Machine | None
+    pods: tuple[Pod, ...]
+    csi_node: CSINode | None = None
+    has_unreadable_pods: bool = False
+    has_overdue_taints: bool = False
+    is_externally_drained: bool = False
+    has_name_conflict: bool = False
+    """An unrelated node has this machine's name."""
+
+    def is_same_node(self, other: NodeSources) -> bool:
+        """Check by identity that the two differ at most in their pods."""
+        return (
+            self.node is other.node
+            and self.machine is other.machine
+            and self.csi_node is other.csi_node
+            and self.has_unreadable_pods == other.has_unreadable_pods
+            and self.has_overdue_taints == other.has_overdue_taints
+            and self.is_externally_drained == other.is_externally_drained
+            and self.has_name_conflict == other.has_name_conflict
+        )
+
+    def is_named(self, candidates: Collection[str]) -> bool:
+        """Check whether the node or the machine has one of these names."""
+        return any(obj is not None and obj.name in candidates for obj in (self.node, self.machine))
+
+
+class CachedStateNode(msgspec.Struct, frozen=True):
+    """A StateNode with its sources and the DaemonSets that match it."""
+
+    sources: NodeSources
+    daemons: tuple[DaemonSetInfo, ...]
+    state_node: StateNode
+
+
+def build_state_node(
+    sources: NodeSources, daemons: tuple[DaemonSetInfo, ...], before: CachedStateNode | None = None
+) -> CachedStateNode:
+    """Build a StateNode. This is a pure function, so the result can be cached.
+
+    ``before`` is an earlier result for the same ``daemons``, reused if only the pods differ.
+    """
+    if before is not None and before.sources.is_same_node(sources):
+        base, matching = before.state_node, before.daemons
+        old, new = trim_common_pods(before.sources.pods, sources.pods)
+        are_live = len(base.pods) == len(before.sources.pods) and not any(map(_IS_TERMINAL, new))
+        if are_live and not any(map(daemon_set_uids, (*old, *new))):  # The common case.
+            return CachedStateNode(
+                sources, matching, msgspec.structs.replace(base, pods=sources.pods)
+            )
+    else:
+        base = _without_pods(sources)
+        matching = matching_daemon_sets(daemons, base.name, base.labels, base.taints)
+    pods = tuple([pod for pod in sources.pods if not pod.is_terminal])
+    reserved, exclusive = (
+        missing_daemon_requests(matching, pods),
+        missing_daemon_exclusive_resources(matching, pods),
+    )
+    state_node = msgspec.structs.replace(
+        base, pods=pods, daemon_reserved=reserved, exclusive_resources=exclusive
+    )
+    return CachedStateNode(sources, matching, state_node)
+
+
+def _without_pods(sources: NodeSources) -> StateNode:
+    node, machine = sources.node, sources.machine
+    state_node = _from_node(sources, node) if node is not None else _from_machine(sources)
+    return msgspec.structs.replace(
+        state_node,
+        volume_limits=get_volume_limits(sources.csi_node),
+        allocatable={} if sources.has_unreadable_pods else state_node.allocatable,
+        # A deleting node counts against no limit (R36).
+        capacity={} if sources.is_externally_drained else effective_capacity(node, machine),
+        replacement_since=machine.replacement_since if machine else 0.0,
+    )
+
+
+def _from_node(sources: NodeSources, node: Node) -> StateNode:
+    machine = sources.machine
+    is_managed = machine is not None or bool(node.provisioner_name)
+    is_initialized = node.is_initialized or not is_managed
+    is_registered = is_initialized or node.metadata.labels.get(names.REGISTERED) == names.TRUE
+    labels, taints, ignored_taints = node.metadata.labels, node.spec.taints, _EPHEMERAL
+    if machine is not None and not is_registered:
+        # The labels and taints that it will have after registration.
+        labels, taints = {**labels, **_machine_labels(machine)}, machine.spec.taints
+    if machine is not None and not is_initialized:
+        ignored_taints = (*ignored_taints, *machine.spec.startup_taints)
+        labels = {**names.with_aliases(labels), **labels}  # A CSI driver sets its own labels late.
+    # The soft taint of likely candidates is ignored, so that no machine is launched to avoid it.
+    taints = tuple(
+        node_taint
+        for node_taint in taint.without(taints, ignored_taints)
+        if not taint.is_soft_taint(node_taint)
+    )
+    if sources.has_overdue_taints:
+        taints += tuple(
+            node_taint for node_taint in node.spec.taints if taint.has(_EPHEMERAL, node_taint)
+        )
+    allocatable = _try_parse(node.status.allocatable)
+    if machine is not None and not is_initialized and allocatable is not None:
+        allocatable = fill_missing(allocatable, _try_parse(machine.status.allocatable))
+    return StateNode(
+        name=node.name,
+        labels=labels,
+        taints=taints,
+        is_cordoned=node.is_cordoned,
+        is_marked_for_deletion=sources.is_externally_drained,
+        allocatable=allocatable or {},
+        is_initialized=is_initialized,
+        is_ready=node.is_ready,
+        provisioner=labels.get(names.PROVISIONER_NAME, ""),
+    )
+
+
+def _from_machine(sources: NodeSources) -> StateNode:
+    machine = sources.machine
+    assert machine is not None, "a place has a node or a machine"
+    name = to_state_name(machine.name, has_name_conflict=sources.has_name_conflict)
+    return StateNode(
+        name=name,
+        labels={**names.with_aliases(_machine_labels(machine)), names.HOSTNAME: name},
+        taints=taint.without(machine.spec.taints, _EPHEMERAL),
+        allocatable=_try_parse(machine.status.allocatable) or {},
+        is_initialized=False,
+        is_ready=False,
+        is_node=False,
+        provisioner=machine.provisioner_name,
+    )
+
+
+def _machine_labels(machine: Machine) -> dict[str, str]:
+    """Return the node's future labels: the machine's, plus single-valued requirements."""
+    certain = {}
+    for expression in machine.spec.requirements:
+        try:
+            requirement = Requirement.parse(expression.key, expression.operator, expression.values)
+        except RequirementError:
+            continue
+        if requirement.only_value is not None:
+            certain[requirement.key] = requirement.only_value
+    labels = {**certain, **machine.metadata.labels}
+    labels.pop(names.HOSTNAME, None)
+    return labels
+
+
+def _try_parse(quantities: Quantities) -> dict[str, int] | None:
+    """Return the amounts, or None if any is unparsable."""
+    try:
+        return resources.parse_resources(quantities)
+    except QuantityError:
+        return None
+
+
+def fill_missing(reported: dict[str, int], expected: Resources | None) -> dict[str, int]:
+    """Fill the node's missing or zero resources from its machine's."""
+    return {
+        **(expected or {}),
+        **{name: amount for name, amount in reported.items() if amount},
+    }
+
+
+def effective_capacity(node: Node | None, machine: Machine | None) -> dict[str, int]:
+    """Return the capacity that counts against a provisioner's limits and in its status.
+
+    Unparsable node values come from the machine, as do missing or zero ones until the node is
+    initialized. Values that are negative or unparsable on both count as zero.
+    """
+    quantities = node.status.capacity if node is not None else {}
+    reported, unreadable = _parse_valid(quantities)
+    expected, _ = _parse_valid(machine.status.capacity if machine is not None else {})
+    if node is not None and node.is_initialized:
+        expected = {name: expected[name] for name in unreadable if name in expected}
+    return {name: amount for name, amount in fill_missing(reported, expected).items() if amount > 0}
+
+
+def _parse_valid(quantities: Quantities) -> tuple[dict[str, int], list[str]]:
+    """Return the parsable amounts, and the names of the others."""
+    amounts, unreadable = {}, []
+    for name, value in quantities.items():
+        try:
+            amounts[name] = resources.parse_amount(name, value)
+        except QuantityError:
+            unreadable.append(name)
+    return amounts, unreadable
+
+
+def get_volume_limits(csi_node: CSINode | None) -> dict[str, int]:
+    """Return the attach limit by driver; drivers without one are unlimited."""
+    return csi_node.volume_limits if csi_node is not None else {}

@@ -1,0 +1,445 @@
+"""Builds the in-flight machines and the machine template of each provisioner.
+
+A machine with invalid requirements is omitted, since it will never launch. An unusable provisioner
+gets a template with a ``problem``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import takewhile
+from typing import NamedTuple
+
+import msgspec
+
+from unmoor.engine import node_classes
+from unmoor.engine.cluster_state import (
+    Exclusions,
+    InFlightMachine,
+    MachineTemplate,
+    StateNode,
+    to_state_name,
+)
+from unmoor.engine.node_classes import PoolClass, VolumeLimits
+from unmoor.engine.pods.exclusive_resources import ExclusiveResource
+from unmoor.engine.scheduling import diagnosis
+from unmoor.engine.scheduling.limits import compute_remaining
+from unmoor.engine.scheduling.nodes import (
+    ZONE_AND_CAPACITY_TYPE,
+    available_offerings,
+    filter_available,
+    filter_compatible,
+)
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetInfo, compute_overhead
+from unmoor.engine.snapshot.node_cache import ReportedLimits
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import (
+    INSTANCE_TYPE_KEYS,
+    Provisioner,
+    ProvisionerSpec,
+    node_requirements,
+    validate,
+)
+from unmoor.model.kinds import NODES, PROVISIONERS
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+
+_NO_POOL_LIMITS = VolumeLimits()
+MAX_NAMES_SHOWN = 3
+"""The most types or offerings that a message names."""
+
+
+class _ExcludedOfferings(NamedTuple):
+    """Offerings that a provisioner avoids or that have no capacity, with formatted end times."""
+
+    avoided: Mapping[str, str]
+    unavailable: Mapping[str, str]
+
+
+class _LaunchOptions(msgspec.Struct, frozen=True):
+    """What an unlaunched machine can become; shared by equal machines."""
+
+    requirements: Requirements
+    types: tuple[InstanceType, ...]
+    daemon_overhead: Resources
+    exclusive_resources: tuple[ExclusiveResource, ...]
+    capacity: Resources
+
+
+class _Pool:
+    """A node class with its types. It compares by identity, so it can key what is derived."""
+
+    def __init__(self, pool_class: PoolClass, base: tuple[InstanceType, ...]) -> None:
+        self.pool_class, self.base = pool_class, base
+        self.types = pool_class.resolve(base)
+        self.by_name = {kind.name: kind for kind in self.types}
+
+
+class TemplateBuilder:
+    """Builds templates and in-flight machines, cached while their inputs are unchanged."""
+
+    def __init__(self) -> None:
+        """Start with empty caches."""
+        self._types: tuple[InstanceType, ...] = ()
+        self._daemons: tuple[DaemonSetInfo, ...] = ()
+        self._pools: dict[str, _Pool] = {}
+        self._volume_limits: dict[str, VolumeLimits] = {}
+        self._launch_options: dict[object, _LaunchOptions | None] = {}
+        self._forced_available: dict[int, tuple[InstanceType, InstanceType]] = {}
+        self._templates: dict[
+            str, tuple[ProvisionerSpec, _ExcludedOfferings, _Pool, MachineTemplate]
+        ] = {}
+        self._starting: dict[str, tuple[StateNode, StateNode]] = {}
+
+    def update(
+        self,
+        view: View,
+        types: Sequence[InstanceType],
+        daemons: tuple[DaemonSetInfo, ...],
+        reported: ReportedLimits,
+    ) -> None:
+        """Take in the cloud's types, the node classes, DaemonSets and CSINode limits."""
+        offered = tuple(types)
+        if offered != self._types or daemons != self._daemons:
+            self._types, self._daemons = offered, daemons
+            self._pools, self._launch_options, self._forced_available, self._templates = (
+                {},
+                {},
+                {},
+                {},
+            )
+        pools, limits = self._pools, self._volume_limits
+        self._pools, self._volume_limits = {}, {}
+        for provisioner in view.all(PROVISIONERS).values():
+            name, pool_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
+            pool = pools.get(name)
+            if pool is None or pool.pool_class != pool_class:
+                pool = _Pool(pool_class, self._types)
+                self._forced_available = {}
+            self._pools[name] = pool
+            current = node_classes.volume_limits(pool_class.node_class, reported.get(name, {}))
+            self._volume_limits[name] = limits[name] if limits.get(name) == current else current
+
+    def with_volume_limits(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
+        """Give starting nodes, which sort last, their pool's limits until they have a CSINode."""
+        before, self._starting = self._starting, {}
+        starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
+        for index, node in enumerate(starting):
+            pool = self._pools.get(node.provisioner)
+            kind = pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, "")) if pool else None
+            if kind is None or node.volume_limits:
+                continue
+            if limits := self._volume_limits[node.provisioner].for_type(kind):
+                cached = before.get(node.name)
+                if cached is None or cached[0] is not node or cached[1].volume_limits != limits:
+                    cached = (node, msgspec.structs.replace(node, volume_limits=limits))
+                self._starting[node.name], starting[index] = cached, cached[1]
+        return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes
+
+    def build_in_flight(self, view: View, machines: Iterable[Machine]) -> list[InFlightMachine]:
+        """Return the in-flight state of these machines.
+
+        A machine whose types are all unavailable keeps them all: capacity may return before the
+        launch, and dropping it would provision a second machine for its pods.
+        """
+        before, self._launch_options = self._launch_options, {}
+        in_flight = []
+        for machine in machines:
+            spec, labels = machine.spec, machine.metadata.labels
+            pool = self._pools.get(machine.provisioner_name)
+            pool_class = node_classes.for_machine(view, machine, pool.pool_class if pool else None)
+            is_shared = pool is not None and pool_class is pool.pool_class
+            kubelet_key = (
+                None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws))
+            )
+            cache_key = (spec.requirements, spec.taints, tuple(labels.items()), pool, kubelet_key)
+            if cache_key not in self._launch_options:
+                if cache_key not in before:
+                    machine_pool = pool if pool and is_shared else _Pool(pool_class, self._types)
+                    before[cache_key] = self._ensure_available(
+                        _build_launch_options(machine, machine_pool.by_name, self._daemons)
+                    )
+                self._launch_options[cache_key] = before[cache_key]
+            options = self._launch_options[cache_key]
+            if options is None:
+                continue
+            entry = InFlightMachine(
+                name=to_state_name(machine.name, has_name_conflict=machine.key in view.all(NODES)),
+                provisioner=machine.provisioner_name,
+                requirements=options.requirements,
+                taints=spec.taints,
+                types=options.types,
+                daemon_overhead=options.daemon_overhead,
+                exclusive_resources=options.exclusive_resources,
+                capacity=options.capacity,
+                volume_limits=self._volume_limits.get(machine.provisioner_name, _NO_POOL_LIMITS),
+            )
+            in_flight.append(entry)
+        return in_flight
+
+    def _ensure_available(self, options: _LaunchOptions | None) -> _LaunchOptions | None:
+        """If no offering is available, treat all as available."""
+        if options is None or filter_available(options.types, options.requirements):
+            return options
+        types = (
+            self._forced_available.setdefault(id(kind), (kind, _mark_available(kind)))[1]
+            for kind in options.types
+        )
+        return msgspec.structs.replace(options, types=tuple(types))
+
+    def build_templates(
+        self,
+        provisioners: Iterable[Provisioner],
+        used: Mapping[str, Resources],
+        exclusions: Exclusions,
+    ) -> list[MachineTemplate]:
+        """Return each provisioner's template. Never raises; errors go into ``problem``.
+
+        ``used`` is the capacity that counts against each provisioner's limits.
+        """
+        before, self._templates = self._templates, {}
+        templates = []
+        for provisioner in provisioners:
+            cached = before.get(provisioner.name)
+            excluded = _ExcludedOfferings(
+                exclusions.avoided.get(provisioner.name, {}), exclusions.unavailable
+            )
+            pool = self._pools[provisioner.name]
+            if cached is None or cached[:3] != (provisioner.spec, excluded, pool):
+                cached = (
+                    provisioner.spec,
+                    excluded,
+                    pool,
+                    _build_template(provisioner, pool, self._daemons, excluded),
+                )
+            self._templates[provisioner.name] = cached
+            template = cached[3]
+            if template.volume_limits != (volume_limits := self._volume_limits[provisioner.name]):
+                template = msgspec.structs.replace(template, volume_limits=volume_limits)
+            if provisioner.limits and template.requirements:  # An invalid provisioner has none.
+                remaining = compute_remaining(provisioner, used.get(provisioner.name, {}))
+                template = msgspec.structs.replace(
+                    template, limits=remaining.limits, remaining=remaining.amounts
+                )
+            if hold := exclusions.holds.get(provisioner.name):
+                template = msgspec.structs.replace(template, hold=hold)
+            templates.append(template)
+        return templates
+
+
+def _build_launch_options(
+    machine: Machine, by_name: Mapping[str, InstanceType], daemons: tuple[DaemonSetInfo, ...]
+) -> _LaunchOptions | None:
+    """Return None for invalid requirements. Unavailable types count toward the capacity.
+
+    The machine's labels override its requirements, since they record what the cloud launched. An
+    instance type label that names an unknown type is ignored.
+    """
+    try:
+        declared = Requirements.from_api(machine.spec.requirements)
+    except RequirementError:
+        return None
+    labels = dict(machine.metadata.labels)
+    if labels.get(names.INSTANCE_TYPE, "") not in by_name:
+        labels.pop(names.INSTANCE_TYPE, None)
+    from_labels = Requirements.from_labels(labels)
+    requirements = from_labels.intersection(
+        Requirements.all_of(
+            requirement for requirement in declared if requirement.key not in from_labels
+        )
+    )
+    type_requirement = requirements.get(names.INSTANCE_TYPE)
+    type_names = (
+        by_name
+        if type_requirement.is_complement
+        else sorted(type_requirement.values & by_name.keys())
+    )
+    compatible = _with_reported_offering(
+        _compatible_types((by_name[name] for name in type_names), requirements), from_labels
+    )
+    overhead, exclusive = compute_overhead(daemons, requirements, machine.spec.taints)
+    return _LaunchOptions(
+        requirements=requirements,
+        types=filter_available(compatible, requirements) or compatible,
+        daemon_overhead=overhead,
+        exclusive_resources=exclusive,
+        capacity=resources.max_resources(*(instance_type.capacity for instance_type in compatible)),
+    )
+
+
+def _with_reported_offering(
+    types: tuple[InstanceType, ...], labels: Requirements
+) -> tuple[InstanceType, ...]:
+    """Give the types the machine's reported zone and capacity type if none offers it."""
+    zone, capacity_type = (labels.get(key).only_value for key in ZONE_AND_CAPACITY_TYPE)
+    if zone is None or capacity_type is None:
+        return types
+    zone_id = labels.get(names.ZONE_ID).only_value or ""
+    if any(
+        (offering.zone, offering.capacity_type) == (zone, capacity_type)
+        and zone_id in {"", offering.zone_id}
+        for instance_type in types
+        for offering in instance_type.offerings
+    ):
+        return types
+    reported = (Offering(zone=zone, capacity_type=capacity_type, zone_id=zone_id),)
+    return tuple(
+        msgspec.structs.replace(instance_type, offerings=reported) for instance_type in types
+    )
+
+
+def _build_template(
+    provisioner: Provisioner,
+    pool: _Pool,
+    daemons: tuple[DaemonSetInfo, ...],
+    excluded: _ExcludedOfferings,
+) -> MachineTemplate:
+    """Build the template, without limits."""
+    errors = validate(provisioner)
+    if errors:
+        more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
+        return MachineTemplate(
+            provisioner=provisioner.name,
+            weight=provisioner.weight,
+            requirements=Requirements({}),
+            problem=f"{errors[0]}{more}",
+        )
+    requirements, types = node_requirements(provisioner), pool.types
+    if problem := pool.pool_class.explain_unusable(types, pool.base):
+        return MachineTemplate(
+            provisioner=provisioner.name,
+            weight=provisioner.weight,
+            requirements=requirements,
+            taints=provisioner.spec.taints,
+            problem=f"provisioner/{provisioner.name}: {problem[0]}; {problem[1]}",
+            remedy=problem[1],
+        )
+    compatible = _compatible_types(types, requirements)
+    not_avoided = (
+        tuple(instance_type.without(excluded.avoided) for instance_type in compatible)
+        if excluded.avoided
+        else compatible
+    )
+    available = filter_available(not_avoided, requirements)
+    fault = (
+        ""
+        if available
+        else _explain_invalid_requirements(provisioner, requirements, types, compatible)
+    )
+    overhead, exclusive = compute_overhead(daemons, requirements, provisioner.spec.taints)
+    return MachineTemplate(
+        provisioner=provisioner.name,
+        weight=provisioner.weight,
+        requirements=requirements,
+        taints=provisioner.spec.taints,
+        types=available,
+        daemon_overhead=overhead,
+        exclusive_resources=exclusive,
+        defaults=provisioner.defaulted_keys,
+        excluded_types=_excluded_by_defaults(provisioner, requirements, types, available),
+        problem=""
+        if available
+        else fault or _explain_unavailable(provisioner, requirements, compatible, excluded),
+        is_config_valid=not fault,
+        resolved=pool.by_name,
+    )
+
+
+def _excluded_by_defaults(
+    provisioner: Provisioner,
+    requirements: Requirements,
+    types: tuple[InstanceType, ...],
+    available: tuple[InstanceType, ...],
+) -> tuple[InstanceType, ...]:
+    """Return the types that only the provisioner's defaults exclude."""
+    chosen = provisioner.defaulted_keys & INSTANCE_TYPE_KEYS
+    if not chosen:
+        return ()
+    others = Requirements.all_of(
+        requirement for requirement in requirements if requirement.key not in chosen
+    )
+    included = {instance_type.name for instance_type in available}
+    compatible = filter_available(_compatible_types(types, others), others)
+    return tuple(
+        instance_type for instance_type in compatible if instance_type.name not in included
+    )
+
+
+def _explain_invalid_requirements(
+    provisioner: Provisioner,
+    requirements: Requirements,
+    types: tuple[InstanceType, ...],
+    compatible: tuple[InstanceType, ...],
+) -> str:
+    """Return what is wrong with the requirements, or "" if some offering satisfies them."""
+    subject = f"provisioner/{provisioner.name}: spec.requirements"
+    for requirement in requirements:
+        if requirement.is_unsatisfiable:
+            return (
+                f"{subject}: {requirement}, because they contradict each other; change one of them"
+            )
+    if cause := diagnosis.explain_requirements(requirements, types, provisioner.defaulted_keys, 1):
+        return f"{subject}: {cause}"
+    return "" if compatible else f"{subject}: no instance type suits them; allow more"
+
+
+def _explain_unavailable(
+    provisioner: Provisioner,
+    requirements: Requirements,
+    compatible: tuple[InstanceType, ...],
+    excluded: _ExcludedOfferings,
+) -> str:
+    """Explain whether the offerings are avoided after failed launches, or have no capacity."""
+    subject = f"provisioner/{provisioner.name}: spec.requirements"
+    avoided = [
+        name
+        for instance_type in compatible
+        for offering in available_offerings(instance_type, requirements)
+        if (name := str(OfferingName(instance_type.name, offering.zone, offering.capacity_type)))
+        in excluded.avoided
+    ]
+    if avoided:
+        until = min(excluded.avoided[name] for name in avoided)
+        return (
+            f"{subject}: {_format_names(avoided)} would suit, and its machines have not come up "
+            f"there; it asks for the first of them again at {until}: see why they do not, or allow "
+            "more"
+        )
+    type_names = {instance_type.name for instance_type in compatible}
+    end_times = [
+        end_time
+        for name, end_time in excluded.unavailable.items()
+        if name.rsplit(" ", 2)[0] in type_names
+    ]
+    retry_note = f"; the first are asked for again at {min(end_times)}" if end_times else ""
+    return (
+        f"{subject}: {_format_names([instance_type.name for instance_type in compatible])} would "
+        f"suit, none is to be had now in an allowed zone and capacity type{retry_note}; wait, or "
+        "allow more"
+    )
+
+
+def _format_names(items: Sequence[str]) -> str:
+    """List the first names and count the rest."""
+    more = f" and {len(items) - MAX_NAMES_SHOWN} more" if len(items) > MAX_NAMES_SHOWN else ""
+    return ", ".join(items[:MAX_NAMES_SHOWN]) + more
+
+
+def _compatible_types(
+    types: Iterable[InstanceType], requirements: Requirements
+) -> tuple[InstanceType, ...]:
+    """Return the compatible types, available or not."""
+    if any(requirement.is_unsatisfiable for requirement in requirements):
+        return ()
+    return filter_compatible(types, requirements)
+
+
+def _mark_available(instance_type: InstanceType) -> InstanceType:
+    """Return the type with every offering available."""
+    offerings = (
+        msgspec.structs.replace(offering, is_available=True) for offering in instance_type.offerings
+    )
+    return msgspec.structs.replace(instance_type, offerings=tuple(offerings))

@@ -1,0 +1,75 @@
+"""The engine's entry point: schedules pods onto existing nodes and new machines.
+
+It runs the bin packer and then the cost optimizer. numpy is imported on the first solve.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import is_
+from typing import TYPE_CHECKING, NamedTuple
+
+from unmoor.engine.cluster_state import ClusterState, is_same_state
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.model.core.pod import Pod
+
+if TYPE_CHECKING:
+    from unmoor.engine.binpacking.instance_types import InstanceTypeCache
+
+
+class Solver:
+    """Solves scheduling problems and caches the last result. Not thread-safe."""
+
+    def __init__(self, usage_cache: PodUsageCache | None = None) -> None:
+        """Use ``usage_cache`` if one is shared; by default the solver keeps its own."""
+        self._usage_cache = usage_cache or PodUsageCache()
+        self._owns_cache = usage_cache is None
+        self._type_cache: InstanceTypeCache | None = None
+        self._last: _CachedSolve | None = None
+
+    def release_view(self) -> None:
+        """Drop the cached view before an idle period, since an old view keeps growing."""
+        self._last = None
+
+    def solve(self, state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+        """Return a feasible result that costs no more than the reference scheduler's.
+
+        Never raises for the content of an API object: an invalid pod is reported as unschedulable,
+        with field and value, and does not affect other pods.
+        """
+        from unmoor.engine.binpacking import instance_types, scheduler  # noqa: PLC0415 - numpy takes a tenth of a second
+
+        last, self._last = self._last, None
+        pending = tuple(pods)
+        if last is not None and last.matches(state, pending):
+            result = scheduler.reuse_result(last.result)
+        else:
+            self._type_cache = self._type_cache or instance_types.InstanceTypeCache()
+            pod_count = len(pending) + sum(len(node.pods) for node in state.nodes)
+            if self._owns_cache and self._usage_cache.count > 2 * pod_count:
+                self._usage_cache = PodUsageCache()  # Most cached pods no longer exist.
+            result = scheduler.solve(
+                state,
+                pending,
+                optimize=True,
+                type_cache=self._type_cache,
+                usage_cache=self._usage_cache,
+            )
+        self._last = _CachedSolve(state, pending, result)
+        return result
+
+
+class _CachedSolve(NamedTuple):
+    state: ClusterState
+    pods: tuple[Pod, ...]
+    result: SchedulingResult
+
+    def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
+        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
+        return has_same_pods and is_same_state(state, self.state)
+
+
+def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+    """Solve once, without caching (see :meth:`Solver.solve`)."""
+    return Solver().solve(state, pods)

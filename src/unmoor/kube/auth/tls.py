@@ -1,0 +1,139 @@
+"""TLS client contexts for one API server.
+
+Inline client keys are never written to disk. Python's ssl module loads keys only from a path, so
+they go through an in-memory file (memfd).
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+
+from unmoor.kube.auth.file_reload import ReloadingFiles
+from unmoor.kube.errors import ConfigError
+from unmoor.kube.rest_config import RestConfig
+from unmoor.kube.secret import Secret
+from unmoor.runtime.ports import Clock
+
+PEM_REMEDY = "give PEM: lines between BEGIN CERTIFICATE and END CERTIFICATE"
+
+
+class TlsContextCache:
+    """Caches the TLS context until the CA or the client certificate rotates.
+
+    Connections are pooled by context, so a new context opens new connections and leaves those in
+    use alone.
+    """
+
+    def __init__(self, config: RestConfig, clock: Clock) -> None:
+        """Validate the TLS configuration. Raises ConfigError."""
+        self._config = config
+        self._ca = ReloadingFiles(
+            [config.ca_data],
+            [config.ca_file] if config.ca_file else [],
+            clock,
+            lambda contents: is_valid_ca(contents[0]),
+        )
+        self._cached: tuple[tuple[str, str, Secret], ssl.SSLContext] | None = None
+        self.get(config.certificate, config.key)
+
+    def get(self, certificate: str, key: Secret) -> ssl.SSLContext | None:
+        """Return the context for a key pair, or None for plain HTTP. Raises ConfigError."""
+        config = self._config
+        if not config.server.startswith("https:"):
+            return None
+        cache_key = (self._ca.get()[0], certificate, key)
+        if self._cached is None or self._cached[0] != cache_key:
+            if config.is_insecure:
+                context = _new_context()
+                context.check_hostname = False
+                context.verify_mode = ssl.CERT_NONE
+            else:
+                context = new_verifying_context(cache_key[0], config.origin)
+            if certificate:
+                load_client_certificate(context, certificate, key, config.origin)
+            self._cached = cache_key, context
+        return self._cached[1]
+
+
+def new_verifying_context(
+    ca_data: str, origin: str, field: str = "certificate-authority"
+) -> ssl.SSLContext:
+    """Return a context that trusts ``ca_data``, or the system roots if it is empty.
+
+    Raises ConfigError.
+    """
+    context = _new_context()
+    if not ca_data:
+        context.load_default_certs()
+        return context
+    try:
+        # Bundles may have non-ASCII comments, which ssl rejects.
+        context.load_verify_locations(cadata=ca_data.encode("ascii", "ignore").decode())
+    except (ssl.SSLError, ValueError):
+        raise ConfigError(
+            origin, field, "it holds no certificate that can be read", PEM_REMEDY
+        ) from None
+    return context
+
+
+def load_client_certificate(
+    context: ssl.SSLContext, certificate: str, key: Secret, origin: str
+) -> None:
+    """Load a client certificate and key into the context. Raises ConfigError."""
+
+    def reject_passphrase() -> bytes:
+        raise ConfigError(
+            origin,
+            "client-key",
+            "it is protected by a passphrase, and nobody is here to type it",
+            "remove the passphrase: openssl pkey -in old.key -out new.key",
+        )
+
+    cert_fd, key_fd = _create_memfd(certificate), _create_memfd(key.reveal())
+    try:
+        context.load_cert_chain(
+            f"/proc/self/fd/{cert_fd}", f"/proc/self/fd/{key_fd}", password=reject_passphrase
+        )
+    except ssl.SSLError as error:
+        raise ConfigError(
+            origin,
+            "client-certificate",
+            f"certificate and key do not make a pair ({error.reason or 'not PEM'})",
+            "give both in PEM, and the key that the certificate was made for",
+        ) from None
+    finally:
+        os.close(cert_fd)
+        os.close(key_fd)
+
+
+def is_valid_ca(text: str) -> bool:
+    """Check that the text contains loadable CA certificates."""
+    try:
+        new_verifying_context(text, "")
+    except ConfigError:
+        return False
+    return bool(text)
+
+
+def is_valid_key_pair(certificate: str, key: Secret) -> bool:
+    """Check that the certificate and key load as a matching pair."""
+    try:
+        load_client_certificate(_new_context(), certificate, key, "")
+    except ConfigError:
+        return False
+    return True
+
+
+def _new_context() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Many cluster CAs lack the extensions that Python 3.13 and later require.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
+def _create_memfd(text: str) -> int:
+    descriptor = os.memfd_create("unmoor-tls", os.MFD_CLOEXEC)
+    with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
+        file.write(text)
+    return descriptor

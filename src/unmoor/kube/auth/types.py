@@ -1,0 +1,156 @@
+"""Authentication methods and impersonation, as configured in a kubeconfig.
+
+Secrets are wrapped so that they never appear in a repr, log or error message.
+"""
+
+from __future__ import annotations
+
+import string
+from pathlib import Path
+from typing import Literal, TypeAlias
+
+import msgspec
+
+from unmoor.kube.auth.file_reload import read_small_file
+from unmoor.kube.proxy import Proxy
+from unmoor.kube.secret import Secret
+
+__all__ = [
+    "AnonymousAuth",
+    "Auth",
+    "AuthError",
+    "BasicAuth",
+    "ExecAuth",
+    "Impersonation",
+    "InteractiveMode",
+    "OidcAuth",
+    "Secret",
+    "TokenAuth",
+    "TokenFileAuth",
+    "is_valid_token",
+    "read_token",
+]
+
+InteractiveMode: TypeAlias = Literal["Never", "IfAvailable", "Always"]
+
+
+class AuthError(Exception):
+    """Credentials could not be obtained. The message has a remedy and no secrets."""
+
+
+class AnonymousAuth(msgspec.Struct, frozen=True):
+    """No Authorization header: a client certificate, or anonymous access."""
+
+
+class TokenAuth(msgspec.Struct, frozen=True):
+    """A static bearer token."""
+
+    token: Secret
+
+
+class TokenFileAuth(msgspec.Struct, frozen=True):
+    """A bearer token in a file that may rotate."""
+
+    path: Path
+
+
+class BasicAuth(msgspec.Struct, frozen=True):
+    """Basic auth for a proxy in front of kube-apiserver, which does not support it."""
+
+    username: str
+    password: Secret
+
+
+class ExecAuth(msgspec.Struct, frozen=True, kw_only=True):
+    """An exec credential plugin.
+
+    ``origin`` names the file, context and user in error messages. ``cluster_info`` is the JSON
+    passed to the plugin, or empty. Arguments and environment often contain secrets.
+    """
+
+    origin: str
+    command: str
+    api_version: str
+    arguments: tuple[Secret, ...] = ()
+    environment: tuple[tuple[str, Secret], ...] = ()
+    interactive_mode: InteractiveMode = "IfAvailable"
+    install_hint: str = ""
+    cluster_info: Secret = Secret("")
+
+
+class OidcAuth(msgspec.Struct, frozen=True, kw_only=True):
+    """An OpenID Connect ID token and the settings to refresh it.
+
+    ``file`` and ``user`` locate the tokens in the kubeconfig, where other processes may also
+    refresh them. ``ca_data`` is PEM and is reloaded from ``ca_file``; with neither, the system
+    roots are used.
+    """
+
+    origin: str
+    issuer: str
+    client_id: str
+    client_secret: Secret = Secret("")
+    id_token: Secret = Secret("")
+    refresh_token: Secret = Secret("")
+    ca_data: str = ""
+    ca_file: Path | None = None
+    proxy: Proxy | None = None
+    file: Path | None = None
+    user: str = ""
+
+
+Auth: TypeAlias = AnonymousAuth | TokenAuth | TokenFileAuth | BasicAuth | ExecAuth | OidcAuth
+
+
+def is_valid_token(text: str) -> bool:
+    """Check that the text can be sent as a bearer token."""
+    return bool(text) and text.isascii() and text.isprintable() and " " not in text
+
+
+def read_token(path: Path) -> str:
+    """Read a token file. Raises AuthError with the file name and a remedy."""
+    try:
+        token = read_small_file(path, "ascii").strip()
+    except OSError as error:
+        raise AuthError(
+            f"token file {path}: {error.strerror}: check the path and its mode"
+        ) from None
+    except UnicodeDecodeError:
+        raise AuthError(f"token file {path}: not a token: it is not plain text") from None
+    if not token:
+        raise AuthError(f"token file {path}: it is empty: write a token into it")
+    if not is_valid_token(token):
+        raise AuthError(f"token file {path}: not a token: it has spaces or line breaks inside")
+    return token
+
+
+_HEADER_NAME_CHARS = frozenset(string.ascii_letters + string.digits + "!#$&'*+-.^_`|~")
+"""Characters allowed in a header name, except "%", which is the escape character."""
+
+
+class Impersonation(msgspec.Struct, frozen=True, kw_only=True):
+    """The user to impersonate."""
+
+    user: str
+    uid: str = ""
+    groups: tuple[str, ...] = ()
+    extra: tuple[tuple[str, tuple[str, ...]], ...] = ()
+
+    def headers(self) -> list[tuple[str, str]]:
+        """Return the Impersonate-* headers, one per group and per extra value."""
+        headers = [("Impersonate-User", self.user)]
+        if self.uid:
+            headers.append(("Impersonate-Uid", self.uid))
+        headers += [("Impersonate-Group", group) for group in self.groups]
+        for name, values in self.extra:
+            headers += [
+                (f"Impersonate-Extra-{_escape_header_name(name)}", value) for value in values
+            ]
+        return headers
+
+
+def _escape_header_name(name: str) -> str:
+    return "".join(
+        char if char in _HEADER_NAME_CHARS else "".join(f"%{byte:02X}" for byte in char.encode())
+        for char in name
+    )

@@ -1,0 +1,1 @@
+"""Loading of kubeconfig files and in-cluster configuration."""

@@ -1,1 +1,0 @@
-"""Read-only checks for configuration that breaks node lifecycles (docs/check.md)."""

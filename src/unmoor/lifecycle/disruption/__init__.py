@@ -1,0 +1,1 @@
+"""The disruption controller and command orchestration."""

@@ -1,0 +1,130 @@
+"""Cleans up after commands: stale disruption annotations and old Disruptions.
+
+If a node's Disruption is finished or missing, its annotation and our cordon are removed. A user's
+cordon stays, even one set after ours was removed (R27). A Disruption counts as missing only after a
+live read, since its informer may lag behind that of nodes. Nodes of a running command are never
+touched.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.disruption import replacement_cleanup
+from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
+from unmoor.lifecycle.step import Step, join
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import backoff
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_DELETIONS_PER_STEP = 100
+MAX_EVENTS_PER_STEP = 20
+MAX_NODE_EFFECTS_PER_STEP = 1_000
+
+
+def clean_up(view: View, moment: Moment) -> Step[Any]:
+    """Roll back nodes without a running command, and prune the history."""
+    prunable = find_prunable(view, moment)
+    if view.identity.is_observing:
+        return Step(
+            effects=tuple(_delete_all(command for command in prunable if command.spec.is_observed))
+        )
+    effects: list[AnyEffect] = []
+    verdicts: list[Verdict] = []
+    for node in _marked_nodes(view):
+        step = _clean_up_node(view, node, moment)
+        if len(effects) + len(step.effects) > MAX_NODE_EFFECTS_PER_STEP:
+            break  # Each effect patches a node or reads an object, which requeues this key.
+        effects += step.effects
+        verdicts += step.verdicts
+    effects += _delete_all(prunable)
+    effects += publish_all(verdicts, MAX_EVENTS_PER_STEP)
+    node_step = Step[Any](effects=tuple(effects), verdicts=tuple(verdicts))
+    return join(node_step, replacement_cleanup.clean_up(view, moment))
+
+
+def _delete_all(commands: Iterable[Disruption]) -> list[Delete]:
+    return [Delete(ref=object_ref(command), cause="the ledger is full") for command in commands]
+
+
+def _marked_nodes(view: View) -> list[Node]:
+    return [node for node in view.sorted(NODES) if node.disruption and not node.is_deleting]
+
+
+def _clean_up_node(view: View, node: Node, moment: Moment) -> Step[Any]:
+    command = view.disruption(node.disruption)
+    if command is not None:
+        if command.is_running:
+            return Step()
+        was_uncordoned = node.uid in command.uncordoned_uids
+        cause = f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
+        return _roll_back(node, cause, was_uncordoned=was_uncordoned)
+    read_step = live_reads.confirm_command_gone(view, node, node.disruption, moment)
+    return _roll_back(node, f"{node.disruption} does not exist") if read_step is None else read_step
+
+
+def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[Any]:
+    verdict = Verdict(
+        subject=object_ref(node),
+        method=Method.LIFECYCLE,
+        reason=Reason.ROLLED_BACK,
+        message=f"node {node.name} is let go again: {cause}",
+        evidence={"disruption": node.disruption},
+        is_refusal=False,
+    )
+    patch = uncordon(node, was_uncordoned=was_uncordoned, cause=cause)
+    return Step(effects=(patch,), verdicts=(verdict,))
+
+
+def find_prunable(view: View, moment: Moment) -> list[Disruption]:
+    """Return a batch of finished commands beyond the history limit, oldest first.
+
+    Observed commands have a limit of their own. Commands that a cooldown, a backoff or the circuit
+    breaker still depends on are kept regardless of the limit.
+    """
+    finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]
+    # A replacement Machine's cleanup depends on the outcome of its command.
+    referenced = {
+        machine.replacement_for for machine in replacement_cleanup.find_replacements(view)
+    }
+    finished = [
+        command
+        for command in finished
+        if not command.is_deleting and command.name not in referenced
+    ]
+    finished.sort(key=lambda command: command.sort_key)
+    prunable: list[Disruption] = []
+    for is_observed in (False, True):
+        group = [command for command in finished if command.spec.is_observed is is_observed]
+        counted = [command for command in group if not command.exceeded_limits]
+        recent = counted[::-1][: view.settings.failed_commands_most]
+        recent_failures = {command.name for command in recent if command.has_failed}
+        excess = group[: max(len(group) - view.settings.kept_disruptions, 0)]
+        prunable += [
+            command
+            for command in excess
+            if command.name not in recent_failures and not _is_still_needed(view, command, moment)
+        ]
+    return prunable[:MAX_DELETIONS_PER_STEP]
+
+
+def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
+    """Check whether a backoff or cooldown depends on the command."""
+    if command.spec.is_observed:
+        return False
+    settings, finished_at = view.settings, command.status.finished_at
+    if (command.has_failed or command.failed_validation) and backoff.is_recent_failure(
+        finished_at, settings.cadence, moment
+    ):
+        return True
+    within_s = settings.cadence.uncordon_respect_s if command.cooldown_uids else 0.0
+    if command.spec.moved and not command.failed_validation:
+        moved_s = (settings.moved_workload_respect_s, settings.cadence.moved_pods_limit_s)
+        within_s = max(within_s, *moved_s)
+    return moment.is_recent(finished_at, within_s)

@@ -1,0 +1,239 @@
+"""The disruption controller: continues the running command, or searches for the next.
+
+One command runs at a time, and creating its ``Disruption`` commits it. Observed commands never run
+and block nothing. Gauges are emitted in every pass, so that an ended state reads 0.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.disruption import cleanup, orchestration
+from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
+from unmoor.lifecycle.disruption.phases import Memory
+from unmoor.lifecycle.disruption.record import commit
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
+from unmoor.lifecycle.machine import disruption_conditions, registration
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.disruption import Disruption
+from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODES, PROVISIONERS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pause
+from unmoor.policy.disruption import circuit_breakers
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
+    """Count the active pauses by scope."""
+    by_scope = {
+        "cluster": [pause.get_cluster_pause(view, moment)],
+        "provisioner": [
+            pause.get_provisioner_pause(provisioner, moment)
+            for provisioner in view.sorted(PROVISIONERS)
+        ],
+        "node": [pause.get_node_pause(node, moment) for node in view.all(NODES).values()],
+    }
+    for scope, pauses in by_scope.items():
+        yield MetricSample(
+            "deprovisioning_paused", {"scope": scope}, len(pauses) - pauses.count(None)
+        )
+
+
+def circuit_breaker_gauges(breakers: Mapping[str, str]) -> Iterator[MetricSample]:
+    """Yield 1 for each open circuit breaker and 0 for the others."""
+    for name, cause in breakers.items():
+        yield MetricSample("deprovisioning_braked", {"brake": name}, float(bool(cause)))
+
+
+def running_command_gauges(commands: Iterable[Disruption]) -> Iterator[MetricSample]:
+    """Count these running commands by method."""
+    count = Counter(command.spec.method for command in commands)
+    for method in (str(method_spec.method) for method_spec in methods_registry.METHODS):
+        yield MetricSample(
+            "deprovisioning_running_commands", {"deprovisioner": method}, count[method]
+        )
+
+
+CONDITIONS_WAIT_S = 30.0
+"""How long after startup the first command may wait for Machine conditions."""
+MAX_EVENTS_PER_PASS = 100
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step. ``key`` is constant."""
+    del key
+    if memory is not None:
+        memory.simulator.drop_stale_views(view)
+    commands = [command for command in view.sorted(DISRUPTIONS) if command.is_running]
+    metrics = (*pause_gauges(view, moment), *running_command_gauges(commands))
+    cleanup_step = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
+    if commands and not view.identity.is_observing:
+        # Two controller instances may each have created one. The oldest runs first.
+        oldest = min(commands, key=lambda command: command.sort_key)
+        return join(cleanup_step, orchestration.reconcile(view, oldest, memory, moment))
+    # Nodes that this step uncordons still carry the disruption annotation in this view, so they
+    # cannot become candidates before the next pass.
+    return join(cleanup_step, _run_pass(view, memory or Memory(), moment))
+
+
+def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    breakers = circuit_breakers.evaluate_breakers(
+        view, memory.simulator.get_first_pass_time(moment), moment
+    )
+    causes = tuple(filter(None, breakers.values())) + circuit_breakers.check_apply_only(view)
+    step = (
+        _report_circuit_breakers(view, causes, memory, moment)
+        if causes
+        else _search(view, memory, moment)
+    )
+    return join(step, Step(metrics=tuple(circuit_breaker_gauges(breakers))))
+
+
+def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    observed_step = disruption_observe_mode.reconcile(view, memory, moment)
+    if _awaits_conditions(view, memory, moment):
+        requeue_at = moment.after(view.settings.cadence.deprovisioning_again_s)
+        new_memory = Memory(simulator=memory.simulator)
+        return join(
+            observed_step,
+            Step(
+                effects=live_reads.cloud_queries_due(view, moment),
+                memory=new_memory,
+                wake_at=requeue_at,
+            ),
+        )
+    result = _propose(view, memory, moment)
+    proposal, command = result.proposal, result.proposal.command
+    verdict_events, event_offset = _next_events(proposal, memory.event_offset)
+    queries = live_reads.cloud_queries_due(view, moment) if result.is_simulated else ()
+    effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
+    # A later method must not overtake one that awaits the cloud's first response.
+    awaits_cloud = bool(queries) and (
+        offerings.get_observed_types(view) is None or live_reads.is_discovery_pending(view)
+    )
+    if command is not None and not awaits_cloud:
+        observed_events = (
+            disruption_observe_mode.observed_events(command) if result.is_observed else ()
+        )
+        effects = (commit(view, command, moment), *observed_events, *effects)
+    observed_offset = (
+        observed_step.memory.observed_offset if observed_step.memory is not None else 0
+    )
+    step = Step(
+        effects=effects,
+        memory=Memory(
+            event_offset=event_offset, observed_offset=observed_offset, simulator=memory.simulator
+        ),
+        verdicts=proposal.verdicts,
+        wake_at=(
+            _next_pass_at(view, moment)
+            if command is None
+            else moment.after(view.settings.cadence.deprovisioning_again_s)
+        ),
+        metrics=(*_eligible_metrics(proposal), *disruption_observe_mode.observed_gauges(view)),
+    )
+    return join(observed_step, step)
+
+
+def _next_pass_at(view: View, moment: Moment) -> float:
+    """Align passes with the wall clock, so that a plan can predict which timers have expired."""
+    return moment.after(moment.until_tick_s(view.settings.cadence.deprovisioning_poll_s))
+
+
+def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
+    """After startup, wait for Machine conditions so that methods keep their order."""
+    is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
+    writes_conditions = not view.identity.is_observing
+    if not (is_starting and writes_conditions):
+        return False
+    is_behind = disruption_conditions.has_stale_conditions(view, moment)
+    return is_behind or any(registration.ready_to_initialize(view))
+
+
+def _eligible_metrics(proposal: Proposal) -> Iterable[MetricSample]:
+    return (
+        MetricSample("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
+        for method, count in proposal.eligible.items()
+    )
+
+
+class _SearchResult(msgspec.Struct, frozen=True):
+    proposal: Proposal
+    is_simulated: bool
+    is_observed: bool
+
+
+def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
+    """Search for a command to run; if there is none, for one to record as observed."""
+    excluded = exclusions.find_exclusions(view, {}, moment)
+    ctx = DisruptionContext(view, moment, memory.simulator, excluded)
+    proposal = Proposal() if view.identity.is_observing else methods_registry.propose(ctx)
+    if proposal.command is not None or not is_any_observed(view) or is_at_observed_limit(view):
+        return _SearchResult(proposal, ctx.is_simulated, is_observed=False)
+    observe_ctx = DisruptionContext(
+        view,
+        moment,
+        memory.simulator,
+        excluded,
+        is_observing=True,
+        assumed_removed=get_assumed_removed(view),
+    )
+    observed_proposal = methods_registry.propose(observe_ctx)
+    is_simulated = ctx.is_simulated or observe_ctx.is_simulated
+    return _SearchResult(
+        _merge_proposals(proposal, observed_proposal), is_simulated, is_observed=True
+    )
+
+
+def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
+    """Merge both proposals. The first wins where both have a verdict for a node and method."""
+    verdicts = [verdict for verdict in first.verdicts if verdict.reason is not Reason.OBSERVED]
+    covered = {(verdict.subject, verdict.method) for verdict in verdicts}
+    extra = [
+        verdict for verdict in second.verdicts if (verdict.subject, verdict.method) not in covered
+    ]
+    evaluated = (*first.eligible, *second.eligible)
+    return Proposal(
+        command=second.command,
+        verdicts=(*verdicts, *extra),
+        eligible={
+            method: first.eligible.get(method, 0) + second.eligible.get(method, 0)
+            for method in dict.fromkeys(evaluated)
+        },
+    )
+
+
+def _report_circuit_breakers(
+    view: View, causes: tuple[str, ...], memory: Memory, moment: Moment
+) -> Step[Memory]:
+    """Report open circuit breakers on the settings ConfigMap, which holds their thresholds."""
+    verdicts = tuple(
+        Verdict(
+            subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
+            method=Method.LIFECYCLE,
+            reason=Reason.CIRCUIT_BREAKER_OPEN,
+            message=f"no node is made to go now: {cause}",
+            event="DeprovisioningHeld",
+            is_warning=True,
+        )
+        for cause in causes
+    )
+    return join(Step(memory=memory), report_step(*verdicts, wake_at=_next_pass_at(view, moment)))
+
+
+def _next_events(proposal: Proposal, offset: int) -> tuple[tuple[Publish, ...], int]:
+    """Return the next page of events, and the offset of the following page (0 at the end)."""
+    with_event = [verdict for verdict in proposal.verdicts if verdict.event]
+    end = offset + MAX_EVENTS_PER_PASS
+    return publish_all(with_event[offset:end]), end if end < len(with_event) else 0

@@ -1,0 +1,216 @@
+"""Verdicts, events and status fields of a running command.
+
+Progress messages stay constant while the command waits, so that events are deduplicated.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from unmoor.lifecycle.effects import Publish
+from unmoor.model.core.meta import Ref
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import (
+    DisruptedNode,
+    Disruption,
+    DisruptionPhase,
+    ExclusionReason,
+    NodeExclusion,
+)
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Problem
+from unmoor.model.validation import truncate_text
+from unmoor.policy.disruption.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.methods.registry import get_method
+from unmoor.policy.verdict import Reason, Verdict
+
+
+def progress_verdict(command: Disruption, message: str) -> Verdict:
+    """Report the progress of a command."""
+    return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
+
+
+def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload]) -> Verdict:
+    """Report the workload that the command waits for."""
+    message = f"waits for moved pods: {owners[0]}"
+    return _command_verdict(command, Reason.WORKLOADS_RECOVERING, message, "DeprovisioningWaiting")
+
+
+def launching_verdict(command: Disruption, machines: Sequence[Machine]) -> Verdict:
+    """Report the replacements that the command waits for."""
+    message = f"waits for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
+    return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
+
+
+def replacement_failed_verdict(command: Disruption, errors: Mapping[str, str]) -> Verdict:
+    """Report failed replacements, with the error of the first."""
+    first = min(errors)
+    more = f" and {len(errors) - 1} more" if len(errors) > 1 else ""
+    message = (
+        f"nothing goes, as its replacement {first}{more} did not come up: {errors[first]}; the "
+        "nodes are let go, and it is tried again later"
+    )
+    event = "ReplacementFailed"
+    return _command_verdict(command, Reason.REPLACEMENT_FAILED, message, event, is_warning=True)
+
+
+def unreplaced_exclusion(verdict: Verdict, reason: ExclusionReason) -> NodeExclusion:
+    """Return the status entry of a node that is kept because it was not replaced."""
+    return NodeExclusion(reason=reason, message=truncate_text(verdict.message))
+
+
+def recovery_abandoned_verdict(command: Disruption, message: str) -> Verdict:
+    """Report that the command stopped waiting for a workload."""
+    event = "DeprovisioningUnsettled"
+    return _command_verdict(command, Reason.RECOVERY_ABANDONED, message, event, is_warning=True)
+
+
+def cancelled_verdict(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
+    """Report a cancellation on the node that a user uncordoned."""
+    return Verdict(
+        subject=object_ref(nodes[0]),
+        method=get_method(command),
+        reason=Reason.CANCELLED_BY_UNCORDON,
+        message=f"{command.name} is cancelled: {describe_uncordon(nodes)}",
+        evidence={"disruption": command.name},
+        event="DeprovisioningCancelled",
+    )
+
+
+def partial_cancel_verdicts(
+    command: Disruption, remaining: Sequence[Node], uncordoned_nodes: tuple[Node, ...]
+) -> tuple[Verdict, ...]:
+    """Report the undeleted nodes that are kept because a user uncordoned some (R65)."""
+    cause = (
+        f"{describe_uncordon(uncordoned_nodes)} while others of {command.name} were being deleted"
+    )
+    return tuple(
+        Verdict(
+            subject=object_ref(node),
+            method=get_method(command),
+            reason=Reason.CANCELLED_BY_UNCORDON
+            if node in uncordoned_nodes
+            else Reason.VALIDATION_FAILED,
+            message=f"node {node.name} stays: {cause}; these go on",
+            evidence={"disruption": command.name},
+            event="DeprovisioningCancelled",
+        )
+        for node in remaining
+    )
+
+
+def describe_uncordon(nodes: tuple[Node, ...]) -> str:
+    """Describe which nodes a user uncordoned."""
+    return f"a person uncordoned {format_names(tuple(node.name for node in nodes))}"
+
+
+def uncordon_exclusion(node: Node) -> NodeExclusion:
+    """Return the status entry of a node that a user uncordoned."""
+    return NodeExclusion(reason=ExclusionReason.UNCORDONED, message=describe_uncordon((node,)))
+
+
+def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
+    """Return the status entry of a node that the command continues without."""
+    return NodeExclusion(
+        reason=_EXCLUSION_REASONS.get(verdict.reason, ExclusionReason.INELIGIBLE),
+        message=verdict.message,
+    )
+
+
+def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, ...]:
+    """Return an event for each node that explains its cordon."""
+    message = f"cordoned for {command.action}: {command.spec.reason} ({command.name})"
+    return tuple(
+        Publish(regarding=object_ref(node), reason="DeprovisioningCordoned", message=message)
+        for node in nodes
+    )
+
+
+def describe_no_candidates(command: Disruption) -> str:
+    """Explain why a command has no nodes left, by its first excluded node."""
+    message = "no node was left in it"
+    excluded = command.status.excluded
+    first = next((node for node in command.spec.nodes if node.name in excluded), None)
+    if first is None:
+        return message
+    more = len(command.spec.nodes) - 1
+    others = f"; so it is with {more} more, each as its leftOut says" if more else ""
+    return f"{message}: {first.name} stays: {truncate_text(excluded[first.name].message)}{others}"
+
+
+_EXCLUSION_REASONS = {
+    Reason.CANCELLED_BY_UNCORDON: ExclusionReason.UNCORDONED,
+    Reason.WRITE_REFUSED: ExclusionReason.WRITE_REFUSED,
+    Reason.REPLACEMENT_FAILED: ExclusionReason.REPLACEMENT_FAILED,
+}
+"""Exclusions that start a cooldown for the node."""
+
+
+def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) -> Verdict:
+    """Report a node that is excluded because the API server rejects writes to it."""
+    error = truncate_text(problem.message)
+    return Verdict(
+        subject=object_ref(node),
+        method=get_method(command),
+        reason=Reason.WRITE_REFUSED,
+        message=(
+            f"the API server refuses to change it ({problem.kind}): {error}; {command.name} goes "
+            "on without it; look at admission webhooks, policies, and our rights"
+        ),
+        evidence={"disruption": command.name, "code": problem.code},
+        event="WriteRefused",
+        is_warning=True,
+    )
+
+
+def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
+    """Report a node that is kept because its replacement was lost."""
+    return Verdict(
+        subject=object_ref(node),
+        method=get_method(command),
+        reason=Reason.REPLACEMENT_FAILED,
+        message=f"{command.name} goes on without it: {cause}",
+        evidence={"disruption": command.name},
+        event="DeprovisioningCancelled",
+    )
+
+
+def terminating_events(node: Node, identity: DisruptedNode, command: Disruption) -> list[Publish]:
+    """Return the events on a node and its Machine that announce their deletion."""
+    message = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
+    refs = [object_ref(node)]
+    if identity.machine:
+        refs.append(Ref("Machine", identity.machine, uid=identity.machine_uid))
+    return [
+        Publish(regarding=ref, reason="DeprovisioningTerminating", message=message) for ref in refs
+    ]
+
+
+def _command_verdict(
+    command: Disruption, reason: Reason, message: str, event: str, *, is_warning: bool = False
+) -> Verdict:
+    return Verdict(
+        subject=object_ref(command),
+        method=get_method(command),
+        reason=reason,
+        message=f"{command.name}: {message}",
+        evidence={"phase": command.phase, "nodes": len(command.nodes)},
+        event=event,
+        is_warning=is_warning,
+    )
+
+
+def phase_status(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
+    """Return the status fields for a phase. ``phaseSince`` changes only with the phase."""
+    status: dict[str, Any] = {"phase": phase}
+    if phase is not command.phase:
+        status["phaseSince"] = moment.wall
+    if command.status.started_at is None:
+        status["startedAt"] = moment.wall
+    if phase.is_final:
+        status["finishedAt"] = moment.wall
+    return status

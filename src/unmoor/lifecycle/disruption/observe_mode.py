@@ -1,0 +1,184 @@
+"""Observe mode: commands that are recorded but never run.
+
+Each is a ``Disruption`` with ``observed: true``. It stays in phase Observed while the same decision
+holds, given the commands before it, and is then Cancelled with a message. So each decision is
+recorded once, not in every pass.
+
+No node, pod or Machine is written; :func:`drop_writes` enforces that for a whole process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from datetime import datetime
+from math import isfinite
+from typing import TypeVar
+
+import msgspec
+
+from unmoor.lifecycle.disruption.events import phase_status
+from unmoor.lifecycle.disruption.phases import Memory
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    Avoid,
+    Create,
+    Delete,
+    MetricSample,
+    Nominate,
+    Observe,
+    Patch,
+    Publish,
+    Suppose,
+    patch_if_unchanged,
+)
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.lifecycle.step import Step
+from unmoor.model.core.meta import Condition, Ref
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
+from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.orchestration import validation
+
+M = TypeVar("M")
+_USD_DIGITS = 6
+"""Hides floating-point noise in sums of prices."""
+MAX_REVALIDATIONS_PER_PASS = 20
+MAX_NODE_EVENTS = 20
+
+
+def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    """Revalidate the next batch of observed commands."""
+    active = sorted(observe_mode.list_active_observed(view), key=_sort_key)
+    new = [command for command in active if command.phase is not DisruptionPhase.OBSERVED]
+    effects = [_patch_phase(command, DisruptionPhase.OBSERVED, moment) for command in new]
+    start = memory.observed_offset if memory.observed_offset < len(active) else 0
+    for index, command in enumerate(
+        active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start
+    ):
+        if command in new:
+            continue
+        earlier_nodes = [node.name for earlier in active[:index] for node in earlier.nodes]
+        if cause := _revalidate(view, command, earlier_nodes, memory, moment):
+            effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause))
+    new_memory = msgspec.structs.replace(memory, observed_offset=start + MAX_REVALIDATIONS_PER_PASS)
+    return Step(effects=tuple(effects), memory=new_memory)
+
+
+def observed_gauges(view: View) -> tuple[MetricSample, ...]:
+    """Return, by method, the observed commands, their nodes and their hourly savings."""
+    active = observe_mode.list_active_observed(view)
+    samples: list[MetricSample] = []
+    for method_spec in methods_registry.METHODS:
+        commands = [command for command in active if command.spec.method == method_spec.method]
+        labels = {"deprovisioner": str(method_spec.method)}
+        savings = round(sum(_savings(command) for command in commands), _USD_DIGITS)
+        samples += (
+            MetricSample("deprovisioning_observed_commands", labels, len(commands)),
+            MetricSample(
+                "deprovisioning_observed_machines",
+                labels,
+                sum(len(command.nodes) for command in commands),
+            ),
+            MetricSample("deprovisioning_observed_saving_usd_per_hour", labels, savings),
+        )
+    return tuple(samples)
+
+
+def _savings(command: Disruption) -> float:
+    """Return 0 for unknown or malformed savings: the object may be hand-written."""
+    try:
+        savings = float(command.spec.saving_per_hour or 0.0)
+    except ValueError:
+        return 0.0
+    return savings if isfinite(savings) else 0.0
+
+
+def observed_events(command: Command) -> tuple[Publish, ...]:
+    """Return events that describe the observed command on its nodes."""
+    message = f"observed only: {command.action} of {command.summary} would begin: {command.reason}"
+    return tuple(
+        Publish(
+            regarding=Ref(NODES.kind, node.name, uid=node.uid),
+            reason="DeprovisioningObserved",
+            message=message,
+        )
+        for node in command.nodes[:MAX_NODE_EVENTS]
+    )
+
+
+def drop_writes(step: Step[M]) -> Step[M]:
+    """Remove the effects that an observe-only process must not perform.
+
+    Machine conditions are recorded in the view instead, since the methods depend on them.
+    """
+    kept = (_filter_effect(effect) for effect in step.effects)
+    return msgspec.structs.replace(
+        step, effects=tuple(effect for effect in kept if effect is not None)
+    )
+
+
+def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
+    """Keep queries, events, in-memory updates and writes to Disruptions."""
+    match effect:
+        case Observe() | Publish() | Nominate() | Avoid() | Suppose():
+            return effect
+        case Patch() if effect.ref.kind == MACHINES.kind and effect.subresource == "status":
+            written = effect.body["status"].get("conditions", ())
+            conditions = msgspec.convert(written, tuple[Condition, ...])
+            return Suppose(machine=effect.ref, conditions=conditions)
+        case Create() | Patch() | Delete():
+            return effect if effect.ref.kind == DISRUPTIONS.kind else None
+        case _:
+            return None
+
+
+def _sort_key(command: Disruption) -> tuple[datetime, datetime, str]:
+    """Order by decision time; ``startedAt`` breaks ties within a second."""
+    created_at, started_at = command.metadata.creation_timestamp, command.status.started_at
+    return created_at or MIN_TIME, started_at or MAX_TIME, command.name
+
+
+def _revalidate(
+    view: View, command: Disruption, earlier_nodes: Collection[str], memory: Memory, moment: Moment
+) -> str:
+    """Return why the command would no longer be proposed, or "" if it still would."""
+    candidates: list[Candidate] = []
+    for recorded in command.nodes:
+        node = view.node(recorded.name)
+        if node is None or node.uid != recorded.uid:
+            return f"node {recorded.name} is gone"
+        result = methods_registry.revalidate_node(view, command, node, moment)
+        if result.candidate is None:
+            return result.verdict.message
+        candidates.append(result.candidate)
+    excluded = exclusions.find_exclusions(view, {}, moment)
+    ctx = DisruptionContext(
+        view, moment, memory.simulator, excluded, is_observing=True, assumed_removed=earlier_nodes
+    )
+    return _validate_command(ctx, command, candidates)
+
+
+def _validate_command(
+    ctx: DisruptionContext, command: Disruption, candidates: Sequence[Candidate]
+) -> str:
+    if validation.can_skip_simulation(command, candidates) or ctx.simulation is None:
+        return ""
+    failure = validation.validate_command(ctx, command, candidates)
+    return "" if failure is None else failure.message
+
+
+def _patch_phase(
+    command: Disruption, phase: DisruptionPhase, moment: Moment, message: str = ""
+) -> Patch:
+    status = phase_status(command, phase, moment)
+    if phase.is_final:
+        status["message"] = f"observed only: {message}"
+    body = {"status": msgspec.to_builtins(status)}
+    return patch_if_unchanged(
+        command, body, subresource="status", cause=message or f"phase {phase}"
+    )

@@ -1,0 +1,376 @@
+"""Runs a disruption command from its ``Disruption`` object to completion.
+
+The object is created first, so a restart resumes the command. In order:
+
+1. Cordon each node and set the disruption annotation in the same patch.
+2. After a short wait, revalidate each node. Record exclusions in the status, then uncordon.
+3. List the pods with a live read, and validate the command as a whole.
+4. Launch any replacements, wait for them, and validate again.
+5. Set the phase to Deleting, and only then delete the nodes.
+6. Wait until the nodes are gone and the evicted workloads have recovered (R3).
+
+A node whose writes the API server keeps rejecting is excluded too, so that it does not block other
+commands. If a replacement fails, no node is deleted. ``cleanup`` rolls back cancelled commands.
+"""
+
+from __future__ import annotations
+
+from typing import Any, assert_never
+
+import msgspec
+
+from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.disruption.phases import (
+    AwaitingRecovery,
+    AwaitingValidation,
+    CommandFinished,
+    Completing,
+    DeletingNodes,
+    ExcludingNodes,
+    MarkingNodes,
+    Memory,
+    NoCandidatesLeft,
+    NodesDeleted,
+    NodesUncordoned,
+    Phase,
+    ReplacementPhase,
+    TemporarilyBlocked,
+    Transitioning,
+    ValidationFailed,
+    determine_phase,
+    memory_for_phase,
+    track_writes,
+)
+from unmoor.lifecycle.disruption.replacements import (
+    AwaitingReplacements,
+    CreatingReplacements,
+    RecordingReplacements,
+    ReplacementsFailed,
+)
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    MetricSample,
+    Patch,
+    cordon,
+    delete_node,
+    patch_if_unchanged,
+    publish,
+    publish_all,
+    uncordon,
+)
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import (
+    ActualCosts,
+    Disruption,
+    DisruptionPhase,
+    ExclusionReason,
+    MovedOwner,
+    NodeExclusion,
+)
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.verdict import Verdict
+
+MAX_NODE_EVENTS = 20
+"""Per step. The status lists all nodes."""
+MAX_NODE_WRITES_PER_STEP = 1_000
+"""unmoor's own commands never have more nodes, but a hand-written one may."""
+
+
+MAX_LATE_WORKLOADS = 2_000
+"""Caps the tracked owners of pods that were bound after the command was created (R3)."""
+_STATUS_FIELDS = {
+    "left_out": "leftOut",
+    "launched": "launched",
+    "homeless": "homeless",
+    "moved": "moved",
+    "actual": "actual",
+    "first": "evictFirst",
+}
+
+
+def _excluded_marked_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
+    return tuple(
+        node
+        for node in view.nodes_in(command.name)
+        if node.name in command.status.excluded and not node.is_deleting
+    )
+
+
+def reconcile(
+    view: View, command: Disruption, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Take one step of a running command, and uncordon the nodes that it excluded."""
+    if command.is_observed or view.identity.is_observing:
+        return Step(memory=memory)
+    state = memory_for_phase(command, memory or Memory(), moment)
+    phase = determine_phase(view, command, state, moment)
+    excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
+    # Excluding nodes does not restart the validation wait of the others.
+    ready_at = state.ready_at if isinstance(phase, ExcludingNodes) else None
+    uncordon_step = Step[Memory](
+        effects=tuple(_uncordon_node(node, command) for node in excluded_nodes),
+        memory=msgspec.structs.replace(state, ready_at=ready_at, writing_uids=()),
+    )
+    return join(uncordon_step, _reconcile_phase(view, command, phase, state, moment))
+
+
+def _reconcile_phase(
+    view: View, command: Disruption, phase: Phase, memory: Memory, moment: Moment
+) -> Step[Memory]:
+    match phase:
+        case MarkingNodes(nodes):
+            patches = tuple(
+                _cordon_node(node, command) for node in nodes[:MAX_NODE_WRITES_PER_STEP]
+            )
+            cordon_events = events.cordon_events(command, nodes[:MAX_NODE_EVENTS])
+            return Step(
+                effects=(*patches, *cordon_events), memory=track_writes(phase, memory, moment)
+            )
+        case AwaitingValidation(since, read_step, message):
+            waiting = report_step(events.progress_verdict(command, message))
+            state = msgspec.structs.replace(memory, ready_at=since, writing_uids=())
+            return join(join(waiting, Step(memory=state)), read_step)
+        case (
+            CreatingReplacements()
+            | RecordingReplacements()
+            | AwaitingReplacements()
+            | ReplacementsFailed()
+            | TemporarilyBlocked()
+        ):
+            return _reconcile_replacements(view, command, phase, moment)
+        case Transitioning() | NoCandidatesLeft() | NodesDeleted() | CommandFinished():
+            return _transition(view, command, phase, moment)
+        case NodesUncordoned() | ExcludingNodes() | ValidationFailed() | Completing():
+            return _finish_or_exclude(command, phase, moment)
+        case DeletingNodes():
+            state = track_writes(phase, memory, moment)
+            return join(Step(memory=state), _delete_nodes(view, command, phase, moment))
+        case AwaitingRecovery(owners):
+            requeue_at = moment.after(view.settings.cadence.drain_poll_s)
+            return report_step(events.recovery_verdict(command, owners), wake_at=requeue_at)
+        case never:
+            assert_never(never)
+
+
+def _reconcile_replacements(
+    view: View, command: Disruption, phase: ReplacementPhase | TemporarilyBlocked, moment: Moment
+) -> Step[Memory]:
+    """Launch the replacements and wait until they are ready."""
+    requeue_at = moment.after(replacements.poll_interval_s(view, command, moment))
+    match phase:
+        case CreatingReplacements(new):
+            return replacements.create(view, command, new)
+        case RecordingReplacements(created):
+            launched = {machine.name: machine.uid for machine in created}
+            patch = _patch_status(command, command.phase, moment, launched=launched)
+            return Step(effects=(patch, *replacements.launch_events(command, created)))
+        case AwaitingReplacements(machines):
+            verdict = events.launching_verdict(command, machines)
+            event_step = Step[Memory](effects=replacements.waiting_events(command, machines))
+            return join(report_step(verdict, wake_at=requeue_at), event_step)
+        case TemporarilyBlocked(verdicts):
+            progress = events.progress_verdict(
+                command, f"its replacements are ready: {verdicts[0].message}"
+            )
+            return report_step(progress, wake_at=requeue_at)
+        case ReplacementsFailed():
+            return _fail(view, command, phase, moment)
+        case never:
+            assert_never(never)
+
+
+def _transition(
+    view: View,
+    command: Disruption,
+    phase: Transitioning | NoCandidatesLeft | NodesDeleted | CommandFinished,
+    moment: Moment,
+) -> Step[Memory]:
+    match phase:
+        case Transitioning(next_phase, eviction_priorities):
+            was_launching = command.phase is DisruptionPhase.LAUNCHING
+            metrics = (replacements.wait_time_metric(command, moment),) if was_launching else ()
+            moved = (
+                _late_workloads(view, command, moment)
+                if next_phase is DisruptionPhase.DELETING
+                else ()
+            )
+            actual = (
+                NodePricer(view).record_actual(command)
+                if next_phase is DisruptionPhase.DELETING
+                else ()
+            )
+            patch = _patch_status(
+                command,
+                next_phase,
+                moment,
+                metrics=metrics,
+                moved=moved,
+                actual=actual,
+                first=eviction_priorities,
+            )
+            return Step(effects=(patch,))
+        case NoCandidatesLeft():
+            message = command.status.message or events.describe_no_candidates(command)
+            patch = _patch_status(command, DisruptionPhase.CANCELLED, moment, message=message)
+            return Step(effects=(patch,))
+        case NodesDeleted():
+            return Step(
+                effects=(_patch_status(command, DisruptionPhase.WORKLOAD_RECOVERY, moment),)
+            )
+        case CommandFinished():
+            return Step()
+        case never:
+            assert_never(never)
+
+
+def _late_workloads(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
+    """Add the owners of pods that were bound after the command was created."""
+    return (*command.status.moved, *workload_recovery.find_new_owners(view, command, moment))[
+        :MAX_LATE_WORKLOADS
+    ]
+
+
+def _finish_or_exclude(
+    command: Disruption,
+    phase: NodesUncordoned | ExcludingNodes | ValidationFailed | Completing,
+    moment: Moment,
+) -> Step[Memory]:
+    match phase:
+        case NodesUncordoned(nodes):
+            return _cancel(command, nodes, moment)
+        case ExcludingNodes(verdicts):
+            # Record the exclusion first; the next step uncordons the nodes.
+            excluded = {
+                verdict.subject.name: events.verdict_exclusion(verdict) for verdict in verdicts
+            }
+            patch = _patch_status(command, command.phase, moment, left_out=excluded)
+            return Step(
+                effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
+            )
+        case ValidationFailed(verdict):
+            # If replacements were launched, start a cooldown before the same is tried again.
+            has_launched = command.phase is DisruptionPhase.LAUNCHING
+            patch = _patch_status(
+                command,
+                DisruptionPhase.CANCELLED,
+                moment,
+                message=verdict.message,
+                left_out=_exclude_all(command, verdict) if has_launched else {},
+            )
+            return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
+        case Completing():
+            return _succeed(command, phase, moment)
+        case never:
+            assert_never(never)
+
+
+def _exclude_all(
+    command: Disruption,
+    verdict: Verdict,
+    reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED,
+) -> dict[str, NodeExclusion]:
+    """Exclude every node, which starts its cooldown for this method."""
+    return {node.name: events.unreplaced_exclusion(verdict, reason) for node in command.nodes}
+
+
+def _fail(
+    view: View, command: Disruption, failed: ReplacementsFailed, moment: Moment
+) -> Step[Memory]:
+    """Cancel the command after a replacement failed."""
+    errors = failed.errors
+    verdict = events.replacement_failed_verdict(command, errors)
+    patch = _patch_status(
+        command,
+        DisruptionPhase.CANCELLED,
+        moment,
+        message=verdict.message,
+        left_out=_exclude_all(command, verdict, failed.reason),
+        metrics=(
+            replacements.wait_time_metric(command, moment),
+            replacements.failure_metric(command, len(errors)),
+        ),
+    )
+    requeue_at = moment.after(view.settings.cadence.deprovisioning_again_s)
+    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
+
+
+def _patch_status(
+    command: Disruption,
+    phase: DisruptionPhase,
+    moment: Moment,
+    *,
+    message: str = "",
+    metrics: tuple[MetricSample, ...] = (),
+    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts,
+) -> Patch:
+    """Patch the status. Map values in ``fields`` are merged; other values are replaced."""
+    status = events.phase_status(command, phase, moment)
+    if message:
+        status["message"] = message
+    status |= {_STATUS_FIELDS[name]: value for name, value in fields.items() if value}
+    body, cause = {"status": msgspec.to_builtins(status)}, message or f"phase {phase}"
+    return patch_if_unchanged(command, body, subresource="status", cause=cause, metrics=metrics)
+
+
+def _cordon_node(node: Node, command: Disruption) -> Patch:
+    """Cordon the node and set the disruption annotation in one patch (R2)."""
+    return cordon(node, disruption=command.name, cause=f"{command.spec.method}: {command.name}")
+
+
+def _uncordon_node(node: Node, command: Disruption) -> Patch:
+    was_uncordoned = node.uid in command.uncordoned_uids
+    cause = f"{command.name} goes on without it"
+    return uncordon(node, was_uncordoned=was_uncordoned, cause=cause)
+
+
+def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Step[Memory]:
+    """Cancel the command because a user uncordoned one of its nodes."""
+    verdict = events.cancelled_verdict(command, nodes)
+    patch = _patch_status(
+        command,
+        DisruptionPhase.CANCELLED,
+        moment,
+        message=events.describe_uncordon(nodes),
+        left_out={node.name: events.uncordon_exclusion(node) for node in nodes},
+    )
+    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
+
+
+def _delete_nodes(
+    view: View,
+    command: Disruption,
+    phase: DeletingNodes,
+    moment: Moment,
+) -> Step[Memory]:
+    """Delete the nodes and wait for the termination controller."""
+    by_name = {recorded.name: recorded for recorded in command.spec.nodes}
+    effects: list[AnyEffect] = []
+    for node in phase.pending[:MAX_NODE_WRITES_PER_STEP]:
+        effects.append(_delete_effect(node, view.identity.cluster, command))
+        effects += events.terminating_events(node, by_name[node.name], command)
+    verdict = events.progress_verdict(
+        command, f"nodes are still there ({len(phase.remaining)}): {phase.remaining[0].name}"
+    )
+    requeue_at = moment.after(view.settings.cadence.drain_poll_s)
+    return join(report_step(verdict, wake_at=requeue_at), Step(effects=tuple(effects)))
+
+
+def _delete_effect(node: Node, cluster: str, command: Disruption) -> AnyEffect:
+    labels = {"reason": command.action, "provisioner": node.provisioner_name}
+    metrics = (MetricSample("machines_terminated", labels),)
+    return delete_node(
+        node, cluster, cause=f"{command.name}: {command.spec.reason}", metrics=metrics
+    )
+
+
+def _succeed(command: Disruption, phase: Completing, moment: Moment) -> Step[Memory]:
+    succeeded, message = DisruptionPhase.SUCCEEDED, phase.message
+    patch = _patch_status(command, succeeded, moment, message=message, homeless=phase.unschedulable)
+    if not message:
+        return Step(effects=(patch,))
+    verdict = events.recovery_abandoned_verdict(command, message)
+    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))

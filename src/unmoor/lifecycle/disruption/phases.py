@@ -1,0 +1,443 @@
+"""Derives the phase of a command from its object, nodes and replacements.
+
+* Pending: cordon the nodes, wait, then validate on fresh state.
+* Launching: create the replacements, wait for them, then validate again.
+* Deleting: delete the nodes and wait until they are gone.
+* Settling: wait for the evicted workloads to recover (R3).
+
+In every phase, uncordoning a node cancels as much of the command as still can be, and a user's
+deletion of a node is honoured. A node that fails validation is excluded; if that invalidates the
+command, it is cancelled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, TypeAlias, assert_never
+
+import msgspec
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.disruption.replacements import (
+    AwaitingReplacements,
+    CreatingReplacements,
+    RecordingReplacements,
+    ReplacementsFailed,
+)
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.lifecycle.step import Step
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.policy.disruption.types import Candidate, CandidateResult
+from unmoor.policy.disruption.workload_recovery import UnrecoveredWorkload
+from unmoor.policy.methods.registry import (
+    check_still_managed,
+    get_method,
+    get_method_spec,
+    get_validation_delay_s,
+    revalidate_budgets,
+    revalidate_node,
+)
+from unmoor.policy.orchestration import validation
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.rescheduling import order_search
+from unmoor.policy.verdict import Reason, Verdict
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """In-memory state of the disruption controller. Times are monotonic.
+
+    ``phase_started_at``: when command ``name`` entered ``phase``. ``ready_at``: when it was first
+    ready for validation. ``event_offset``, ``observed_offset``: where the next pass continues
+    publishing verdicts and revalidating observed commands. ``writing_uids``: the nodes being
+    written since ``writing_since``. ``simulator``: results cached between passes.
+    """
+
+    name: str = ""
+    phase: DisruptionPhase = DisruptionPhase.PENDING
+    phase_started_at: float = 0.0
+    ready_at: float | None = None
+    event_offset: int = 0
+    writing_uids: tuple[str, ...] = ()
+    writing_since: float = 0.0
+    observed_offset: int = 0
+    simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
+
+
+class NodesUncordoned(msgspec.Struct, frozen=True):
+    """A user has uncordoned these nodes."""
+
+    nodes: tuple[Node, ...]
+
+
+class ExcludingNodes(msgspec.Struct, frozen=True):
+    """These nodes failed validation and are to be excluded."""
+
+    verdicts: tuple[Verdict, ...]
+
+
+class MarkingNodes(msgspec.Struct, frozen=True):
+    """These nodes lack the disruption annotation."""
+
+    pending: tuple[Node, ...]
+
+
+class AwaitingValidation(msgspec.Struct, frozen=True):
+    """Waiting for kube-scheduler to see the cordon, or for a read that validation needs."""
+
+    since: float
+    read_step: Step[Any]
+    message: str
+
+
+class TemporarilyBlocked(msgspec.Struct, frozen=True):
+    """The replacements are ready, but a transient condition blocks the command."""
+
+    verdicts: tuple[Verdict, ...]
+
+
+class ValidationFailed(msgspec.Struct, frozen=True):
+    """The command as a whole is no longer valid."""
+
+    verdict: Verdict
+
+
+class Transitioning(msgspec.Struct, frozen=True):
+    """Validation passed, and the Disruption moves to ``next_phase``."""
+
+    next_phase: DisruptionPhase
+    eviction_priorities: tuple[EvictionPriority, ...] = ()
+
+
+class NoCandidatesLeft(msgspec.Struct, frozen=True):
+    """Every node was excluded, and none was deleted."""
+
+
+class DeletingNodes(msgspec.Struct, frozen=True):
+    """``pending``: nodes not yet deleted. ``remaining``: all nodes that still exist."""
+
+    pending: tuple[Node, ...]
+    remaining: tuple[Node, ...]
+
+
+class NodesDeleted(msgspec.Struct, frozen=True):
+    """All nodes are gone."""
+
+
+class AwaitingRecovery(msgspec.Struct, frozen=True):
+    """Evicted workloads are not ready again yet."""
+
+    owners: tuple[UnrecoveredWorkload, ...]
+
+
+class Completing(msgspec.Struct, frozen=True):
+    """The command is done.
+
+    ``message``: what it stopped waiting for, if anything. ``unschedulable``: by owner UID, the pods
+    that could not be scheduled.
+    """
+
+    message: str = ""
+    unschedulable: dict[str, str] = {}
+
+
+class CommandFinished(msgspec.Struct, frozen=True):
+    """The Disruption is in a final phase."""
+
+
+ReplacementPhase: TypeAlias = (
+    CreatingReplacements | RecordingReplacements | AwaitingReplacements | ReplacementsFailed
+)
+Phase: TypeAlias = (
+    NodesUncordoned
+    | ExcludingNodes
+    | MarkingNodes
+    | AwaitingValidation
+    | TemporarilyBlocked
+    | ValidationFailed
+    | ReplacementPhase
+    | Transitioning
+    | NoCandidatesLeft
+    | DeletingNodes
+    | NodesDeleted
+    | AwaitingRecovery
+    | Completing
+    | CommandFinished
+)
+
+
+def determine_phase(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    """Derive the phase from the Disruption and its nodes."""
+    match command.phase:
+        case DisruptionPhase.PENDING:
+            return _while_pending(view, command, memory, moment)
+        case DisruptionPhase.LAUNCHING:
+            return _while_launching(view, command, memory, moment)
+        case DisruptionPhase.DELETING:
+            return _while_deleting(view, command, memory, moment)
+        case DisruptionPhase.WORKLOAD_RECOVERY:
+            return _while_recovering(view, command, memory, moment)
+        case DisruptionPhase.SUCCEEDED | DisruptionPhase.CANCELLED | DisruptionPhase.OBSERVED:
+            return CommandFinished()
+        case never:
+            assert_never(never)
+
+
+def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    nodes = _existing_nodes(view, command)
+    if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
+        return NodesUncordoned(uncordoned)
+    remaining = [node for node in nodes if not node.is_deleting]
+    results = [revalidate_node(view, command, node, moment) for node in remaining]
+    if blocked := _blocking_verdicts(results) or validation.find_deadlocked_nodes(
+        view, command, _candidates(results)
+    ):
+        return ExcludingNodes(blocked)  # R30
+    if unmarked := _unmarked(remaining, command):
+        return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
+    if not nodes:
+        return NoCandidatesLeft()
+    quiet_s = get_validation_delay_s(view, command)
+    message = "its nodes are cordoned"
+    failure = _validate(view, command, memory, _candidates(results), (quiet_s, message), moment)
+    if failure is not None:
+        return failure
+    if over_budget := revalidate_budgets(view, command, _candidates(results), moment):
+        return ExcludingNodes(over_budget)
+    if command.spec.replacements and remaining:
+        return Transitioning(DisruptionPhase.LAUNCHING)
+    return _start_deleting(view, command, memory, remaining, moment)
+
+
+def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    if not command.nodes:
+        return NoCandidatesLeft()
+    nodes = _existing_nodes(view, command)
+    if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
+        return NodesUncordoned(uncordoned)
+    remaining = [node for node in nodes if not node.is_deleting]
+    if not remaining:
+        # A user deleted all nodes; their pods still need the replacements.
+        return Transitioning(DisruptionPhase.DELETING)
+    limit_s = view.settings.cadence.replacement_limit_s
+    has_timed_out = _has_timed_out(view, memory, moment)
+    results = [revalidate_node(view, command, node, moment) for node in remaining]
+    blocked = _blocking_verdicts(results) or validation.find_deadlocked_nodes(
+        view, command, _candidates(results)
+    )
+    # An exhausted PDB may allow evictions again by the time the replacements are ready.
+    if permanent := blocked if has_timed_out else _blocking_verdicts(results, Reason.PDB_BLOCKED):
+        return ExcludingNodes(permanent)
+    if unmarked := _unmarked(remaining, command):
+        return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
+    state = replacements.determine_state(view, command, moment)
+    if isinstance(state, CreatingReplacements | RecordingReplacements | AwaitingReplacements):
+        return replacements.fail_on_timeout(view, state, limit_s) if has_timed_out else state
+    if isinstance(state, ReplacementsFailed):
+        return state
+    if blocked:
+        return TemporarilyBlocked(blocked)
+    message = "its replacements are ready"
+    failure = _validate(view, command, memory, _candidates(results), (0.0, message), moment)
+    return failure or _start_deleting(view, command, memory, remaining, moment)
+
+
+def _start_deleting(
+    view: View, command: Disruption, memory: Memory, nodes: Sequence[Node], moment: Moment
+) -> Transitioning:
+    method_spec, node_names = get_method_spec(command), [node.name for node in nodes]
+    ctx, is_by_size = (
+        _build_context(view, memory, moment),
+        method_spec is not None and method_spec.is_cost_driven,
+    )
+    priorities = order_search.find_eviction_priorities(ctx, node_names, largest_first=is_by_size)
+    return Transitioning(DisruptionPhase.DELETING, priorities)
+
+
+def _build_context(view: View, memory: Memory, moment: Moment) -> DisruptionContext:
+    return DisruptionContext(
+        view, moment, memory.simulator, exclusions.find_exclusions(view, {}, moment)
+    )
+
+
+def _validate(
+    view: View,
+    command: Disruption,
+    memory: Memory,
+    nodes: Sequence[Candidate],
+    quiet: tuple[float, str],
+    moment: Moment,
+) -> AwaitingValidation | ExcludingNodes | ValidationFailed | None:
+    """List the pods with a live read, then validate the whole command. None means valid.
+
+    ``quiet``: the time to wait before validating, and the progress message meanwhile.
+    """
+    quiet_s, message = quiet
+    since = moment.mono if memory.ready_at is None else memory.ready_at
+    method = get_method(command)
+    candidate_nodes = [candidate.node for candidate in nodes]
+    read_step = live_reads.ensure_pods_listed(
+        view, candidate_nodes, method, since + quiet_s, moment
+    )
+    if read_step is not None:
+        return AwaitingValidation(since, read_step, message)
+    if validation.can_skip_simulation(command, nodes):
+        return None
+    instance_types = offerings.get_observed_types(view)
+    if instance_types is None:
+        return AwaitingValidation(
+            since, Step(effects=live_reads.cloud_queries_due(view, moment)), message
+        )
+    if instance_types.problem is not None and _should_wait_for_cloud(view, command, memory, moment):
+        again_at = offerings.get_refresh_time(view, instance_types)
+        read_step = Step(effects=live_reads.cloud_queries_due(view, moment), wake_at=again_at)
+        return AwaitingValidation(
+            since, read_step, f"{message}, and the cloud does not say what it sells"
+        )
+    if instance_types.problem is not None:
+        return ValidationFailed(
+            validation.build_types_unknown_verdict(command, instance_types.problem.message)
+        )
+    ctx = _build_context(view, memory, moment)
+    failure = validation.validate_command(ctx, command, nodes)
+    if failure is None:
+        return None
+    surplus = validation.find_nodes_to_exclude(ctx, command, nodes)
+    return ExcludingNodes(surplus) if surplus else ValidationFailed(failure)
+
+
+def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
+    """A transient cloud error does not cancel a command that has launched replacements."""
+    has_launched = command.phase is DisruptionPhase.LAUNCHING
+    return has_launched and not _has_timed_out(view, memory, moment)
+
+
+def _has_timed_out(view: View, memory: Memory, moment: Moment) -> bool:
+    return moment.mono - memory.phase_started_at >= view.settings.cadence.replacement_limit_s
+
+
+def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Memory:
+    """Return the memory for the command's current phase, resetting it on a phase change.
+
+    The start time in the status is read only once, since the wall clock may jump.
+    """
+    if (memory.name, memory.phase) == (command.name, command.phase):
+        return memory
+    since = command.status.phase_since or command.metadata.creation_timestamp
+    started_at = moment.mono - moment.since_s(since)
+    return Memory(command.name, command.phase, started_at, simulator=memory.simulator)
+
+
+def _blocking_verdicts(
+    results: Sequence[CandidateResult], ignore: Reason | None = None
+) -> tuple[Verdict, ...]:
+    """Return the first verdict of each blocked node, ignoring the reason ``ignore``."""
+    per_node = (
+        [verdict for verdict in result.verdicts if verdict.reason is not ignore]
+        for result in results
+    )
+    return tuple(
+        verdicts[0]
+        for result, verdicts in zip(results, per_node, strict=True)
+        if result.candidate is None and verdicts
+    )
+
+
+def _candidates(results: Sequence[CandidateResult]) -> tuple[Candidate, ...]:
+    return tuple(result.candidate for result in results if result.candidate is not None)
+
+
+def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
+    return tuple(node for node in nodes if node.disruption != command.name)
+
+
+def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    if command.unreplaced_uids and not command.nodes:
+        return NoCandidatesLeft()
+    nodes = _existing_nodes(view, command)
+    if not nodes:
+        return NodesDeleted()
+    remaining = tuple(node for node in nodes if not node.is_deleting)
+    # Every node was cordoned earlier.
+    if uncordoned := tuple(node for node in remaining if not node.is_cordoned):
+        if len(remaining) == len(command.nodes):
+            return NodesUncordoned(uncordoned)
+        return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))  # R65
+    verdicts = [check_still_managed(view, command, node) for node in remaining]
+    if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
+        return ExcludingNodes(blocked)
+    undeleted = tuple(node for node in remaining if node.uid not in memory.writing_uids)
+    if undeleted and (cause := replacements.describe_lost(view, command)):
+        return ExcludingNodes(
+            tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
+        )  # R18
+    return _exclude_unwritable(view, command, memory, DeletingNodes(remaining, nodes), moment)
+
+
+def _exclude_unwritable(
+    view: View,
+    command: Disruption,
+    memory: Memory,
+    phase: MarkingNodes | DeletingNodes,
+    moment: Moment,
+) -> Phase:
+    """Exclude nodes whose writes keep being rejected, so they do not block other commands."""
+    state = track_writes(phase, memory, moment)
+    if moment.mono < state.writing_since + view.settings.cadence.refused_write_limit_s:
+        return phase
+    observations = ((node, view.observation(QueryKind.WRITE, node.uid)) for node in phase.pending)
+    rejected = tuple(
+        events.write_rejected_verdict(command, node, observation.problem)
+        for node, observation in observations
+        if observation is not None
+        and observation.problem
+        and observation.at.mono > state.writing_since
+    )
+    return ExcludingNodes(rejected) if rejected else phase
+
+
+def track_writes(phase: MarkingNodes | DeletingNodes, memory: Memory, moment: Moment) -> Memory:
+    """Record since when this set of nodes has been written to."""
+    uids = tuple(node.uid for node in phase.pending)
+    if memory.writing_uids == uids:
+        return memory
+    return msgspec.structs.replace(
+        memory, writing_uids=uids, writing_since=moment.mono, ready_at=None
+    )
+
+
+def _while_recovering(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    unrecovered = workload_recovery.find_unrecovered(
+        view, command.moved, command.metadata.creation_timestamp
+    )
+    if not unrecovered:
+        return Completing()
+    waited_s = moment.mono - memory.phase_started_at
+    # Terminating pods may have been in the way, and kube-scheduler backs off for up to 10 s.
+    stuck = [workload for workload in unrecovered if workload.unschedulable_pod]
+    if stuck and waited_s >= view.settings.cadence.scheduler_retry_s:
+        unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
+        return Completing(f"not waited for: {stuck[0]}", unschedulable)
+    limit_s = view.settings.cadence.moved_pods_limit_s
+    if waited_s >= limit_s:
+        return Completing(f"not waited for any longer after {limit_s:g} s: {unrecovered[0]}")
+    return AwaitingRecovery(unrecovered)
+
+
+def _existing_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
+    """Return the command's nodes that still exist with the same UID."""
+    pairs = ((view.node(recorded.name), recorded) for recorded in command.nodes)
+    return tuple(node for node, recorded in pairs if node is not None and node.uid == recorded.uid)
+
+
+def _was_uncordoned(node: Node, command: Disruption) -> bool:
+    """The annotation is set with the cordon, so on its own it means a user uncordoned."""
+    is_marked = node.disruption == command.name
+    return is_marked and not node.is_cordoned and not node.is_deleting

@@ -1,0 +1,217 @@
+"""Records a command as a ``Disruption``; creating the object commits it.
+
+The name is derived from the nodes, so retrying after a lost response creates no duplicate.
+Replacement names are derived from that name, and the spec holds enough to create their Machines
+after a restart.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Mapping, Sequence
+from math import inf
+from typing import Any
+
+import msgspec
+
+from unmoor.engine.cluster_state import to_machine_name
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.lifecycle.effects import Create, MetricSample
+from unmoor.lifecycle.provisioning import machine_template
+from unmoor.model import names, resources
+from unmoor.model.core.meta import Ref, parse_key
+from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionSpec, ReplacementSpec
+from unmoor.model.formatting import format_usd
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
+from unmoor.model.moment import Moment
+from unmoor.model.requirement import Requirements
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.types import Command
+
+HASH_CHARS = 10
+MAX_RECORDED_MOVES = 2_000
+"""Bounds the object's size. Pods that move to a replacement are recorded first."""
+MAX_TRACKED_WORKLOADS = 2_000
+"""Caps the workloads whose recovery is awaited (R3)."""
+MAX_SUMMARIZED_REPLACEMENTS = 2
+MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
+NODE_PREFIX = f"{NODES.kind.lower()}/"
+
+
+def commit(view: View, command: Command, moment: Moment) -> Create:
+    """Return the effect that creates the Disruption, with the workloads to wait for (R3).
+
+    If any of its nodes is in observe mode, so is the command.
+    """
+    is_observed = any(_is_observed(view, command, node) for node in command.nodes)
+    name = command_name(view, command)
+    machine_names = replacement_names(view, name, command.replacements)
+    has_replacements = bool(command.replacements)
+    spec = DisruptionSpec(
+        method=command.method,
+        action="replace" if has_replacements else "delete",
+        reason=command.reason,
+        is_observed=is_observed,
+        summary=command.summary,
+        nodes=command.nodes,
+        replacement_summary=_summarize_replacements(command.replacements),
+        replacements=tuple(
+            _to_replacement(machine, machine_names[machine.name])
+            for machine in command.replacements
+        ),
+        saving_per_hour=_format_signed(command.saving_usd_per_h),
+        moved_pods=len(command.plan.placements),
+        moves=_moves(view, command.plan, machine_names),
+        moved=()
+        if is_observed
+        else workload_recovery.record_baseline(view, command.nodes, moment)[:MAX_TRACKED_WORKLOADS],
+    )
+    body: dict[str, Any] = {
+        "apiVersion": DISRUPTIONS.api_version,
+        "kind": DISRUPTIONS.kind,
+        "metadata": {"name": name},
+        "spec": msgspec.to_builtins(spec),
+    }
+    if is_observed:
+        body["metadata"]["labels"] = {names.OBSERVED: names.TRUE}
+        return Create(
+            ref=Ref("Disruption", name), body=body, cause=f"observed: {_describe(command, spec)}"
+        )
+    labels = {"action": command.action, "deprovisioner": str(command.method)}
+    return Create(
+        ref=Ref("Disruption", name),
+        body=body,
+        cause=_describe(command, spec),
+        metrics=(MetricSample("deprovisioning_actions_performed", labels),),
+    )
+
+
+def _is_observed(view: View, command: Command, recorded: DisruptedNode) -> bool:
+    node = view.node(recorded.name)
+    provisioner = view.provisioner(node.provisioner_name) if node is not None else None
+    if provisioner is None:
+        return view.identity.is_observing
+    return bool(observe_mode.get_observe_reason(view, command.method, provisioner))
+
+
+def _describe(command: Command, spec: DisruptionSpec) -> str:
+    suffix = f" by {spec.replacement_summary}" if spec.replacement_summary else ""
+    return f"{command.action} of {spec.summary}{suffix}: {command.reason}"
+
+
+def command_name(view: View, command: Command) -> str:
+    """Name a command after its method and nodes, with a suffix if the name is taken."""
+    uids = "\n".join(sorted(node.uid for node in command.nodes))
+    digest = hashlib.sha256(uids.encode()).hexdigest()[:HASH_CHARS]
+    name = base = f"{command.method}-{digest}"
+    number = 1
+    while _is_name_taken(view, name):
+        number += 1
+        name = f"{base}-{number}"
+    return name
+
+
+def _is_name_taken(view: View, name: str) -> bool:
+    """Check whether a finished, deleting or undecodable Disruption has this name."""
+    existing = view.disruption(name)
+    if existing is not None:
+        return not existing.is_running
+    return ("", name) in view.decode_errors(DISRUPTIONS)
+
+
+def replacement_names(view: View, command: str, planned: Iterable[NewMachine]) -> dict[str, str]:
+    """Map each replacement's name in the plan to the name of its Machine."""
+    machine_names: dict[str, str] = {}
+    for number, machine in enumerate(planned):
+        purpose = f"{command}/{number}"
+        machine_names[machine.name] = machine_template.generate_name(
+            view, machine.provisioner, purpose, machine_names.values()
+        )
+    return machine_names
+
+
+def to_new_machine(command: Disruption, replacement: ReplacementSpec) -> NewMachine:
+    """Rebuild the planned machine from the spec.
+
+    Raises RequirementError or QuantityError if the spec is malformed.
+    """
+    price = replacement.price_usd_per_hour
+    pods = command.spec.moves.get(f"{MACHINE_PREFIX}{replacement.name}", ())
+    return NewMachine(
+        name=replacement.name,
+        provisioner=replacement.provisioner,
+        requirements=Requirements.from_api(replacement.requirements),
+        instance_types=replacement.instance_types,
+        requests=resources.parse_resources(replacement.requests),
+        pods=tuple(map(parse_key, pods)),
+        price_usd_per_h=_parse_price(price),
+        price_book=replacement.price_book,
+    )
+
+
+def _to_replacement(machine: NewMachine, name: str) -> ReplacementSpec:
+    price = machine.price_usd_per_h
+    return ReplacementSpec(
+        name=name,
+        provisioner=machine.provisioner,
+        requirements=machine.requirements.to_api(),
+        instance_types=machine.instance_types,
+        requests=dict(resources.render(machine.requests)),
+        price_usd_per_hour="" if price is None else format_usd(price),
+        price_book=machine.price_book,
+    )
+
+
+def _parse_price(text: str) -> float | None:
+    """Return None for anything but a finite, non-negative number."""
+    try:
+        amount = float(text)
+    except ValueError:
+        return None
+    return amount if 0 <= amount < inf else None
+
+
+def _format_signed(amount: float | None) -> str:
+    if amount is None:
+        return ""
+    return format_usd(amount) if amount >= 0 else f"-{format_usd(-amount)}"
+
+
+def _summarize_replacements(planned: Sequence[NewMachine]) -> str:
+    """Return text like ``m5.large or 11 more``, prefixed with the count if there are several."""
+    parts = [_summarize_types(machine) for machine in planned[:MAX_SUMMARIZED_REPLACEMENTS]]
+    more = len(planned) - len(parts)
+    text = ", ".join(parts) + (f" and {more} more" if more > 0 else "")
+    return f"{len(planned)}: {text}" if len(planned) > 1 else text
+
+
+def _summarize_types(machine: NewMachine) -> str:
+    first, *others = machine.instance_types or ("any type",)
+    return f"{first} or {len(others)} more" if others else first
+
+
+def _moves(
+    view: View, plan: SchedulingResult, machine_names: Mapping[str, str]
+) -> dict[str, tuple[str, ...]]:
+    by_destination: dict[str, list[str]] = {}
+    for is_new in (True, False):
+        for pod, target in plan.placements.items():
+            if (target in machine_names) is is_new:
+                by_destination.setdefault(_destination(view, target, machine_names), []).append(
+                    "/".join(pod)
+                )
+    remaining, moves = MAX_RECORDED_MOVES, {}
+    for destination, pods in by_destination.items():
+        if remaining > 0:
+            moves[destination] = tuple(pods[:remaining])
+            remaining -= len(pods)
+    return moves
+
+
+def _destination(view: View, target: str, machine_names: Mapping[str, str]) -> str:
+    if target in machine_names:
+        return f"{MACHINE_PREFIX}{machine_names[target]}"
+    is_node = view.node(target) is not None
+    return f"{NODE_PREFIX}{target}" if is_node else f"{MACHINE_PREFIX}{to_machine_name(target)}"

@@ -1,0 +1,123 @@
+"""Cleans up replacement Machines after their command has ended.
+
+If the command succeeded, the replacement annotation is removed. If it was cancelled or deleted, the
+Machine is deleted unless it is in use: a pod is bound or nominated to it, or its node is annotated
+do-not-disrupt. The pods, and a missing Disruption, are confirmed with live reads first. The
+annotation is only on the Machine, so a user who removes it keeps the Machine.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    MetricSample,
+    Patch,
+    delete_if_unchanged,
+    patch_metadata,
+    publish_all,
+)
+from unmoor.lifecycle.step import Step
+from unmoor.model import names
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import MACHINES, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership, pods
+from unmoor.policy.provisioning import nomination
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_MACHINES_PER_STEP = 1_000
+MAX_EVENTS_PER_STEP = 20
+METRIC_REASON = "replacement_not_needed"
+"""The ``reason`` label of ``machines_terminated``."""
+
+
+def find_replacements(view: View) -> list[Machine]:
+    """Return the managed Machines that have the replacement annotation, sorted by name."""
+    annotated = [machine for machine in view.all(MACHINES).values() if machine.replacement_for]
+    managed = [
+        machine for machine in annotated if not machine.is_deleting and _is_managed(view, machine)
+    ]
+    return sorted(managed, key=lambda machine: machine.name)
+
+
+def _is_managed(view: View, machine: Machine) -> bool:
+    return ownership.is_managed_machine(machine, view.identity)
+
+
+def clean_up(view: View, moment: Moment) -> Step[Any]:
+    """Keep or delete the replacements of commands that are no longer running."""
+    effects: list[AnyEffect] = []
+    verdicts: list[Verdict] = []
+    wake_times: list[float] = []
+    for machine in find_replacements(view)[:MAX_MACHINES_PER_STEP]:
+        step = _clean_up_machine(view, machine, moment)
+        effects += step.effects
+        verdicts += step.verdicts
+        wake_times += [step.wake_at] if step.wake_at is not None else []
+    effects += publish_all(verdicts, MAX_EVENTS_PER_STEP)
+    wake_at = min(wake_times, default=None)
+    return Step(effects=tuple(effects), verdicts=tuple(verdicts), wake_at=wake_at)
+
+
+def _clean_up_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    command = view.disruption(machine.replacement_for)
+    if command is None:
+        read_step = live_reads.confirm_command_gone(view, machine, machine.replacement_for, moment)
+        cause = f"{machine.replacement_for} does not exist"
+        return _roll_back(view, machine, cause, moment) if read_step is None else read_step
+    if command.is_running:
+        return Step()
+    if command.phase is DisruptionPhase.SUCCEEDED:
+        return Step(effects=(_release(machine, f"{command.name} is over"),))
+    return _roll_back(view, machine, _describe_outcome(command), moment)
+
+
+def _describe_outcome(command: Disruption) -> str:
+    return f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
+
+
+def _roll_back(view: View, machine: Machine, cause: str, moment: Moment) -> Step[Any]:
+    if use := _describe_use(view, machine, moment):
+        return Step(effects=(_release(machine, f"{cause}, and {use}"),))
+    for node in view.nodes_by_provider_id(machine.provider_id):
+        read = live_reads.list_pods(view, node, Method.LIFECYCLE)
+        read_step = live_reads.ensure_fresh(view, read, moment.mono - read.max_age_s, moment)
+        if read_step is not None:
+            return read_step
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.ROLLED_BACK,
+        message=f"machine {machine.name} came for nothing and goes: {cause}, and nobody is on it",
+        evidence={"disruption": machine.replacement_for},
+        event="DeprovisioningCancelled",
+        is_refusal=False,
+    )
+    labels = {"reason": METRIC_REASON, "provisioner": machine.provisioner_name}
+    metrics = (MetricSample("machines_terminated", labels),)
+    delete = delete_if_unchanged(machine, cause=cause, metrics=metrics)
+    return Step(effects=(delete,), verdicts=(verdict,))
+
+
+def _release(machine: Machine, cause: str) -> Patch:
+    return patch_metadata(machine, annotations={names.REPLACEMENT_FOR: None}, cause=cause)
+
+
+def _describe_use(view: View, machine: Machine, moment: Moment) -> str:
+    """Describe why the Machine is in use, or return "" if it is not."""
+    timeouts = pods.get_stuck_timeouts(view)
+    nominated = nomination.find_machine_nominee(view, machine, moment)
+    for node in view.nodes_by_provider_id(machine.provider_id):
+        if names.DO_NOT_DISRUPT in node.metadata.annotations:
+            return f'node {node.name} carries the annotation "{names.DO_NOT_DISRUPT}"'
+        if view.unreadable_pods_on(node.name):
+            return f"a pod on node {node.name} cannot be read"
+        for pod in pods.filter_counted(view.pods_on(node.name), moment, timeouts):
+            return f"pod {pod.namespace}/{pod.name} is on node {node.name}"
+        nominated = nominated or nomination.find_nominated_pod(view, node, moment)
+    return "" if nominated is None else f"pod {nominated.namespace}/{nominated.name} is to go there"

@@ -1,0 +1,292 @@
+"""Creates a command's replacement Machines and tracks their progress.
+
+Each is created once, under the name in the Disruption's spec, and its UID is recorded when it first
+appears. If it disappears after that, it has failed and is not recreated. It has also failed if the
+API server rejects it or its provisioner cannot launch.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias, assert_never
+
+import msgspec
+
+from unmoor.engine import node_classes
+from unmoor.lifecycle.disruption import record
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish
+from unmoor.lifecycle.provisioning import create_backoff, exclusions, machine_template
+from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
+from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
+from unmoor.lifecycle.step import Step
+from unmoor.model import names
+from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
+from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_DRIFTED, Machine
+from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import RequirementError
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.methods.registry import get_method_spec
+from unmoor.policy.provisioning import reservations
+
+MAX_CREATES_PER_STEP = 1_000
+MAX_EVENTS_PER_STEP = 20
+
+
+class ReplacementsFailed(msgspec.Struct, frozen=True):
+    """Some replacements failed. ``errors`` is by name; ``reason`` is recorded in the status."""
+
+    errors: dict[str, str]
+    reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED
+
+
+class CreatingReplacements(msgspec.Struct, frozen=True):
+    """Some replacements have not been created yet."""
+
+    pending: tuple[ReplacementSpec, ...]
+
+
+class RecordingReplacements(msgspec.Struct, frozen=True):
+    """These Machines exist, but their UIDs are not in the status yet."""
+
+    machines: tuple[Machine, ...]
+
+
+class AwaitingReplacements(msgspec.Struct, frozen=True):
+    """All replacements exist; these are not ready for pods yet."""
+
+    machines: tuple[Machine, ...]
+
+
+class ReplacementsReady(msgspec.Struct, frozen=True):
+    """All replacements are ready for pods."""
+
+
+ReplacementState: TypeAlias = (
+    ReplacementsFailed
+    | CreatingReplacements
+    | RecordingReplacements
+    | AwaitingReplacements
+    | ReplacementsReady
+)
+
+
+def determine_state(view: View, command: Disruption, moment: Moment) -> ReplacementState:
+    """Derive the state of the command's replacements from the view."""
+    specs = command.spec.replacements
+    pairs = [(replacement, view.machine(replacement.name)) for replacement in specs]
+    errors = {
+        replacement.name: _failure_cause(view, command, replacement, machine, moment)
+        for replacement, machine in pairs
+    }
+    if failed := {name: error for name, error in errors.items() if error}:
+        return ReplacementsFailed(failed)
+    if pending := tuple(replacement for replacement, machine in pairs if machine is None):
+        over_limits = reservations.find_over_limits(
+            view, [node.name for node in command.nodes], pending
+        )
+        return (
+            ReplacementsFailed(over_limits, ExclusionReason.LIMIT_EXCEEDED)
+            if over_limits
+            else CreatingReplacements(pending)
+        )
+    machines = [machine for _, machine in pairs if machine is not None]
+    if unrecorded := tuple(
+        machine for machine in machines if machine.name not in command.status.launched
+    ):
+        return RecordingReplacements(unrecorded)
+    not_ready = tuple(machine for machine in machines if describe_not_ready(view, machine))
+    return AwaitingReplacements(not_ready) if not_ready else ReplacementsReady()
+
+
+def _failure_cause(
+    view: View,
+    command: Disruption,
+    replacement: ReplacementSpec,
+    machine: Machine | None,
+    moment: Moment,
+) -> str:
+    """Return why the replacement has failed, or "" if it has not."""
+    uid = command.status.launched.get(replacement.name, "")
+    if machine is None and not uid:
+        return _create_blocker(view, command, replacement, moment)
+    if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
+        hint = f"kubectl get events -A --field-selector involvedObject.name={replacement.name}"
+        return f"it is gone again; {hint} says why"
+    if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
+        return "its node is being deleted"
+    if machine.replacement_for != command.name:
+        return "it is not the one that was made for this"
+    drifted = machine.condition(MACHINE_DRIFTED)
+    if drifted is not None and drifted.status == "True":
+        # Otherwise it would be replaced next, in an endless loop.
+        return f"it has drifted itself before it was up: {drifted.reason}: {drifted.message}"
+    return ""
+
+
+def describe_lost(view: View, command: Disruption) -> str:
+    """Describe a once-ready replacement that is being deleted; "" if there is none (R18)."""
+    for replacement in command.spec.replacements:
+        machine = view.machine(replacement.name)
+        if machine is None or machine.is_deleting:
+            return f"its replacement {replacement.name} is gone again"
+        if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
+            return f"the node of its replacement {replacement.name} is being deleted"
+    return ""
+
+
+def _create_blocker(
+    view: View, command: Disruption, replacement: ReplacementSpec, moment: Moment
+) -> str:
+    """Return why the Machine cannot be created, or "" if nothing is known to prevent it."""
+    provisioner = view.provisioner(replacement.provisioner)
+    if provisioner is None or provisioner.is_deleting:
+        return f"provisioner {replacement.provisioner} is gone"
+    if errors := validate(provisioner):
+        return f"its provisioner is not valid: {errors[0]}"
+    if not replacement.instance_types:
+        return "what is written of it names no type of instance"
+    try:
+        record.to_new_machine(command, replacement)
+    except (RequirementError, QuantityError) as error:
+        return f"what is written of it means nothing: {error}"
+    if message := _create_error(view, command, provisioner):
+        return message
+    hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
+    if hold is not None and not hold.allows_probe:
+        return f"provisioner {replacement.provisioner} makes no machine now: {hold.message}"
+    return ""
+
+
+def _create_error(view: View, command: Disruption, provisioner: Provisioner) -> str:
+    """Return the provisioner's last create error since this phase began, or ""."""
+    observation = view.observation(QueryKind.CREATION, provisioner.uid)
+    since = command.status.phase_since
+    if (
+        observation is None
+        or observation.problem is None
+        or since is None
+        or observation.at.wall < since
+    ):
+        return ""
+    return create_backoff.describe_rejection(
+        CreateBackoff(observation.problem, observation.at.mono, 1, observation.at.mono), "it"
+    )
+
+
+def describe_not_ready(view: View, machine: Machine) -> str:
+    """Describe what keeps a Machine from running pods; "" if it is ready."""
+    for condition_type in LIFECYCLE_CONDITIONS:
+        condition = machine.condition(condition_type)
+        if condition is None or not condition.is_true:
+            detail = (condition.message or condition.reason) if condition is not None else ""
+            return f"{condition_type} is not True{f' ({detail})' if detail else ''}"
+    for node in view.nodes_by_provider_id(machine.provider_id):
+        if not node.is_ready:
+            return f"its node {node.name} is not ready"
+        if node.is_cordoned:
+            return f"its node {node.name} is cordoned"
+    return ""
+
+
+def create(view: View, command: Disruption, pending: tuple[ReplacementSpec, ...]) -> Step[Any]:
+    """Create the missing replacements. Their fixed names make this idempotent."""
+    effects: list[AnyEffect] = []
+    purpose = MachinePurpose(
+        reason=command.action, command=command.name, replaced_types=replaced_types(view, command)
+    )
+    for replacement in pending[:MAX_CREATES_PER_STEP]:
+        provisioner, planned = (
+            view.provisioner(replacement.provisioner),
+            record.to_new_machine(command, replacement),
+        )
+        assert provisioner is not None, replacement.provisioner
+        effects.append(
+            machine_template.create(
+                view,
+                provisioner,
+                planned,
+                replacement.name,
+                node_classes.resolve_for_pool(view, replacement.provisioner),
+                purpose,
+            )
+        )
+    return Step(effects=tuple(effects))
+
+
+def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
+    """Return the types replaced for their price. A drifted node may get the same type again."""
+    method_spec = get_method_spec(command)
+    if method_spec is None or not method_spec.is_cost_driven:
+        return ()
+    nodes = (view.node(node.name) for node in command.nodes)
+    types = {
+        node.metadata.labels.get(names.INSTANCE_TYPE, "") for node in nodes if node is not None
+    }
+    return tuple(sorted(types - {""}))
+
+
+def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
+    """Return an event for each Machine that names the nodes it replaces."""
+    nodes = command.spec.summary
+    message = f"launching for {command.action} of {nodes}: {command.spec.reason} ({command.name})"
+    return tuple(
+        Publish(regarding=object_ref(machine), reason="DeprovisioningLaunching", message=message)
+        for machine in machines[:MAX_EVENTS_PER_STEP]
+    )
+
+
+def waiting_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
+    """Return an event for each Machine that the command waits for."""
+    message = f"it is waited for until it is ready for pods ({command.name})"
+    return tuple(
+        Publish(
+            regarding=object_ref(machine), reason="DeprovisioningWaitingReadiness", message=message
+        )
+        for machine in machines[:MAX_EVENTS_PER_STEP]
+    )
+
+
+def wait_time_metric(command: Disruption, moment: Moment) -> MetricSample:
+    """Return the time spent waiting for replacements, whatever the outcome."""
+    waited_s = moment.since_s(command.status.phase_since)
+    return MetricSample("deprovisioning_replacement_machine_initialized_seconds", value=waited_s)
+
+
+def failure_metric(command: Disruption, failures: int) -> MetricSample:
+    """Count replacements that failed to launch."""
+    return MetricSample(
+        "deprovisioning_replacement_machine_launch_failure_counter",
+        {"deprovisioner": command.action},
+        float(failures),
+    )
+
+
+def poll_interval_s(view: View, command: Disruption, moment: Moment) -> float:
+    """Return a growing poll interval; changes requeue the command anyway."""
+    timing = view.settings.cadence
+    waited_s = moment.since_s(command.status.phase_since)
+    return min(max(timing.replacement_poll_s, waited_s), timing.replacement_poll_most_s)
+
+
+def fail_on_timeout(
+    view: View,
+    state: CreatingReplacements | RecordingReplacements | AwaitingReplacements,
+    limit_s: float,
+) -> ReplacementsFailed:
+    """Fail the replacements that are not ready after ``limit_s``."""
+    match state:
+        case CreatingReplacements(pending):
+            errors = {replacement.name: "it could not be made" for replacement in pending}
+        case RecordingReplacements(machines) | AwaitingReplacements(machines):
+            errors = {
+                machine.name: describe_not_ready(view, machine) or "it was not written down"
+                for machine in machines
+            }
+        case never:
+            assert_never(never)
+    return ReplacementsFailed(
+        {name: f"it was not ready after {limit_s:g} s: {error}" for name, error in errors.items()}
+    )

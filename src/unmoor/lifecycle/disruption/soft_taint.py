@@ -1,0 +1,179 @@
+"""Sets a PreferNoSchedule taint on the nodes that are likely to be disrupted next.
+
+This keeps evicted pods off those nodes. The taint is set while a command runs and lingers for a
+while after it, since the next command may pick the same nodes. Its value identifies it as ours
+after a restart. If a user removes it, it is not set again until a cooldown ends.
+
+When a command succeeds, a metric counts where its pods were scheduled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import inf
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
+from unmoor.lifecycle.step import Step
+from unmoor.model.core import taint
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import Moment, earliest
+from unmoor.model.state.snapshot import View
+from unmoor.policy.orchestration import placement_accuracy, soft_taint
+from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
+
+MAX_WRITES_PER_STEP = 50
+PRE_EVICTION_PHASES = frozenset({DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING})
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """In-memory state.
+
+    ``desired``: node UIDs by name, selected for ``command``, which ended at ``finished_at``.
+    ``tainted``: nodes that had the taint in the last pass. ``untainting``: those it is being
+    removed from. ``cooldowns``: until when a node stays untainted. ``expected``: the planned
+    placements of the running command.
+    """
+
+    command: str = ""
+    desired: Mapping[str, str] = {}
+    finished_at: float | None = None
+    tainted: tuple[str, ...] = ()
+    untainting: tuple[str, ...] = ()
+    cooldowns: Mapping[str, float] = {}
+    expected: ExpectedPlacements | None = None
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Keep the taint on the likely next candidates and on no other node. ``key`` is constant."""
+    del key
+    if view.identity.is_observing:
+        return Step(memory=memory)
+    state = memory or Memory()
+    running = next((command for command in view.sorted(DISRUPTIONS) if command.is_running), None)
+    tainted = soft_taint.list_tainted_nodes(view)
+    state = _update_cooldowns(view, state, tainted, moment)
+    state, metrics = _track_placements(view, state, running)
+    state = _select_nodes(view, state, running, moment)
+    desired = _desired_nodes(view, state, moment)
+    tainted_uids = {node.uid for node in tainted}
+    stale = [n for n in tainted if n.uid not in desired and not n.is_deleting]
+    missing = [
+        node for uid, node in desired.items() if uid not in tainted_uids and _can_taint(node)
+    ]
+    effects = [*map(_remove_taint, stale), *map(_add_taint, missing)][:MAX_WRITES_PER_STEP]
+    untainting = {patch.ref.uid for patch in effects[: len(stale)]}
+    state = msgspec.structs.replace(
+        state,
+        # A dropped node stays out until the next command, so that the taint does not flap.
+        desired={node.name: uid for uid, node in desired.items()} if state.command else {},
+        tainted=tuple(sorted(tainted_uids)),
+        untainting=tuple(sorted(untainting | tainted_uids.intersection(state.untainting))),
+    )
+    # Poll, because a change such as a pause does not touch the node.
+    poll_at = moment.after(view.settings.cadence.deprovisioning_poll_s)
+    wake_at = min(poll_at, _linger_until(view, state)) if tainted else None
+    if len(stale) + len(missing) > MAX_WRITES_PER_STEP:
+        wake_at = earliest(wake_at, moment.after(view.settings.cadence.deprovisioning_again_s))
+    gauge = MetricSample("nodes_going_soon", value=float(len(tainted_uids)))
+    return Step(effects=tuple(effects), memory=state, wake_at=wake_at, metrics=(*metrics, gauge))
+
+
+def _linger_until(view: View, state: Memory) -> float:
+    """Return when the taints are removed unless another command starts."""
+    finished_at = inf if state.finished_at is None else state.finished_at
+    return finished_at + view.settings.cadence.steering_linger_s
+
+
+def _update_cooldowns(
+    view: View, state: Memory, tainted: tuple[Node, ...], moment: Moment
+) -> Memory:
+    """Start a cooldown for nodes whose taint a user removed."""
+    tainted_uids = {node.uid for node in tainted}
+    accounted_for = {*tainted_uids, *state.untainting}
+    until = moment.after(view.settings.cadence.uncordon_respect_s)
+    cooldowns = {uid: end for uid, end in state.cooldowns.items() if moment.mono < end}
+    cooldowns |= {uid: until for uid in state.tainted if uid not in accounted_for}
+    return msgspec.structs.replace(state, cooldowns=cooldowns)
+
+
+def _select_nodes(view: View, state: Memory, running: Disruption | None, moment: Moment) -> Memory:
+    """Select the likely next candidates, once per command."""
+    if running is None:
+        finished_at = moment.mono if state.finished_at is None else state.finished_at
+        return msgspec.structs.replace(state, command="", finished_at=finished_at)
+    if running.name == state.command:
+        return state
+    nodes = soft_taint.select_nodes_to_taint(view, running, moment) if _is_enabled(view) else ()
+    return msgspec.structs.replace(
+        state,
+        command=running.name,
+        desired={node.name: node.uid for node in nodes},
+        finished_at=None,
+    )
+
+
+def _is_enabled(view: View) -> bool:
+    return view.settings.steering
+
+
+def _desired_nodes(view: View, state: Memory, moment: Moment) -> dict[str, Node]:
+    """Return the nodes that should have the taint now, by UID."""
+    if not _is_enabled(view):
+        return {}
+    if moment.mono >= _linger_until(view, state):
+        return {}
+    if state.command:
+        pairs = ((view.node(name), uid) for name, uid in state.desired.items())
+        nodes = [node for node, uid in pairs if node is not None and node.uid == uid]
+    else:
+        nodes = list(soft_taint.list_tainted_nodes(view))
+    return {
+        node.uid: node
+        for node in nodes
+        if node.uid not in state.cooldowns and soft_taint.should_keep_taint(view, node, moment)
+    }
+
+
+def _can_taint(node: Node) -> bool:
+    """A user's taint with the same key and another value is left alone."""
+    return not taint.has(node.spec.taints, taint.SOFT_TAINT)
+
+
+def _track_placements(
+    view: View, state: Memory, running: Disruption | None
+) -> tuple[Memory, tuple[MetricSample, ...]]:
+    """When a command ends, compare where its pods were scheduled with the plan."""
+    expected = state.expected
+    metrics: tuple[MetricSample, ...] = ()
+    if expected is not None and (running is None or running.name != expected.command):
+        finished = view.disruption(expected.command)
+        if finished is not None and finished.phase is DisruptionPhase.SUCCEEDED:
+            metrics = tuple(
+                MetricSample("moved_pods_landed_total", {"where": str(destination)}, float(count))
+                for destination, count in placement_accuracy.count_placements(
+                    view, expected
+                ).items()
+            )
+        expected = None
+    if expected is None and running is not None and running.phase in PRE_EVICTION_PHASES:
+        expected = placement_accuracy.record_expected(view, running)
+    return msgspec.structs.replace(state, expected=expected), metrics
+
+
+def _add_taint(node: Node) -> Patch:
+    return _patch_taints(node, (*node.spec.taints, taint.SOFT_TAINT), "it is to go soon")
+
+
+def _remove_taint(node: Node) -> Patch:
+    kept = tuple(existing for existing in node.spec.taints if not taint.is_soft_taint(existing))
+    return _patch_taints(node, kept, "it is not to go soon any more")
+
+
+def _patch_taints(node: Node, taints: tuple[taint.Taint, ...], cause: str) -> Patch:
+    body: dict[str, Any] = {"spec": {"taints": msgspec.to_builtins(taints) or None}}
+    return patch_if_unchanged(node, body, cause=cause)

@@ -1,0 +1,47 @@
+"""Drops repeated events before they reach the event recorder.
+
+A waiting drain reconciles every second. The state is only an optimization: the recorder
+deduplicates too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from unmoor.lifecycle.effects import AnyEffect, Publish
+from unmoor.model.config.timing import Timing
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.consolidation.method import UNCONSOLIDATABLE
+
+MAX_TRACKED_EVENTS = 200
+"""Per reconcile key. Beyond this, the oldest events are published again."""
+
+
+def deduplicate(
+    view: View, effects: Iterable[AnyEffect], published: Mapping[Publish, float], moment: Moment
+) -> tuple[tuple[AnyEffect, ...], dict[Publish, float]]:
+    """Drop events that were published within ``cadence.eventDedupe``.
+
+    ``published`` maps each event to its last monotonic time. Returns the remaining effects and the
+    updated map.
+    """
+    interval_s = view.settings.cadence.event_dedupe_s
+    recent = {event: at for event, at in published.items() if moment.mono < at + interval_s}
+    kept: list[AnyEffect] = []
+    for effect in effects:
+        if isinstance(effect, Publish):
+            if effect in recent:
+                continue
+            recent[effect] = moment.mono
+        kept.append(effect)
+    if len(recent) > MAX_TRACKED_EVENTS:
+        recent = dict(sorted(recent.items(), key=lambda item: -item[1])[:MAX_TRACKED_EVENTS])
+    return tuple(kept), recent
+
+
+def dedupe_interval_s(event: Publish, timing: Timing) -> float:
+    """Return the time after which an identical event is published again."""
+    if event.reason == UNCONSOLIDATABLE:  # Rarely changes for most nodes (R10).
+        return timing.unconsolidatable_dedupe_s
+    return timing.event_dedupe_s

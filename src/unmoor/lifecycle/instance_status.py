@@ -1,0 +1,170 @@
+"""Decides from cloud responses whether an instance is gone or terminating.
+
+Both ``get`` and ``terminate`` may return not-found. The latest response counts, since credentials
+may have been fixed in between. Errors are ignored.
+
+A cloud may be eventually consistent: for ``cadence.instanceVisibility`` after a launch, not-found
+and absence from a list prove nothing. That window is read from timestamps of the Machine or Node,
+so it survives a restart. A reported state counts at once.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+from unmoor.lifecycle.effects import Observe
+from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
+from unmoor.model.core.meta import Ref
+from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy import node_heartbeat
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+_TRANSIENT = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS, ProblemKind.NOT_FOUND})
+"""Termination errors that need no operator. Not-found is retried only soon after a launch."""
+
+
+def proves_absence(
+    view: View, observation: Observation[Any], provider_id: str, machine: Machine | None = None
+) -> bool:
+    """Check that the result is not-found and the instance is too old to be merely invisible.
+
+    Pass ``machine`` if its status may not name the instance yet.
+    """
+    if not observation.is_not_found:
+        return False
+    machines = view.machines_claiming(provider_id) if machine is None else (machine,)
+    if machines:
+        return not any(predates_visibility(view, observation, owner) for owner in machines)
+    created = (node.metadata.creation_timestamp for node in view.nodes_by_provider_id(provider_id))
+    return not any(_is_in_window(view, observation, timestamp) for timestamp in created)
+
+
+def predates_visibility(view: View, observation: Observation[Any], machine: Machine) -> bool:
+    """Check whether the query was sent while the Machine's instance could be invisible."""
+    launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
+    window_s = view.settings.cadence.instance_visibility_s
+    # The monotonic clock, where this process made the call, is immune to wall clock jumps.
+    if launch is not None and observation.requested_at < launch.at.after(window_s):
+        return True
+    return _is_in_window(view, observation, _latest_launch_time(machine))
+
+
+def _latest_launch_time(machine: Machine) -> datetime | None:
+    """Return a time by which the Machine's instance had been launched, if it has one."""
+    if machine.linked_to:
+        return machine.metadata.creation_timestamp
+    if machine.provider_id:
+        return machine.since(MACHINE_LAUNCHED) or machine.metadata.creation_timestamp
+    return machine.metadata.deletion_timestamp  # a deleted Machine is never launched
+
+
+def _is_in_window(view: View, observation: Observation[Any], launched_at: datetime | None) -> bool:
+    if launched_at is None:
+        return False
+    latency_s = observation.at.mono - observation.requested_at
+    return (
+        observation.at.since_s(launched_at) - latency_s
+        < view.settings.cadence.instance_visibility_s
+    )
+
+
+def is_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
+    """Check that the instance is terminated or does not exist. IDs are never reused."""
+    latest = _latest_observation(view, provider_id, machine)
+    if latest is None or latest.is_not_found:
+        return latest is not None
+    instance = latest.result
+    return isinstance(instance, CloudInstance) and instance.state is InstanceState.TERMINATED
+
+
+def is_missing_but_alive(view: View, provider_id: str, moment: Moment) -> bool:
+    """Check whether the cloud reports not-found while the instance's node still heartbeats.
+
+    An instance that the cloud reports as terminated does not count.
+    """
+    latest = _latest_observation(view, provider_id)
+    is_not_found = latest is not None and latest.is_not_found
+    return is_not_found and bool(node_heartbeat.find_liveness_evidence(view, provider_id, moment))
+
+
+def is_termination_accepted(view: View, provider_id: str) -> bool:
+    """Check whether the cloud has accepted a terminate call."""
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    return bool(provider_id) and observation is not None and observation.result is True
+
+
+def is_terminating_or_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
+    """Check that no further terminate call is needed."""
+    return is_gone(view, provider_id, machine) or is_termination_accepted(view, provider_id)
+
+
+def termination_retry_at(view: View, provider_id: str) -> float | None:
+    """Return when to retry a terminate call that failed or timed out; None if none did."""
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    if observation is None or observation.problem is None:
+        return None
+    return observation.retry_at(view.settings.cadence.terminate_again_s)
+
+
+def check_state(view: View, provider_id: str) -> tuple[Observe, ...]:
+    """Read the instance once after ``terminate`` did not find it: it may be terminated already."""
+    termination, state = (
+        view.observation(QueryKind.TERMINATION, provider_id),
+        view.instance(provider_id),
+    )
+    if termination is None or not termination.is_not_found:
+        return ()
+    if state is not None and state.at.mono >= termination.at.mono:
+        return ()
+    return (
+        Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="terminate did not find it"),
+    )
+
+
+def termination_error_verdict(
+    view: View, subject: Ref, method: Method, provider_id: str
+) -> Verdict:
+    """Report a terminate call that failed or timed out.
+
+    A permanent error is a warning, since the instance keeps costing money.
+    """
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    assert observation is not None
+    assert observation.problem is not None
+    is_permanent = observation.problem.kind not in _TRANSIENT
+    hint = ", since a new instance may not be visible yet" if observation.is_not_found else ""
+    return Verdict(
+        subject=subject,
+        method=method,
+        reason=Reason.TERMINATION_REFUSED,
+        message=(
+            f"the cloud did not accept the termination of {provider_id} "
+            f"({observation.problem.kind}): {observation.problem.message}; it is asked again{hint}"
+        ),
+        evidence={"provider_id": provider_id},
+        event="TerminationRefused",
+        is_warning=is_permanent,
+    )
+
+
+def _latest_observation(
+    view: View, provider_id: str, machine: Machine | None = None
+) -> Observation[Any] | None:
+    """Return the latest conclusive observation of the instance, if any."""
+    if not provider_id:
+        return None
+    observations = (
+        view.instance(provider_id),
+        view.observation(QueryKind.TERMINATION, provider_id),
+    )
+    conclusive = [
+        observation
+        for observation in observations
+        if observation is not None
+        and (observation.problem is None or proves_absence(view, observation, provider_id, machine))
+    ]
+    return max(conclusive, key=lambda observation: observation.at.mono, default=None)

@@ -1,0 +1,1 @@
+"""Handling of interruption notices from the cloud provider."""

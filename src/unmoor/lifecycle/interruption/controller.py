@@ -1,0 +1,248 @@
+"""Handles one interruption notice: deletes the affected Machines, then acknowledges it.
+
+Deleting a Machine cordons, drains and terminates its node. Pauses, budgets, circuit breakers and
+do-not-evict do not apply, because the cloud does not wait; PDBs do (R17). A notice is acknowledged
+only once the view shows its effect, so after a crash the queue delivers it again.
+"""
+
+from __future__ import annotations
+
+from functools import reduce
+
+import msgspec
+
+from unmoor.lifecycle.effects import (
+    Acknowledge,
+    Avoid,
+    Delete,
+    MetricSample,
+    Observe,
+    Patch,
+    publish,
+)
+from unmoor.lifecycle.instance_status import proves_absence
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model import names
+from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
+from unmoor.model.cloudprovider.types import InstanceState, OfferingName
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import CONFIG_MAPS, MACHINES, object_ref
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+UNMATCHED_WAIT_S = 120.0
+"""How long a notice for an unknown instance is kept while a launch may yet turn out to be it."""
+UNMATCHED_POLL_S = 1.0
+STATE_LAG_S = 60.0
+"""How long the cloud may still describe a stopping instance as running."""
+STATE_POLL_S = 5.0
+
+_MESSAGE_TYPES = {
+    InterruptionKind.SPOT_WARNING: "SpotInterruptionKind",
+    InterruptionKind.REBALANCE: "RebalanceRecommendationKind",
+    InterruptionKind.SCHEDULED_CHANGE: "ScheduledChangeKind",
+    InterruptionKind.STOPPING: "StateChangeKind",
+    InterruptionKind.TERMINATING: "StateChangeKind",
+    InterruptionKind.IGNORED: "NoOpKind",
+}
+"""Karpenter's values of the metric label ``message_type``."""
+_EVENTS = {
+    InterruptionKind.SPOT_WARNING: ("SpotInterrupted", "received a spot interruption warning"),
+    InterruptionKind.REBALANCE: (
+        "SpotRebalanceRecommendation",
+        "is at elevated risk of a spot interruption",
+    ),
+    InterruptionKind.SCHEDULED_CHANGE: ("Unhealthy", "has a scheduled change"),
+    InterruptionKind.STOPPING: ("Stopping", "is stopping"),
+    InterruptionKind.TERMINATING: ("Terminating", "is terminating"),
+}
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """When the notice was first handled (monotonic). Redeliveries do not change it."""
+
+    first_seen_at: float
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step for the notice whose id is ``key``."""
+    delivery: Observation[Interruption] | None = view.observation(QueryKind.INTERRUPTION, key)
+    if delivery is None or delivery.result is None:
+        return Step()
+    notice = delivery.result
+    metrics = _count_received(notice) if memory is None else ()
+    memory = memory or Memory(delivery.at.mono)
+    machines = [
+        machine
+        for instance_id in dict.fromkeys(notice.instance_ids)
+        for machine in view.machines_with_instance_id(instance_id)
+        if is_managed_machine(machine, view.identity)
+    ]
+    steps = [_interrupt(view, notice, machine, memory, moment) for machine in machines]
+    if _awaits_launch(view, notice, moment.mono - memory.first_seen_at):
+        steps.append(Step(wake_at=moment.after(UNMATCHED_POLL_S)))
+    if unfinished := [step for step in steps if step is not None]:
+        return reduce(join, unfinished, Step(memory=memory, metrics=metrics))
+    done = Step[Memory](effects=(_acknowledge(notice, moment),), metrics=metrics)
+    return reduce(join, _report(view, notice, machines), done)
+
+
+def _awaits_launch(view: View, notice: Interruption, waited_s: float) -> bool:
+    """Return whether an unknown instance may belong to a Machine without a provider id."""
+    if waited_s >= UNMATCHED_WAIT_S or all(
+        map(view.machines_with_instance_id, notice.instance_ids)
+    ):
+        return False
+    return bool(view.decode_errors(MACHINES)) or any(
+        is_managed_machine(machine, view.identity) for machine in view.machines_without_instance()
+    )
+
+
+def _interrupt(
+    view: View, notice: Interruption, machine: Machine, memory: Memory, moment: Moment
+) -> Step[Memory] | None:
+    """Return the next step for one Machine, or None when nothing is left to store."""
+    if notice.kind is InterruptionKind.SPOT_WARNING and machine.reclaim_at is None:
+        return _record_spot_warning(view, notice, machine, moment)
+    if notice.kind is InterruptionKind.REBALANCE or machine.is_deleting:
+        return None  # Includes our own terminations, which come back as state changes.
+    if notice.kind is InterruptionKind.STOPPING:
+        return _delete_if_stopped(view, notice, machine, memory, moment)
+    return _delete(view, notice, machine, moment)
+
+
+def _record_spot_warning(
+    view: View, notice: Interruption, machine: Machine, moment: Moment
+) -> Step[Memory]:
+    """Write the deadline before the deletion, so that provisioning and the drain both see it."""
+    reclaim_at = rfc3339(moment.plus(max(SPOT_NOTICE_S - moment.since_s(notice.sent_at), 0)))
+    annotate = Patch(
+        ref=object_ref(machine),
+        body={"metadata": {"annotations": {names.RECLAIM_AT: reclaim_at}}},
+        cause="spot interruption warning",
+    )
+    step = join(Step(effects=(annotate,), wake_at=moment.mono), _announce(view, notice, machine))
+    if not (machine.instance_type and machine.zone):
+        return step
+    offering = str(OfferingName(machine.instance_type, machine.zone, names.SPOT))
+    avoid = Avoid(
+        kind=QueryKind.UNAVAILABLE_OFFERING,
+        subject=offering,
+        count=offerings.count_capacity_errors(view, offering, moment),
+        cause="spot interruption warning",
+    )
+    # The offering comes first: the patch wakes provisioning.
+    return join(Step(effects=(avoid,)), step)
+
+
+def _delete_if_stopped(
+    view: View, notice: Interruption, machine: Machine, memory: Memory, moment: Moment
+) -> Step[Memory] | None:
+    """Confirm with the cloud first: a late message may refer to a restarted instance."""
+    provider_id = machine.provider_ids[0]
+    observation = view.instance(provider_id)
+    query_step = Step[Memory](
+        effects=(Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="has it stopped?"),)
+    )
+    if observation is None or observation.requested_at < memory.first_seen_at:
+        return query_step
+    state = observation.result.state if observation.result is not None else None
+    is_up = state in {InstanceState.PENDING, InstanceState.RUNNING}
+    if proves_absence(view, observation, provider_id) or (state is not None and not is_up):
+        return _delete(view, notice, machine, moment)
+    age_s = max(
+        observation.requested_at - memory.first_seen_at, observation.at.since_s(notice.sent_at)
+    )
+    if is_up and age_s >= STATE_LAG_S:
+        return None
+    retry_at = observation.retry_at(STATE_POLL_S)
+    return query_step if moment.mono >= retry_at else Step(wake_at=retry_at)
+
+
+def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) -> Step[Memory]:
+    labels = {"reason": "interruption", "provisioner": machine.provisioner_name}
+    delete = Delete(
+        ref=object_ref(machine),
+        cause=f"its instance {_EVENTS[notice.kind][1]}",
+        metrics=(MetricSample("machines_terminated", labels), _count_action("CordonAndDrain")),
+    )
+    terminating = msgspec.structs.replace(
+        _verdict(view, notice, machine),
+        event="TerminatingOnInterruption",
+        message=f"draining and terminating machine {machine.name} because of an interruption",
+    )
+    step = Step[Memory](effects=(delete, *publish(terminating)), wake_at=moment.mono)
+    if notice.kind is InterruptionKind.SPOT_WARNING:
+        return step  # Announced when its deadline was written.
+    return join(_announce(view, notice, machine), step)
+
+
+def _report(view: View, notice: Interruption, machines: list[Machine]) -> list[Step[Memory]]:
+    """Publish the notices that change nothing."""
+    if notice.kind is InterruptionKind.MALFORMED:
+        return [report_step(_malformed(view, notice))]
+    if notice.kind is not InterruptionKind.REBALANCE:
+        return []
+    counted = Step[Memory](metrics=(_count_action("NoAction"),))
+    return [join(_announce(view, notice, machine), counted) for machine in machines]
+
+
+def _announce(view: View, notice: Interruption, machine: Machine) -> Step[Memory]:
+    return report_step(_verdict(view, notice, machine))
+
+
+def _verdict(view: View, notice: Interruption, machine: Machine) -> Verdict:
+    event, description = _EVENTS[notice.kind]
+    detail = f" ({notice.detail})" if notice.detail else ""
+    return Verdict(
+        subject=object_ref(machine),
+        method=Method.INTERRUPTION,
+        reason=Reason.INTERRUPTED,
+        message=(
+            f"instance {machine.provider_ids[0]} of machine {machine.name} {description}{detail}"
+        ),
+        evidence={"kind": str(notice.kind)},
+        event=event,
+        is_warning=notice.kind is not InterruptionKind.REBALANCE,
+        is_refusal=False,
+        also_on=tuple(object_ref(node) for node in view.nodes_by_provider_id(machine.provider_id)),
+    )
+
+
+def _malformed(view: View, notice: Interruption) -> Verdict:
+    """The message is constant, so that a flood of them makes one log line."""
+    return Verdict(
+        subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
+        method=Method.INTERRUPTION,
+        reason=Reason.MALFORMED_MESSAGE,
+        message=(
+            f"interruption queue {notice.queue} holds malformed messages, which are deleted; "
+            "send it only the cloud's own events, unchanged (the debug log has each message's id)"
+        ),
+        evidence={"id": notice.id, "problem": notice.detail},
+        event="MalformedInterruptionMessage",
+        is_warning=True,
+    )
+
+
+def _acknowledge(notice: Interruption, moment: Moment) -> Acknowledge:
+    metrics = [MetricSample("interruption_deleted_messages")] if notice.receipt else []
+    if notice.receipt and notice.instance_ids and notice.sent_at is not None:
+        latency_s = moment.since_s(notice.sent_at)
+        metrics.append(MetricSample("interruption_message_latency_time_seconds", value=latency_s))
+    return Acknowledge(notice=notice, metrics=tuple(metrics))
+
+
+def _count_received(notice: Interruption) -> tuple[MetricSample, ...]:
+    if not notice.receipt or notice.kind not in _MESSAGE_TYPES:
+        return ()
+    labels = {"message_type": _MESSAGE_TYPES[notice.kind]}
+    return (MetricSample("interruption_received_messages", labels),)
+
+
+def _count_action(action: str) -> MetricSample:
+    return MetricSample("interruption_actions_performed", {"action_type": action})

@@ -1,0 +1,193 @@
+"""Reads that bypass the informer caches: cloud discovery and live API reads.
+
+A watch may stall, so the view can miss pods and nodes. Before an irreversible step, a controller
+reads from the API server; the result is merged into the view, and the next reconcile decides on it.
+Instance types and selector results are refreshed periodically.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable
+from itertools import islice
+from math import inf
+from typing import Any
+
+import msgspec
+
+from unmoor.engine import node_classes
+from unmoor.lifecycle.effects import Observe
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.core.meta import Object, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.discovery import template_selectors
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_template import validate
+from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import API_SERVER_QUERIES, Problem, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+def cloud_queries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
+    """Return the queries for instance types and discoveries that are due."""
+    cached, scheme = offerings.get_observed_types(view), view.identity.scheme
+    is_due = cached is None or moment.mono >= offerings.get_refresh_time(view, cached)
+    types = (Observe(kind=QueryKind.INSTANCE_TYPES, subject=scheme),) if is_due and scheme else ()
+    return (*types, *discoveries_due(view, moment))
+
+
+def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
+    """Return the discoveries that pools need and the node template controller has not made.
+
+    That controller does not see a Provisioner's inline ``provider``, and may lag behind a new pool.
+    """
+    timing, due = view.settings.cadence, []
+    for subject, is_inline in _selector_keys(view).items():
+        if (observation := view.observation(QueryKind.SELECTION, subject)) is not None:
+            is_failed = observation.problem is not None
+            pause_s = timing.pending_pod_retry_s if is_failed else timing.node_template_refresh_s
+            if moment.mono < observation.retry_at(pause_s if is_inline else 2 * pause_s):
+                continue
+        due.append(Observe(kind=QueryKind.SELECTION, subject=subject))
+    return tuple(due)
+
+
+def is_discovery_pending(view: View) -> bool:
+    """Check whether any pool's selectors still lack a first result or error."""
+    return any(
+        view.observation(QueryKind.SELECTION, subject) is None for subject in _selector_keys(view)
+    )
+
+
+def _selector_keys(view: View) -> dict[str, bool]:
+    """The selectors of all valid node templates in use, and whether a pool has them inline."""
+    keys: dict[str, bool] = {}
+    for provisioner in view.sorted(PROVISIONERS) if view.identity.scheme else ():
+        template = node_classes.find_template(view, provisioner)
+        if template is not None and not validate(template):
+            subject = template_selectors(template).subject
+            keys[subject] = keys.get(subject) or provisioner.spec.provider is not None
+    return keys
+
+
+MAX_NODE_READS_PER_STEP = 1_000
+
+
+LIST_NODES = Observe(kind=QueryKind.NODES, subject="all", cause="is one of them on it?")
+
+
+class LiveRead(msgspec.Struct, frozen=True):
+    """A query, the object and method that need it, and how long its result is valid."""
+
+    query: Observe
+    subject: Object
+    method: Method
+    max_age_s: float
+
+
+def list_pods(view: View, node: Node, method: Method) -> LiveRead:
+    """Return the read of the pods on a node."""
+    query = Observe(kind=QueryKind.PODS, subject=node.name, cause="who is on it now?")
+    return LiveRead(query, node, method, view.settings.cadence.pods_memory_s)
+
+
+def get_node(view: View, machine: Machine) -> LiveRead:
+    """Return the read of the node that the Machine's status names."""
+    ref = NODES.ref(machine.node_name)
+    query = Observe(kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is its node gone?")
+    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.absence_memory_s)
+
+
+def list_nodes(view: View, subject: Object) -> LiveRead:
+    """Return the read of all nodes. One that the watch missed may be on any instance."""
+    return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
+
+
+def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
+    """Return the read of the pods still bound to the Machine's missing node."""
+    query = Observe(
+        kind=QueryKind.PODS, subject=machine.node_name, cause="who is still on its node?"
+    )
+    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
+
+
+def confirm_command_gone(
+    view: View, subject: Object, command: str, moment: Moment
+) -> Step[Any] | None:
+    """Return None if a recent live read found no such Disruption; otherwise a step.
+
+    An old result is ignored, since a new command may reuse the name. The step is empty if the
+    Disruption exists.
+    """
+    ref = DISRUPTIONS.ref(command)
+    observation = view.observation(QueryKind.OBJECT, str(ref))
+    max_age_s = view.settings.cadence.absence_memory_s
+    query = Observe(
+        kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is its disruption gone?"
+    )
+    if observation is None or moment.mono > observation.at.after(max_age_s):
+        return Step(effects=(query,))
+    if observation.problem is None or observation.is_not_found:
+        return None if observation.is_not_found else Step()
+    verdict = read_error_verdict(object_ref(subject), Method.LIFECYCLE, query, observation.problem)
+    return Step(verdicts=(verdict,))
+
+
+def ensure_pods_listed(
+    view: View, nodes: Iterable[Node], method: Method, since: float, moment: Moment
+) -> Step[Any] | None:
+    """Apply :func:`ensure_fresh` to the pods of these nodes, in batches.
+
+    Results do not expire here: the nodes are cordoned, and each is read again before termination.
+    """
+    if moment.mono < since:
+        return Step(wake_at=since)
+    reads = (
+        msgspec.structs.replace(list_pods(view, node, method), max_age_s=inf) for node in nodes
+    )
+    steps = (ensure_fresh(view, read, since, moment) for read in reads)
+    pending = tuple(islice((step for step in steps if step is not None), MAX_NODE_READS_PER_STEP))
+    return functools.reduce(join, pending) if pending else None
+
+
+def ensure_fresh(view: View, read: LiveRead, since: float, moment: Moment) -> Step[Any] | None:
+    """Return None if the read has a fresh result; otherwise a step that sends it or waits.
+
+    Results from before ``since`` (monotonic) are ignored.
+    """
+    if moment.mono < since:
+        return Step(wake_at=since)
+    observation = view.observation(read.query.kind, read.query.subject)
+    if observation is None:
+        return Step(effects=(read.query,))
+    if observation.problem is None or observation.is_not_found:
+        is_early = isinstance(observation.result, float) and observation.result < since
+        is_stale = moment.mono > observation.at.after(read.max_age_s)
+        return Step(effects=(read.query,)) if is_early or is_stale else None
+    retry_s = observation.problem.retry_after_s or view.settings.cadence.drain_poll_s
+    if moment.mono >= (due := observation.at.after(retry_s)):
+        return Step(effects=(read.query,))
+    verdict = read_error_verdict(
+        object_ref(read.subject), read.method, read.query, observation.problem
+    )
+    return report_step(verdict, wake_at=due)
+
+
+def read_error_verdict(subject: Ref, method: Method, query: Observe, problem: Problem) -> Verdict:
+    """Report a failed read that blocks the next step."""
+    source = "the API server" if query.kind in API_SERVER_QUERIES else "the cloud"
+    return Verdict(
+        subject=subject,
+        method=method,
+        reason=Reason.NOT_CONFIRMED,
+        message=(
+            f"{source} was asked about {subject} ({query.cause}) and could not say "
+            f"({problem.kind}): {problem.message}; nothing goes before it does, it is asked again"
+        ),
+        evidence={"code": problem.code},
+        event="NotConfirmed",
+        is_warning=True,
+    )

@@ -1,0 +1,1 @@
+"""Machine launch, registration, conditions, deletion and garbage collection."""

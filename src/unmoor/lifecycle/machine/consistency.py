@@ -1,0 +1,128 @@
+"""Consistency checks between a Machine and its node. They report and never repair.
+
+*Termination*: a PDB blocks the drain of a deleted Machine. *NodeShape*: the node has much less of a
+resource than was launched, or lacks it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, publish
+from unmoor.lifecycle.step import Step
+from unmoor.model import resources
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+from unmoor.policy.ownership import is_managed_machine
+from unmoor.policy.termination.drain import describe_pdb_block, get_pdbs, is_pdb_exhausted
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MIN_CAPACITY_RATIO = 0.9
+"""A node with less than this share of its Machine's capacity is reported."""
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """When the Machine was last checked (monotonic)."""
+
+    checked_at: float
+
+
+class ConsistencyIssue(msgspec.Struct, frozen=True):
+    """A failed check. ``check`` is the metric label."""
+
+    check: str
+    message: str
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Check the Machine named ``key``, at most once per ``cadence.consistencyScan``."""
+    machine = view.machine(key)
+    if machine is None or not is_managed_machine(machine, view.identity) or not machine.provider_id:
+        return Step()
+    interval_s = view.settings.cadence.consistency_scan_s
+    if memory is not None and moment.mono < memory.checked_at + interval_s:
+        return Step(memory=memory, wake_at=memory.checked_at + interval_s)
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    issues = [
+        issue
+        for check in CHECKS
+        for issue in (check(view, machine, nodes[0], moment) if len(nodes) == 1 else [])
+    ]
+    verdicts = tuple(_to_verdict(machine, issue) for issue in issues)
+    effects: list[AnyEffect] = []
+    for issue, verdict in zip(issues, verdicts, strict=True):
+        metrics = (MetricSample("consistency_errors", {"check": issue.check}),)
+        effects += [msgspec.structs.replace(event, metrics=metrics) for event in publish(verdict)]
+    return Step(tuple(effects), Memory(moment.mono), verdicts, moment.after(interval_s))
+
+
+def _to_verdict(machine: Machine, issue: ConsistencyIssue) -> Verdict:
+    return Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.INCONSISTENT,
+        message=issue.message,
+        evidence={"check": issue.check},
+        event="FailedConsistencyCheck",
+        is_warning=True,
+    )
+
+
+def check_termination(
+    view: View, machine: Machine, node: Node, moment: Moment
+) -> list[ConsistencyIssue]:
+    """Report a PDB that blocks the drain of a deleted Machine (T152)."""
+    if not machine.is_deleting:
+        return []
+    timeouts = pods.get_stuck_timeouts(view)
+    for pod in pods.filter_awaited(view.pods_on(node.name), moment, timeouts):
+        blocking = tuple(pdb for pdb in get_pdbs(view, pod) if is_pdb_exhausted(pdb, pod))
+        if blocking:
+            return [
+                ConsistencyIssue(
+                    "Termination", f"cannot drain: {describe_pdb_block(pod, blocking)}"
+                )
+            ]
+    return []
+
+
+def check_node_shape(
+    view: View, machine: Machine, node: Node, moment: Moment
+) -> list[ConsistencyIssue]:
+    """Report resources that the node lacks or has too little of (T153)."""
+    del view, moment
+    if machine.is_deleting or not machine.is_initialized:
+        return []
+    issues = []
+    for name in sorted(machine.status.capacity):
+        try:
+            expected = resources.parse_amount(name, machine.status.capacity[name])
+            actual = resources.parse_amount(name, node.status.capacity.get(name, 0))
+        except QuantityError as error:
+            issues.append(ConsistencyIssue("NodeShape", f"resource {name}: {error}"))
+            continue
+        if expected > 0 and name not in node.status.capacity:
+            issues.append(ConsistencyIssue("NodeShape", f"node {node.name} reports no {name}"))
+        elif expected > 0 and actual < MIN_CAPACITY_RATIO * expected:
+            issues.append(
+                ConsistencyIssue(
+                    "NodeShape",
+                    f"node {node.name} has {actual / expected:.1%} of the {name} that its machine "
+                    f"was launched with ({resources.humanize(name, actual)} of "
+                    f"{resources.humanize(name, expected, up=True)})",
+                )
+            )
+    return issues
+
+
+CHECKS: tuple[Callable[[View, Machine, Node, Moment], list[ConsistencyIssue]], ...] = (
+    check_termination,
+    check_node_shape,
+)

@@ -1,0 +1,327 @@
+"""Finalizes a deleted Machine: nodes first, then the instance, then the finalizer.
+
+The nodes are drained by their own finalizer. An instance is never terminated while it has a node or
+another Machine claims it. In the latter case only this Machine is removed, after its node gets new
+owners so that it is not garbage collected.
+
+If the outcome of its launch is unknown, the Machine is kept until its token shows up in the
+instance list that garbage collection refreshes, or until a list proves that there is no instance.
+"""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias, assert_never
+
+import msgspec
+
+from unmoor.lifecycle import instance_status, live_reads
+from unmoor.lifecycle.effects import (
+    Observe,
+    Patch,
+    Terminate,
+    delete_node,
+    owner_reference,
+    publish,
+    remove_finalizer,
+    set_owners,
+)
+from unmoor.lifecycle.machine.launch import may_have_launched
+from unmoor.lifecycle.step import Step, report_step
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import NODES, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import has_managed_by_annotation, is_managed_machine, is_managed_scheme
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+class InstanceShared(msgspec.Struct, frozen=True):
+    """Other Machines claim the deleted Machine's instance."""
+
+    machine: Machine
+    provider_id: str
+    others: tuple[Machine, ...]
+
+
+class AwaitingNodes(msgspec.Struct, frozen=True):
+    """The deleted Machine waits for its nodes to terminate."""
+
+    machine: Machine
+    nodes: tuple[Node, ...]
+
+
+class NodeAmbiguous(msgspec.Struct, frozen=True):
+    """An undecodable node, or one without a providerID, may belong to the deleted Machine."""
+
+    machine: Machine
+    cause: str
+
+
+class TerminatingInstance(msgspec.Struct, frozen=True):
+    """The deleted Machine has no node, so its instance can be terminated."""
+
+    machine: Machine
+    provider_id: str
+
+
+class LaunchUnknown(msgspec.Struct, frozen=True):
+    """The deleted Machine's launch may have created an instance that is not visible yet."""
+
+    machine: Machine
+
+
+class RemovingMachineFinalizer(msgspec.Struct, frozen=True):
+    """The deleted Machine has no instance left to terminate."""
+
+    machine: Machine
+
+
+Phase: TypeAlias = (
+    InstanceShared
+    | AwaitingNodes
+    | NodeAmbiguous
+    | TerminatingInstance
+    | LaunchUnknown
+    | RemovingMachineFinalizer
+)
+
+
+def determine_phase(view: View, machine: Machine) -> Phase:
+    """Derive the phase of a deleted Machine that has the termination finalizer."""
+    provider_id = find_provider_id(view, machine)
+    if others := other_claimants(view, machine, provider_id):
+        return InstanceShared(machine, provider_id, others)
+    nodes = view.nodes_by_provider_id(provider_id)  # T086: none without a providerID
+    if nodes:
+        return AwaitingNodes(machine, nodes)
+    if not provider_id and _is_launch_unknown(view, machine):
+        return LaunchUnknown(machine)
+    if not provider_id or _is_instance_finished(view, machine, provider_id):
+        return RemovingMachineFinalizer(machine)
+    if cause := _describe_ambiguous_node(view, machine):
+        return NodeAmbiguous(machine, cause)
+    return TerminatingInstance(machine, provider_id)
+
+
+def _describe_ambiguous_node(view: View, machine: Machine) -> str:
+    """Describe a node that may be this Machine's and run pods; "" if there is none.
+
+    A re-registered kubelet may not have its providerID yet. If the Machine never had a node, any
+    undecodable node may be its own.
+    """
+    undecodable, name = view.decode_errors(NODES), machine.node_name
+    for _, node_name in sorted(undecodable):
+        if name in {"", node_name}:
+            return f"node {node_name} cannot be read ({undecodable['', node_name]}): mend it"
+    node = view.node(name)
+    if node is not None and not node.provider_id:
+        return f"node {name} has no providerID yet: the cloud's controller must set it"
+    return ""
+
+
+def find_provider_id(view: View, machine: Machine) -> str:
+    """Return the instance to terminate: from the status, the link (T083), or the token."""
+    if machine.provider_id:
+        return machine.provider_id
+    if machine.linked_to:
+        # The link is unverified, and may name an instance of another cloud.
+        return machine.linked_to if is_managed_scheme(machine.linked_to, view.identity) else ""
+    token, cluster = machine.launch_token, view.identity.cluster
+    if not token:
+        return ""
+    launch = view.observation(QueryKind.LAUNCH, token)
+    if launch is not None and launch.result is not None:
+        return str(launch.result.provider_id)
+    listed = view.observation(QueryKind.INSTANCES, cluster)
+    for instance in () if listed is None else listed.result or ():
+        if instance.token == token and instance.cluster == cluster:
+            return str(instance.provider_id)
+    return ""
+
+
+def _is_launch_unknown(view: View, machine: Machine) -> bool:
+    """True until the cloud has rejected the launch, or a late enough list lacks its token."""
+    if not machine.launch_token or machine.linked_to or not view.identity.scheme:
+        return False
+    launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
+    if launch is not None and launch.problem and not may_have_launched(launch.problem):
+        return False
+    listed = view.observation(QueryKind.INSTANCES, view.identity.cluster)
+    if listed is None or listed.result is None:
+        return True
+    return instance_status.predates_visibility(view, listed, machine)
+
+
+def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
+    """Return the other Machines, managed or not, that claim the instance and are not deleted."""
+    return tuple(
+        other
+        for other in view.machines_claiming(provider_id)
+        if other.uid != machine.uid and not other.is_deleting
+    )
+
+
+def _is_instance_finished(view: View, machine: Machine, provider_id: str) -> bool:
+    if instance_status.is_terminating_or_gone(view, provider_id, machine):
+        return True
+    # A link that the cloud rejects as malformed has no instance behind it.
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    is_malformed = (
+        observation is not None
+        and observation.problem is not None
+        and observation.problem.kind is ProblemKind.INVALID
+    )
+    return is_malformed and not machine.provider_id
+
+
+def reconcile(view: View, phase: Phase, moment: Moment) -> Step[Any]:
+    """Take one step for a deleted machine."""
+    match phase:
+        case InstanceShared():
+            return _release_shared(view, phase)
+        case AwaitingNodes(machine, nodes):
+            return _delete_nodes(view, machine, nodes, moment)
+        case NodeAmbiguous(machine, cause):
+            return _report_ambiguous_node(view, machine, cause, moment)
+        case TerminatingInstance(machine, provider_id):
+            return _terminate(view, machine, provider_id, moment)
+        case LaunchUnknown(machine):
+            return _await_instance(view, machine, moment)
+        case RemovingMachineFinalizer(machine):
+            return Step(effects=(_remove_termination_finalizer(machine, "its instance is going"),))
+        case never:
+            assert_never(never)
+
+
+def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
+    """Transfer the node to the other Machines first, in a separate step."""
+    machine, others = phase.machine, phase.others
+    other_names = ", ".join(other.name for other in others)
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.CLAIMED_TWICE,
+        message=(
+            f"machine {machine.name} goes alone: instance {phase.provider_id} and its node stay, "
+            f"as machine {other_names} stands for it as well; delete that one, too, to end it"
+        ),
+        evidence={"provider_id": phase.provider_id, "others": len(others)},
+        event="ClaimedTwice",
+        is_warning=True,
+        is_refusal=False,
+        also_on=tuple(object_ref(other) for other in others),
+    )
+    new_owners = tuple(other for other in others if is_managed_machine(other, view.identity))
+    transfers = tuple(
+        _transfer_ownership(node, machine, new_owners)
+        for node in view.nodes_by_provider_id(phase.provider_id)
+        if node.metadata.is_owned_by(machine.uid)
+        and has_managed_by_annotation(node.metadata.annotations, view.identity)
+    )
+    if transfers:
+        return Step(effects=transfers, verdicts=(verdict,))
+    release = _remove_termination_finalizer(
+        machine, f"machine {other_names} stands for its instance"
+    )
+    return Step(effects=(release, *publish(verdict)), verdicts=(verdict,))
+
+
+def _transfer_ownership(node: Node, machine: Machine, new_owners: tuple[Machine, ...]) -> Patch:
+    leaving = {machine.uid, *(new_owner.uid for new_owner in new_owners)}
+    kept = tuple(ref for ref in node.metadata.owner_references if ref.uid not in leaving)
+    owners = (*kept, *(owner_reference(new_owner) for new_owner in new_owners))
+    return set_owners(node, owners, cause=f"its machine {machine.name} goes, and another stays")
+
+
+def _delete_nodes(
+    view: View, machine: Machine, nodes: tuple[Node, ...], moment: Moment
+) -> Step[Any]:
+    """Delete the Machine's nodes; their own finalizer drains them (T082)."""
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.NODES_LEFT,
+        message=(
+            f"machine {machine.name} waits for its nodes to be drained: "
+            f"{', '.join(node.name for node in nodes)}"
+        ),
+        evidence={"nodes": len(nodes)},
+        event="AwaitingNodes",
+    )
+    cause = f"its machine {machine.name} is being deleted"
+    deletions = tuple(
+        delete_node(node, view.identity.cluster, cause=cause)
+        for node in nodes
+        if not node.is_deleting
+    )
+    # Poll: node events do not enqueue a Machine whose status lacks the providerID.
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    return Step(effects=(*deletions, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
+
+
+def _report_ambiguous_node(view: View, machine: Machine, cause: str, moment: Moment) -> Step[Any]:
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.NODE_AMBIGUOUS,
+        message=(
+            f"machine {machine.name} is kept, and so is its instance, as there may be pods: "
+            f"{cause}, or delete it if it is another's"
+        ),
+        event="NodeDoubtful",
+        is_warning=True,
+    )
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    return report_step(verdict, wake_at=requeue_at)
+
+
+def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    timing, cluster = view.settings.cadence, view.identity.cluster
+    listed = view.observation(QueryKind.INSTANCES, cluster)
+    if listed is not None and listed.problem is not None:
+        cause = "did its launch create an instance?"
+        query = Observe(kind=QueryKind.INSTANCES, subject=cluster, cause=cause)
+        verdict = live_reads.read_error_verdict(
+            object_ref(machine), Method.LIFECYCLE, query, listed.problem
+        )
+    else:
+        verdict = Verdict(
+            subject=object_ref(machine),
+            method=Method.LIFECYCLE,
+            reason=Reason.NOT_CONFIRMED,
+            message=(
+                f"machine {machine.name} was deleted during its launch; keeping it until its "
+                f"instance is found, or none has appeared for {timing.instance_visibility_s:g}s "
+                "(cadence.instanceVisibility)"
+            ),
+            evidence={"token": machine.launch_token},
+            event="AwaitingInstance",
+        )
+    return report_step(verdict, wake_at=moment.after(timing.instance_look_s))
+
+
+def _terminate(view: View, machine: Machine, provider_id: str, moment: Moment) -> Step[Any]:
+    due = instance_status.termination_retry_at(view, provider_id)
+    if due is not None and moment.mono < due:
+        verdict = instance_status.termination_error_verdict(
+            view, object_ref(machine), Method.LIFECYCLE, provider_id
+        )
+        check = instance_status.check_state(view, provider_id)
+        return Step(effects=(*check, *publish(verdict)), verdicts=(verdict,), wake_at=due)
+    # The watch may have missed the node.
+    had_node = bool(machine.node_name)
+    read = live_reads.get_node(view, machine) if had_node else live_reads.list_nodes(view, machine)
+    read_step = live_reads.ensure_fresh(view, read, 0.0, moment)
+    if read_step is not None:
+        return read_step
+    terminate = Terminate(
+        provider_id=provider_id, machine=object_ref(machine), cause="its last node is gone"
+    )
+    return Step(effects=(terminate,), wake_at=moment.after(view.settings.cadence.terminate_again_s))
+
+
+def _remove_termination_finalizer(machine: Machine, cause: str) -> Patch:
+    return remove_finalizer(machine, names.TERMINATION_FINALIZER, cause=cause)

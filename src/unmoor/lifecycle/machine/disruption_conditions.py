@@ -1,0 +1,283 @@
+"""Maintains the Expired, Drifted and Empty conditions of a Machine.
+
+A condition is either True or absent, and all are written in one patch. The Empty condition's
+transition time starts the emptiness TTL (R5).
+
+The node annotation ``karpenter.sh/voluntary-disruption`` mirrors the conditions, unless it holds a
+value that unmoor did not set (R14).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle import conditions
+from unmoor.lifecycle.effects import (
+    MetricSample,
+    Observe,
+    Patch,
+    patch_if_unchanged,
+    patch_metadata,
+)
+from unmoor.lifecycle.step import Step
+from unmoor.model import names
+from unmoor.model.core.meta import Condition, with_annotations
+from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.machine import (
+    MACHINE_DRIFTED,
+    MACHINE_EMPTY,
+    MACHINE_EXPIRED,
+    MACHINE_LAUNCHED,
+    Machine,
+)
+from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, pods
+from unmoor.policy.disruption import cost
+from unmoor.policy.drift.detection import detect_drift, is_selection_pending, needs_instance_lookup
+from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
+from unmoor.policy.ownership import is_managed_machine, is_managed_node
+from unmoor.policy.provisioning import nomination
+
+ANNOTATION_VALUES = {
+    MACHINE_EXPIRED: names.DISRUPTION_EXPIRED,
+    MACHINE_DRIFTED: names.DISRUPTION_DRIFTED,
+}
+"""The node annotation's value for each condition, in method order."""
+STUCK_SLACK_S = 0.1
+"""A pod counts as stuck just after its timeout, not at it."""
+ROUNDING_SLACK_S = 1e-6
+
+
+class ConditionResult(msgspec.Struct, frozen=True):
+    """The desired condition (None to remove it), a requeue time, and queries to send."""
+
+    type: str
+    condition: Condition | None = None
+    wake_at: float | None = None
+    queries: tuple[Observe, ...] = ()
+
+
+def check_expiration(
+    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+) -> ConditionResult:
+    """Check the TTL, counted from the older of Machine and node (T118, T119)."""
+    ttl_s = cost.get_ttl_s(machine, provisioner)
+    created_at = cost.get_creation_time(view, machine)
+    if ttl_s is None or created_at is None:
+        return ConditionResult(MACHINE_EXPIRED)
+    expires_at = add_seconds(created_at, ttl_s)
+    if moment.wall < expires_at:
+        return ConditionResult(MACHINE_EXPIRED, wake_at=moment.at(expires_at))
+    # The message omits the current age, so that it does not cause repeated patches.
+    message = (
+        f"at {rfc3339(expires_at)} it was {format_duration(ttl_s)} old (ttlSecondsUntilExpired)"
+    )
+    return ConditionResult(MACHINE_EXPIRED, conditions.true(MACHINE_EXPIRED, "TTLExpired", message))
+
+
+def check_drift(
+    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+) -> ConditionResult:
+    """Check for drift. An inconclusive check keeps the existing condition."""
+    timing = view.settings.cadence
+    wake_at = moment.after(timing.drift_poll_s)
+    launched = machine.condition(MACHINE_LAUNCHED)
+    if launched is None or launched.status == "False":
+        return ConditionResult(MACHINE_DRIFTED)
+    if not is_drift_enabled(view.settings, machine):
+        return ConditionResult(MACHINE_DRIFTED, wake_at=wake_at)
+    if provisioner.converted_from and machine.has(MACHINE_DRIFTED):
+        # Karpenter detected it, from hashes and cloud responses that we cannot reproduce.
+        return ConditionResult(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
+    result = detect_drift(view, machine, provisioner)
+    queries: tuple[Observe, ...] = ()
+    observation = view.instance(machine.provider_id)
+    if needs_instance_lookup(view, machine, provisioner):
+        due_at = (
+            moment.mono if observation is None else _next_poll_at(observation, timing.drift_poll_s)
+        )
+        if moment.mono >= due_at:
+            queries = (Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id),)
+        else:
+            wake_at = due_at
+    if result.awaits_confirmation or is_selection_pending(view, provisioner):
+        wake_at = min(wake_at, moment.after(timing.pending_pod_retry_s))
+    if not result.differences:
+        existing = machine.condition(MACHINE_DRIFTED)
+        is_inconclusive = existing is not None and result.is_undetermined(existing.reason)
+        return ConditionResult(
+            MACHINE_DRIFTED, existing if is_inconclusive else None, wake_at, queries
+        )
+    condition = conditions.true(MACHINE_DRIFTED, result.differences[0].reason, result.message)
+    return ConditionResult(MACHINE_DRIFTED, condition, wake_at, queries)
+
+
+def _next_poll_at(observation: Observation[Any], interval_s: float) -> float:
+    """Poll at multiples of the interval, so that a provider can batch the calls of all machines."""
+    next_multiple = ((observation.at.mono + ROUNDING_SLACK_S) // interval_s + 1) * interval_s
+    return max(next_multiple, observation.retry_at(0))
+
+
+def check_emptiness(
+    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+) -> ConditionResult:
+    """Check for workload pods. Without ``ttlSecondsAfterEmpty`` there is no condition (R6)."""
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    if provisioner.ttl_after_empty_s is None or not machine.is_initialized or len(nodes) != 1:
+        return ConditionResult(MACHINE_EMPTY)
+    node = nodes[0]
+    if nomination.find_nominated_pod(view, node, moment) is not None:
+        return ConditionResult(
+            MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s)
+        )
+    if view.unreadable_pods_on(node.name):
+        # No event signals that such a pod was fixed or deleted.
+        return ConditionResult(
+            MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s)
+        )
+    limit_s = view.settings.cadence.stuck_terminating_s
+    workload_pods = pods.filter_counted(
+        view.pods_on(node.name), moment, pods.StuckPodTimeouts(limit_s)
+    )
+    if workload_pods:
+        # A terminating pod counts until it is gone or stuck, and no event signals the latter (R5).
+        stop_times = [pod.stops_by for pod in workload_pods if pod.stops_by is not None]
+        stuck_at = [moment.at(add_seconds(end, limit_s + STUCK_SLACK_S)) for end in stop_times]
+        return ConditionResult(MACHINE_EMPTY, wake_at=earliest(*stuck_at))
+    return ConditionResult(MACHINE_EMPTY, conditions.true(MACHINE_EMPTY))
+
+
+CHECKS: tuple[Callable[[View, Machine, Provisioner, Moment], ConditionResult], ...] = (
+    check_expiration,
+    check_drift,
+    check_emptiness,
+)
+
+
+def reconcile(
+    view: View, key: str, memory: dict[str, str] | None, moment: Moment
+) -> Step[dict[str, str]]:
+    """Update the conditions of the Machine named ``key`` in one patch.
+
+    ``memory``: in observe mode, the hash annotations that would have been written.
+    """
+    machine = view.machine(key)
+    if machine is None or machine.is_deleting or not is_managed_machine(machine, view.identity):
+        return Step()
+    provisioner = view.provisioner(machine.provisioner_name)
+    if provisioner is None or validate(provisioner):
+        return Step()  # Existing conditions are kept.
+    assumed: dict[str, str] = {}
+    if is_drift_enabled(view.settings, machine) and machine.is_launched:
+        missing = get_missing_annotations(view, machine, provisioner)
+        if missing and not view.identity.is_observing:
+            cause = "what it was made from is not written down as we would compare it"
+            return Step(effects=(patch_metadata(machine, annotations=missing, cause=cause),))
+        assumed = missing if memory is None or memory.keys() != missing.keys() else memory
+    if view.identity.is_observing:
+        machine, provisioner = with_hashes(machine, provisioner, assumed)
+    machine = observe_mode.with_observed_conditions(view, machine)
+    results = [check(view, machine, provisioner, moment) for check in CHECKS]
+    step = patch_conditions(machine, results, moment)
+    effects = (*step.effects, *_sync_node_annotation(view, machine, results))
+    return msgspec.structs.replace(step, effects=effects, memory=assumed or None)
+
+
+def with_hashes(
+    machine: Machine, provisioner: Provisioner, hashes: dict[str, str]
+) -> tuple[Machine, Provisioner]:
+    """Return both objects as if their hash annotations had been written."""
+    annotations = {names.PROVISIONER_HASH: provisioner_hash(provisioner)}
+    return with_annotations(machine, hashes), with_annotations(provisioner, annotations)
+
+
+def has_stale_conditions(view: View, moment: Moment) -> bool:
+    """Check whether a managed Machine has expired or drifted but lacks the condition."""
+    for stored in view.sorted(PROVISIONERS):
+        provisioner = with_annotations(stored, {names.PROVISIONER_HASH: provisioner_hash(stored)})
+        for machine in () if validate(stored) else view.machines_launched_by(stored.name):
+            if machine.is_deleting or not is_managed_machine(machine, view.identity):
+                continue
+            results = (
+                check(view, machine, provisioner, moment)
+                for check in (check_expiration, check_drift)
+            )
+            if any(result.condition and not machine.has(result.type) for result in results):
+                return True
+    return False
+
+
+def _sync_node_annotation(
+    view: View, machine: Machine, results: Sequence[ConditionResult]
+) -> tuple[Patch, ...]:
+    """Mirror the conditions on the node. The current value is kept while it still applies."""
+    active = [
+        ANNOTATION_VALUES[result.type]
+        for result in results
+        if result.condition is not None and result.type in ANNOTATION_VALUES
+    ]
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    if len(nodes) != 1 or nodes[0].is_deleting or not is_managed_node(view, nodes[0]):
+        return ()
+    (node,) = nodes
+    current = node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
+    is_foreign = current is not None and current not in ANNOTATION_VALUES.values()
+    if is_foreign or current in active or (current is None and not active):
+        return ()
+    value = active[0] if active else None
+    body = {"metadata": {"annotations": {names.VOLUNTARY_DISRUPTION: value}}}
+    cause = f"its machine is {value}" if value else f"its machine is not {current} any more"
+    return (patch_if_unchanged(node, body, cause=cause),)
+
+
+def apply_results(machine: Machine, results: Sequence[ConditionResult], moment: Moment) -> Machine:
+    """Return the Machine with these results applied to its conditions."""
+    after = conditions.merge(
+        machine.status.conditions,
+        [result.condition for result in results if result.condition is not None],
+        removed=[result.type for result in results if result.condition is None],
+        moment=moment,
+    )
+    status = msgspec.structs.replace(machine.status, conditions=after)
+    return msgspec.structs.replace(machine, status=status)
+
+
+def patch_conditions(
+    machine: Machine, results: Sequence[ConditionResult], moment: Moment
+) -> Step[Any]:
+    """Set and remove the conditions in one patch (T121, T122)."""
+    desired = [result.condition for result in results if result.condition is not None]
+    metrics = tuple(
+        sample
+        for condition in desired
+        if not machine.has(condition.type)
+        for sample in _disruption_metrics(machine, condition)
+    )
+    patch = conditions.update(
+        machine,
+        *desired,
+        moment=moment,
+        removed=[result.type for result in results if result.condition is None],
+        metrics=metrics,
+    )
+    queries = tuple(query for result in results for query in result.queries)
+    wake_at = earliest(*(result.wake_at for result in results))
+    return Step(effects=(*patch, *queries), wake_at=wake_at)
+
+
+def _disruption_metrics(machine: Machine, condition: Condition) -> Iterator[MetricSample]:
+    provisioner = machine.provisioner_name
+    kind = condition.type.removeprefix("Machine").lower()
+    yield MetricSample("machines_disrupted", {"type": kind, "provisioner": provisioner})
+    if condition.type == MACHINE_DRIFTED:
+        yield MetricSample(
+            "machines_drifted", {"type": condition.reason, "provisioner": provisioner}
+        )

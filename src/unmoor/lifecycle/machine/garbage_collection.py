@@ -1,0 +1,434 @@
+"""Garbage collects Machines without an instance, and instances without a Machine.
+
+The cloud's list is eventually consistent, so each suspect is read individually after the list. For
+an instance, its Machine and the nodes are also read from the API server. An instance is skipped if
+it belongs to another cluster, is young, is still being launched, or has an unknown provisioner
+(T03), unless it is left over from our own launch and never became a managed node.
+
+An instance with a node is not terminated directly: the node is deleted, which drains it first.
+Unmanaged Machines and nodes are never touched.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.effects import AnyEffect, Observe, Terminate, adopt, delete_node, publish_all
+from unmoor.lifecycle.instance_status import (
+    is_missing_but_alive,
+    is_terminating_or_gone,
+    proves_absence,
+    termination_error_verdict,
+    termination_retry_at,
+)
+from unmoor.lifecycle.machine.launch import delete_failed_machine
+from unmoor.lifecycle.step import Step
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
+from unmoor.model.core.meta import Ref
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.kinds import MACHINES, NODES, PROVISIONERS, object_ref
+from unmoor.model.moment import Moment, earliest
+from unmoor.model.state.observations import Observation, Problem, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.node_heartbeat import find_liveness_evidence
+from unmoor.policy.ownership import is_managed_machine, is_managed_node, is_managed_scheme
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_SUSPECTS_PER_STEP = 1_000
+"""Applies to Machines and to instances separately."""
+
+SKIP_REASONS = frozenset(
+    {
+        Reason.MACHINE_DISPUTED,
+        Reason.NOT_CONFIRMED,
+        Reason.INVALID,
+        Reason.NODE_AMBIGUOUS,
+        Reason.PROVISIONER_MISSING,
+        Reason.NOT_MANAGED,
+        Reason.TERMINATION_REFUSED,
+    }
+)
+MAX_EVENTS_PER_STEP = 20
+"""With wrong credentials, every Machine would get an event."""
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """How many instance lists were requested, and when the last one was."""
+
+    rounds: int = 0
+    listed_at: float | None = None
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Compare Machines with instances. ``key`` is constant."""
+    del key
+    if not view.identity.cluster or not view.identity.scheme:
+        return Step()  # Nothing is managed without a cluster name and a cloud.
+    state = memory or Memory()
+    listed = view.observation(QueryKind.INSTANCES, view.identity.cluster)
+    due = max(_next_list_at(view, state), 0.0 if listed is None else listed.retry_at(0.0))
+    effects: list[AnyEffect] = []
+    if moment.mono >= due:
+        cluster = view.identity.cluster
+        effects.append(Observe(kind=QueryKind.INSTANCES, subject=cluster, cause="what is there?"))
+        state = Memory(state.rounds + 1, moment.mono)
+        due = _next_list_at(view, state)
+    verdicts: list[Verdict] = []
+    if listed is not None and listed.result is not None:
+        for suspects in (
+            _machines_without_instance(view, listed, moment),
+            _instances_without_machine(view, listed, moment),
+        ):
+            batch = _limit_batch(suspects)
+            for step in batch:
+                effects += step.effects
+                verdicts += step.verdicts
+                due = earliest(due, step.wake_at) or due
+            if len(batch) < len(suspects):
+                due = moment.mono
+    # Deletions publish their own events; only skipped objects are reported here.
+    effects += publish_all(
+        (verdict for verdict in verdicts if verdict.reason in SKIP_REASONS), MAX_EVENTS_PER_STEP
+    )
+    return Step(tuple(effects), state, tuple(verdicts), due)
+
+
+def _next_list_at(view: View, memory: Memory) -> float:
+    """List every 10 s after startup, to find what a crash leaked; then every 2 min."""
+    if memory.listed_at is None:
+        return 0.0
+    timing = view.settings.cadence
+    is_start = memory.rounds < view.settings.instance_gc_start_rounds
+    return memory.listed_at + (timing.instance_gc_start_s if is_start else timing.instance_gc_s)
+
+
+def _limit_batch(suspects: list[Step[Memory]]) -> list[Step[Memory]]:
+    with_effects = [index for index, step in enumerate(suspects) if step.effects]
+    return (
+        suspects
+        if len(with_effects) <= MAX_SUSPECTS_PER_STEP
+        else suspects[: with_effects[MAX_SUSPECTS_PER_STEP]]
+    )
+
+
+InstanceList = Observation[tuple[CloudInstance, ...]]
+
+
+def _machines_without_instance(
+    view: View, listed: InstanceList, moment: Moment
+) -> list[Step[Memory]]:
+    alive = {
+        instance.provider_id
+        for instance in listed.result or ()
+        if not instance.state.is_terminating
+    }
+    steps = []
+    still_alive: list[Machine] = []
+    unlisted = [
+        machine for machine in view.all(MACHINES).values() if machine.provider_id not in alive
+    ]
+    for machine in sorted(unlisted, key=lambda machine: machine.key):
+        if not _is_collectable_machine(view, machine, listed):
+            continue
+        observation = view.instance(machine.provider_id)
+        if observation is None or observation.at.mono < listed.at.mono:
+            if observation is not None and moment.mono < observation.retry_at(0.0):
+                continue  # Honour the cloud's Retry-After.
+            query = Observe(
+                kind=QueryKind.INSTANCE,
+                subject=machine.provider_id,
+                cause=f"machine {machine.name} has no instance in the list",
+            )
+            steps.append(Step[Memory](effects=(query,)))
+        elif is_missing_but_alive(view, machine.provider_id, moment):
+            still_alive.append(machine)
+        elif proves_absence(view, observation, machine.provider_id) or (
+            observation.result is not None and observation.result.state.is_terminating
+        ):
+            steps.append(_collect_machine(machine, moment))
+        elif observation.problem is not None and not observation.is_not_found:
+            cause = f"is instance {machine.provider_id} there?"
+            query = Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id, cause=cause)
+            verdict = live_reads.read_error_verdict(
+                object_ref(machine), Method.LIFECYCLE, query, observation.problem
+            )
+            steps.append(Step(verdicts=(verdict,)))
+    return [*steps, _report_missing_but_alive(view, still_alive, moment)]
+
+
+def _is_collectable_machine(view: View, machine: Machine, listed: InstanceList) -> bool:
+    """Check that the Machine is managed, not deleted, and launched well before the list."""
+    if machine.is_deleting or not machine.provider_id:
+        return False
+    launched_at = machine.since(MACHINE_LAUNCHED)
+    if launched_at is None or not is_managed_machine(machine, view.identity):
+        return False
+    return listed.at.since_s(launched_at) > view.settings.cadence.machine_gc_grace_s
+
+
+def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
+    """Delete a Machine whose instance is gone (T149)."""
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.INSTANCE_MISSING,
+        message=f"the instance {machine.provider_id} of machine {machine.name} is gone",
+        evidence={"provider_id": machine.provider_id, "age_s": round(_age_s(machine, moment))},
+        event="InstanceMissing",
+        is_warning=True,
+    )
+    return delete_failed_machine(
+        machine, verdict, cause="its instance is gone", metric_reason="garbage_collected"
+    )
+
+
+def _report_missing_but_alive(
+    view: View, still_alive: list[Machine], moment: Moment
+) -> Step[Memory]:
+    """Keep Machines whose node still heartbeats: the credentials may be for another account."""
+    verdicts = tuple(
+        Verdict(
+            subject=object_ref(machine),
+            method=Method.LIFECYCLE,
+            reason=Reason.MACHINE_DISPUTED,
+            message=(
+                f"the cloud knows no instance {machine.provider_id}, but "
+                f"{find_liveness_evidence(view, machine.provider_id, moment)}: machine "
+                f"{machine.name} is kept; look whether our credentials are those of the instance's "
+                "account and region"
+            ),
+            evidence={"provider_id": machine.provider_id, "machines": len(still_alive)},
+            event="MachineDisputed",
+            is_warning=True,
+        )
+        for machine in still_alive[:MAX_EVENTS_PER_STEP]
+    )
+    return Step(verdicts=verdicts)
+
+
+def _age_s(machine: Machine, moment: Moment) -> float:
+    return moment.since_s(machine.metadata.creation_timestamp)
+
+
+def _instances_without_machine(
+    view: View, listed: InstanceList, moment: Moment
+) -> list[Step[Memory]]:
+    if undecodable := sorted(view.decode_errors(MACHINES)):
+        # An undecodable Machine may claim any instance.
+        return [Step(verdicts=(_undecodable_verdict(view, undecodable[0][1]),))]
+    tokens = _in_flight_tokens(view)
+    unclaimed = [
+        instance
+        for instance in listed.result or ()
+        if not view.is_claimed(instance.provider_id) and instance.token not in tokens
+    ]
+    return [
+        _check_instance(view, instance, listed, moment)
+        for instance in sorted(unclaimed, key=lambda instance: instance.provider_id)
+        if _is_collectable_instance(view, instance, listed)
+    ]
+
+
+def _in_flight_tokens(view: View) -> frozenset[str]:
+    """Return the launch tokens of all Machines, managed or not, that have no providerID."""
+    machines = view.all(MACHINES).values()
+    tokens = {machine.launch_token for machine in machines if not machine.provider_id}
+    return frozenset(tokens - {""})
+
+
+def _is_collectable_instance(view: View, instance: CloudInstance, listed: InstanceList) -> bool:
+    if instance.cluster != view.identity.cluster or instance.state.is_terminating:
+        return False
+    if not is_managed_scheme(instance.provider_id, view.identity):
+        return False
+    age_s = listed.at.since_s(instance.launched_at)
+    return age_s >= view.settings.cadence.instance_gc_grace_s
+
+
+def _check_instance(
+    view: View, instance: CloudInstance, listed: InstanceList, moment: Moment
+) -> Step[Memory]:
+    provisioner = instance.labels.get(names.PROVISIONER_NAME, "")
+    is_known = not provisioner or view.provisioner(provisioner) is not None
+    if not is_known and not _is_abandoned_launch(view, instance):
+        return Step(verdicts=(_unknown_provisioner_verdict(view, instance, provisioner),))
+    query = Observe(
+        kind=QueryKind.INSTANCE, subject=instance.provider_id, cause="no machine stands for it"
+    )
+    observation = _observed_since_list(view, query, listed)
+    if observation is None:
+        return Step(effects=(query,))
+    current = observation.result
+    if observation.problem is not None and not observation.is_not_found:
+        return _report_read_error(view, instance, query, observation.problem)
+    if current is None or current.state.is_terminating or current.cluster != view.identity.cluster:
+        return Step()
+    return _confirm_orphaned(view, instance, listed) or _collect_instance(view, instance, moment)
+
+
+def _confirm_orphaned(
+    view: View, instance: CloudInstance, listed: InstanceList
+) -> Step[Memory] | None:
+    """Read the Machine and nodes live, since a watch may lag. None once that is done."""
+    ref = MACHINES.ref(instance.machine)
+    get_machine = Observe(kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is there none?")
+    queries = (get_machine,) if instance.machine else ()
+    if not view.nodes_by_provider_id(instance.provider_id):
+        queries = (*queries, live_reads.LIST_NODES)
+    for query in queries:
+        observation = _observed_since_list(view, query, listed)
+        if observation is None:
+            return Step(effects=(query,))
+        if observation.problem is not None and not observation.is_not_found:
+            return _report_read_error(view, instance, query, observation.problem)
+    return None
+
+
+def _observed_since_list(
+    view: View, query: Observe, listed: InstanceList
+) -> Observation[Any] | None:
+    observation = view.observation(query.kind, query.subject)
+    return (
+        observation if observation is not None and observation.at.mono >= listed.at.mono else None
+    )
+
+
+def _is_abandoned_launch(view: View, instance: CloudInstance) -> bool:
+    """Check that unmoor launched the instance and no node of it was ever claimed.
+
+    If all unmoor objects were deleted at once, every node would be claimed and so be kept.
+    """
+    nodes = view.nodes_by_provider_id(instance.provider_id)
+    return bool(instance.token) and all(_is_unclaimed(view, node) for node in nodes)
+
+
+def _undecodable_verdict(view: View, name: str) -> Verdict:
+    return Verdict(
+        subject=MACHINES.ref(name),
+        method=Method.LIFECYCLE,
+        reason=Reason.INVALID,
+        message=(
+            f"machine {name} cannot be read ({view.decode_errors(MACHINES)['', name]}): until it "
+            "is mended or deleted, no instance is collected"
+        ),
+        event="Invalid",
+        is_warning=True,
+    )
+
+
+def _unknown_provisioner_verdict(view: View, instance: CloudInstance, provisioner: str) -> Verdict:
+    """Report an instance that is kept because its provisioner does not exist (T03)."""
+    return _skipped_verdict(
+        view,
+        instance,
+        Reason.PROVISIONER_MISSING,
+        f"instance {instance.provider_id} has no machine, and its provisioner {provisioner} does "
+        "not exist: it is left alone; terminate it, or create the provisioner again",
+    )
+
+
+def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> Step[Memory]:
+    message = f"instance {instance.provider_id} has no machine"
+    nodes = view.nodes_by_provider_id(instance.provider_id)
+    if not nodes and (undecodable := sorted(view.decode_errors(NODES))):
+        node_name = undecodable[0][1]
+        message += (
+            f", but node {node_name} cannot be read, and may be its own: mend it, or delete it"
+        )
+        return Step(verdicts=(_skipped_verdict(view, instance, Reason.NODE_AMBIGUOUS, message),))
+    if not nodes:
+        return _terminate(view, instance, message, moment)
+    unclaimed = tuple(node for node in nodes if _is_unclaimed(view, node))
+    if unclaimed and instance.token:
+        cluster = view.identity.cluster
+        adoptions = tuple(adopt(node, cluster, cause=message) for node in unclaimed)
+        return Step(
+            effects=adoptions, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, message),)
+        )
+    if not all(is_managed_node(view, node) for node in nodes):
+        message += f", but node {nodes[0].name} is not ours: it is left alone"
+        return Step(verdicts=(_skipped_verdict(view, instance, Reason.NOT_MANAGED, message),))
+    cluster = view.identity.cluster
+    deletions = tuple(
+        delete_node(node, cluster, cause=message) for node in nodes if not node.is_deleting
+    )
+    return Step(
+        effects=deletions, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, message),)
+    )
+
+
+def _is_unclaimed(view: View, node: Node) -> bool:
+    """Check for a node that has no owner: its Machine was deleted before registration."""
+    meta = node.metadata
+    is_claimed = (
+        names.MANAGED_BY in meta.annotations
+        or names.REGISTERED in meta.labels
+        or names.TERMINATION_FINALIZER in meta.finalizers
+    )
+    return not (is_claimed or node.is_deleting or view.machines_by_provider_id(node.provider_id))
+
+
+def _terminate(view: View, instance: CloudInstance, message: str, moment: Moment) -> Step[Memory]:
+    verdict = _instance_verdict(instance, Reason.NO_MACHINE, message)
+    if is_terminating_or_gone(view, instance.provider_id):
+        return Step(verdicts=(verdict,))
+    due = termination_retry_at(view, instance.provider_id)
+    if due is not None and moment.mono < due:
+        error_verdict = termination_error_verdict(
+            view, verdict.subject, Method.LIFECYCLE, instance.provider_id
+        )
+        return Step(
+            verdicts=(verdict, _attach_to_objects(view, instance, error_verdict)), wake_at=due
+        )
+    terminate = Terminate(provider_id=instance.provider_id, cause="no machine stands for it")
+    return Step(effects=(terminate,), verdicts=(verdict,))
+
+
+def _report_read_error(
+    view: View, instance: CloudInstance, query: Observe, problem: Problem
+) -> Step[Memory]:
+    verdict = live_reads.read_error_verdict(
+        _instance_ref(instance), Method.LIFECYCLE, query, problem
+    )
+    return Step(verdicts=(_attach_to_objects(view, instance, verdict),))
+
+
+def _skipped_verdict(view: View, instance: CloudInstance, reason: Reason, message: str) -> Verdict:
+    verdict = msgspec.structs.replace(
+        _instance_verdict(instance, reason, message), event="InstanceLeftAlone", is_warning=True
+    )
+    return _attach_to_objects(view, instance, verdict)
+
+
+def _attach_to_objects(view: View, instance: CloudInstance, verdict: Verdict) -> Verdict:
+    """Move the event to the instance's nodes, Machine or provisioner: it is no API object."""
+    nodes = tuple(object_ref(node) for node in view.nodes_by_provider_id(instance.provider_id))
+    provisioner = instance.labels.get(names.PROVISIONER_NAME, "")
+    owners = ((MACHINES, instance.machine), (PROVISIONERS, provisioner))
+    refs = nodes or tuple(resource.ref(name) for resource, name in owners if name)[:1]
+    if not refs:
+        return msgspec.structs.replace(verdict, event="")
+    return msgspec.structs.replace(verdict, subject=refs[0], also_on=refs[1:])
+
+
+def _instance_ref(instance: CloudInstance) -> Ref:
+    return Ref("Instance", instance.provider_id)
+
+
+def _instance_verdict(instance: CloudInstance, reason: Reason, message: str) -> Verdict:
+    return Verdict(
+        subject=_instance_ref(instance),
+        method=Method.LIFECYCLE,
+        reason=reason,
+        message=message,
+        evidence={
+            "provider_id": instance.provider_id,
+            "state": InstanceState(instance.state),
+            "token": instance.token,
+        },
+    )

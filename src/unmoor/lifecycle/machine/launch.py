@@ -1,0 +1,406 @@
+"""Launches exactly one instance for a Machine, even if responses are lost.
+
+Each attempt has a token, ``<Machine UID>-<n>``. The number is persisted one step *before* the cloud
+call, and a token always maps to the same instance. A lost response is retried with the same token;
+only a definite failure increments the number. Garbage collection finds instances whose token has no
+Machine.
+
+The result is copied to the labels first, and to the status one step later, so a crash in between
+repeats the copy. The cloud chooses the instance type from the requirements.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, TypeAlias, assert_never
+
+import msgspec
+
+from unmoor.engine import node_classes
+from unmoor.lifecycle import conditions, instance_status
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    Launch,
+    MetricSample,
+    Observe,
+    Patch,
+    delete_if_unchanged,
+    patch_metadata,
+    publish,
+)
+from unmoor.lifecycle.step import Step, report_step
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest, OfferingName
+from unmoor.model.formatting import UNKNOWN, format_usd
+from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import Requirement, RequirementError
+from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import ErrorList
+from unmoor.policy import node_heartbeat
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_MESSAGE_CHARS = 300
+"""Cloud errors can be very long."""
+_MESSAGE_HEAD_CHARS = 100
+
+_ATTEMPT_PATTERN = re.compile("[0-9]{1,18}")
+_INCONCLUSIVE = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS})
+"""After these errors an earlier call with the same token may still have launched: a throttled
+request is rejected before its token is checked.
+"""
+
+
+class RecordingAttempt(msgspec.Struct, frozen=True):
+    """The attempt number must be persisted before the launch call."""
+
+    number: int
+
+
+class CreatingInstance(msgspec.Struct, frozen=True):
+    """The launch call with this token is due, for the first time or as a retry."""
+
+    token: str
+
+
+class LaunchBackoff(msgspec.Struct, frozen=True):
+    """The last attempt failed or timed out, and its backoff has not ended."""
+
+    until: float
+    problem: Problem
+
+
+class OutOfCapacity(msgspec.Struct, frozen=True):
+    """The cloud has insufficient capacity, so the Machine is deleted."""
+
+    problem: Problem
+
+
+class LinkingInstance(msgspec.Struct, frozen=True):
+    """The link annotation names an instance, which is to be read."""
+
+    provider_id: str
+
+
+class LinkedInstanceMissing(msgspec.Struct, frozen=True):
+    """The instance named by the annotation does not exist."""
+
+    provider_id: str
+
+
+class RecordingInstance(msgspec.Struct, frozen=True):
+    """The cloud returned the instance, which is to be recorded on the Machine."""
+
+    instance: CloudInstance
+
+
+Phase: TypeAlias = (
+    RecordingAttempt
+    | CreatingInstance
+    | LaunchBackoff
+    | OutOfCapacity
+    | LinkingInstance
+    | LinkedInstanceMissing
+    | RecordingInstance
+)
+
+
+def may_have_launched(problem: Problem) -> bool:
+    """True when an instance may exist under the token although the launch call failed."""
+    return problem.kind in _INCONCLUSIVE or problem.keeps_token
+
+
+def determine_phase(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Phase:
+    """Derive the phase of a Machine that is not launched yet."""
+    if linked := machine.linked_to:
+        return _linked_phase(view, linked, moment)  # T125
+    token = machine.launch_token
+    if not token:
+        return RecordingAttempt(1)
+    observation = view.observation(QueryKind.LAUNCH, token)
+    if observation is None:
+        return CreatingInstance(token)
+    if observation.result is not None:
+        return RecordingInstance(observation.result)
+    assert observation.problem is not None
+    if observation.problem.kind is ProblemKind.INSUFFICIENT_CAPACITY:
+        return OutOfCapacity(observation.problem)
+    is_inconclusive = may_have_launched(observation.problem)
+    number = _attempt_number(machine)
+    until = observation.retry_at(_backoff_s(view, lost_responses if is_inconclusive else number))
+    if moment.mono < until:
+        return LaunchBackoff(until, observation.problem)
+    return CreatingInstance(token) if is_inconclusive else RecordingAttempt(number + 1)
+
+
+def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
+    observation = view.instance(linked)
+    if observation is None:
+        return LinkingInstance(linked)
+    if observation.result is not None:
+        return RecordingInstance(observation.result)
+    assert observation.problem is not None
+    is_absent = instance_status.proves_absence(view, observation, linked)
+    if is_absent and not node_heartbeat.find_liveness_evidence(view, linked, moment):
+        return LinkedInstanceMissing(linked)
+    until = observation.retry_at(view.settings.cadence.link_again_s)
+    return (
+        LaunchBackoff(until, observation.problem)
+        if moment.mono < until
+        else LinkingInstance(linked)
+    )
+
+
+def _attempt_number(machine: Machine) -> int:
+    text = machine.metadata.annotations.get(names.LAUNCH_ATTEMPT, "0")
+    # A malformed annotation restarts the count.
+    return int(text) if _ATTEMPT_PATTERN.fullmatch(text) else 0
+
+
+def _backoff_s(view: View, attempts: int) -> float:
+    """1 s, doubling to one minute, by default."""
+    timing = view.settings.cadence
+    return exponential_delay_s(timing.launch_backoff_s, attempts - 1, timing.launch_backoff_most_s)
+
+
+def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Step[int]:
+    """Take one step. The memory is the number of consecutive lost responses."""
+    phase = determine_phase(view, machine, lost_responses, moment)
+    match phase:
+        case RecordingAttempt(number):
+            return Step(effects=(_record_attempt(machine, number),))
+        case CreatingInstance(token):
+            avoid = offerings.list_avoided_by(view, machine.provisioner_name, moment)
+            avoid += tuple(
+                OfferingName(*name.rsplit(" ", 2))
+                for name in offerings.get_unavailable_offerings(view, moment)
+            )
+            return _launch(view, machine, token, lost_responses, avoid)
+        case LaunchBackoff(until, problem):
+            return _report_backoff(machine, until, problem, lost_responses, moment)
+        case OutOfCapacity(problem):
+            return _out_of_capacity(machine, problem)
+        case LinkingInstance(provider_id):
+            return Step(effects=(Observe(kind=QueryKind.INSTANCE, subject=provider_id),))
+        case LinkedInstanceMissing(provider_id):
+            return _linked_instance_missing(machine, provider_id)
+        case RecordingInstance(instance):
+            return _record_instance(machine, instance, moment)
+        case never:
+            assert_never(never)
+
+
+def _record_attempt(machine: Machine, number: int) -> Patch:
+    """Patch with a resourceVersion: reverting to an earlier number would relaunch it."""
+    cause = f"launch attempt {number} is written down before it is made"
+    return patch_metadata(machine, annotations={names.LAUNCH_ATTEMPT: str(number)}, cause=cause)
+
+
+def _launch(
+    view: View, machine: Machine, token: str, lost_responses: int, avoid: tuple[OfferingName, ...]
+) -> Step[int]:
+    try:
+        requests = resources.parse_resources(machine.spec.resources.requests)
+    except QuantityError as error:
+        return _invalid(machine, "spec.resources.requests", str(error))
+    for spec_requirement in machine.spec.requirements:
+        try:
+            Requirement.parse(
+                spec_requirement.key, spec_requirement.operator, spec_requirement.values
+            )
+        except RequirementError as error:
+            return _invalid(machine, "spec.requirements", str(error))
+    findings = ErrorList(f"machine/{machine.name}")
+    spec = machine.spec
+    findings.check_taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
+    if findings.errors:
+        # The API server would reject the node's registration, after the instance was paid for.
+        first = findings.errors[0]
+        return _invalid(machine, first.field, f"{first.problem}; {first.remedy}")
+    provisioner = view.provisioner(machine.provisioner_name)
+    node_class = node_classes.for_machine(view, machine).node_class
+    request = LaunchRequest(
+        token=token,
+        cluster=view.identity.cluster,
+        machine=machine.name,
+        requirements=tuple(
+            (requirement.key, requirement.operator, requirement.values)
+            for requirement in machine.spec.requirements
+        ),
+        requests=requests,
+        labels=machine.metadata.labels,
+        tags={names.PROVISIONER_NAME: machine.provisioner_name},
+        avoid=avoid,
+        node_class=node_class,
+        settings=view.settings.aws,
+        taints=(*spec.taints, *spec.startup_taints),
+    )
+    launch = Launch(
+        machine=object_ref(machine),
+        request=request,
+        owner=object_ref(provisioner) if provisioner is not None else None,
+        cause=f"attempt {token}",
+    )
+    return Step(effects=(launch,), memory=lost_responses + 1)
+
+
+def _invalid(machine: Machine, field: str, problem: str) -> Step[int]:
+    """Report an invalid Machine and leave it unchanged."""
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.INVALID,
+        message=f"machine/{machine.name}: {field}: {problem}",
+        evidence={"field": field},
+        event="Invalid",
+        is_warning=True,
+    )
+    return report_step(verdict)
+
+
+def _report_backoff(
+    machine: Machine, until: float, problem: Problem, lost_responses: int, moment: Moment
+) -> Step[int]:
+    """Record the failure in the Launched condition until a later attempt succeeds."""
+    needs_fix = problem.kind is ProblemKind.INVALID
+    reason = "LinkFailed" if machine.linked_to else "LaunchFailed"
+    message = truncate_message(problem.message)
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.LAUNCH_FAILED,
+        message=(
+            f"machine {machine.name} was not launched ({problem.kind}): {message}; "
+            f"{'it fails until that is corrected' if needs_fix else 'it is tried again'}"
+        ),
+        evidence={
+            "attempt": _attempt_number(machine),
+            "kind": problem.kind,
+            "again_in_s": round(max(until - moment.mono, 0)),
+        },
+        event=reason,
+        is_warning=needs_fix or (problem.keeps_token and problem.kind is ProblemKind.FAILED),
+    )
+    patch = conditions.update(
+        machine, conditions.false(MACHINE_LAUNCHED, reason, message), moment=moment
+    )
+    effects: tuple[AnyEffect, ...] = (*patch, *publish(verdict))
+    return Step(effects=effects, memory=lost_responses, verdicts=(verdict,), wake_at=until)
+
+
+def truncate_message(message: str) -> str:
+    """Cut the middle out of a long message: the error code comes first, the remedy last."""
+    if len(message) <= MAX_MESSAGE_CHARS:
+        return message
+    tail_chars = MAX_MESSAGE_CHARS - _MESSAGE_HEAD_CHARS
+    return f"{message[:_MESSAGE_HEAD_CHARS]}...{message[-tail_chars:]}"
+
+
+def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:
+    """Delete a Machine for which the cloud has no capacity (T126)."""
+    message = truncate_message(problem.message)
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.INSUFFICIENT_CAPACITY,
+        message=f"the cloud has no capacity for machine {machine.name}: {message}",
+        evidence={"provisioner": machine.provisioner_name},
+        event="InsufficientCapacityError",
+        is_warning=True,
+    )
+    cause = "the cloud has no capacity for it"
+    return delete_failed_machine(
+        machine, verdict, cause=cause, metric_reason="insufficient_capacity"
+    )
+
+
+def _linked_instance_missing(machine: Machine, provider_id: str) -> Step[int]:
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.INSTANCE_MISSING,
+        message=f"machine {machine.name} is linked to {provider_id}, which does not exist",
+        evidence={"provider_id": provider_id},
+        event="InstanceMissing",
+        is_warning=True,
+    )
+    cause = "the instance that it is linked to does not exist"
+    return delete_failed_machine(machine, verdict, cause=cause, metric_reason="garbage_collected")
+
+
+def delete_failed_machine(
+    machine: Machine, verdict: Verdict, *, cause: str, metric_reason: str
+) -> Step[Any]:
+    """Delete a Machine, publish the verdict and count the termination.
+
+    The deletion fails if the Machine has changed, for example because its node just registered.
+    """
+    labels = {"reason": metric_reason, "provisioner": machine.provisioner_name}
+    metrics = (MetricSample("machines_terminated", labels),)
+    delete = delete_if_unchanged(machine, cause=cause, metrics=metrics)
+    return Step(effects=(delete, *publish(verdict)), verdicts=(verdict,))
+
+
+def _record_instance(machine: Machine, instance: CloudInstance, moment: Moment) -> Step[int]:
+    desired = merge_labels(machine, instance)
+    missing = {key: value for key, value in desired.items() if key not in machine.metadata.labels}
+    if missing:
+        annotations, cause = _price_annotations(instance), "what the cloud launched"
+        return Step(
+            effects=(patch_metadata(machine, labels=missing, annotations=annotations, cause=cause),)
+        )
+    status: dict[str, Any] = {
+        "providerID": instance.provider_id,
+        "capacity": resources.render(instance.capacity),
+        "allocatable": resources.render(instance.allocatable),
+    }
+    metrics = (MetricSample("machines_launched", {"provisioner": machine.provisioner_name}),)
+    patch = conditions.update(
+        machine, conditions.true(MACHINE_LAUNCHED), moment=moment, status=status, metrics=metrics
+    )
+    return Step(effects=patch)
+
+
+def _price_annotations(instance: CloudInstance) -> dict[str, str]:
+    price, book = instance.price_usd_per_h, instance.price_book
+    annotations = {names.PRICE: UNKNOWN if price is None else format_usd(price)}
+    return annotations | ({names.PRICE_BOOK: book} if book else {})
+
+
+def merge_labels(machine: Machine, instance: CloudInstance) -> dict[str, str]:
+    """Merge by precedence: cloud labels < single-valued requirements < the Machine's labels."""
+    offering_labels = {
+        names.INSTANCE_TYPE: instance.instance_type,
+        names.ZONE: instance.zone,
+        names.CAPACITY_TYPE: instance.capacity_type,
+    }
+    cloud_labels = {
+        **instance.labels,
+        **{key: value for key, value in offering_labels.items() if value},
+    }
+    return {
+        **cloud_labels,
+        **_single_valued_labels(machine, cloud_labels),
+        **machine.metadata.labels,
+    }
+
+
+def _single_valued_labels(machine: Machine, cloud_labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the single-valued requirements that the launched instance does not contradict."""
+    values = {}
+    for spec_requirement in machine.spec.requirements:
+        try:
+            requirement = Requirement.parse(
+                spec_requirement.key, spec_requirement.operator, spec_requirement.values
+            )
+        except RequirementError:
+            continue
+        value = requirement.only_value
+        if value is not None and cloud_labels.get(requirement.key, value) == value:
+            values[requirement.key] = value
+    return values

@@ -1,0 +1,129 @@
+"""Handles a Machine whose node was force-deleted (R32).
+
+The instance keeps running and costing money. Restarting the kubelet brings the node back, so a
+warning with the deadline is published at once. After the deadline the Machine is deleted.
+
+Live reads confirm that the node is missing, and that no pod is bound to it before the deletion.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle import instance_status, live_reads
+from unmoor.lifecycle.machine.launch import delete_failed_machine
+from unmoor.lifecycle.step import Step, report_step
+from unmoor.model.karpenter.machine import MACHINE_REGISTERED, Machine
+from unmoor.model.kinds import NODES, object_ref
+from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+def needs_recovery(view: View, machine: Machine) -> bool:
+    """Check whether a registered Machine has lost its node while its instance is running.
+
+    Garbage collection handles an instance that is terminating or gone.
+    """
+    is_terminating = instance_status.is_terminating_or_gone(view, machine.provider_id)
+    return not is_terminating and is_node_missing(view, machine)
+
+
+def is_node_missing(view: View, machine: Machine) -> bool:
+    """Check that the Machine had a node, and that no existing node can be its own.
+
+    A re-registered kubelet may not have its providerID yet.
+    """
+    if (
+        not machine.node_name
+        or view.nodes_by_provider_id(machine.provider_id)
+        or view.decode_errors(NODES)
+    ):
+        return False
+    node = view.node(machine.node_name)
+    return node is None or bool(node.provider_id)
+
+
+def missing_since(machine: Machine, moment: Moment) -> datetime:
+    """Return since when the Machine has had no node. The time is stored in a condition."""
+    condition = machine.condition(MACHINE_REGISTERED)
+    since = None if condition is None or condition.is_true else condition.last_transition_time
+    return since or moment.wall  # No condition yet: the timeout starts now.
+
+
+def confirm_missing(view: View, machine: Machine, moment: Moment) -> Step[Any] | None:
+    """Read the node live. Returns None once the result is in the view."""
+    return live_reads.ensure_fresh(view, live_reads.get_node(view, machine), 0.0, moment)
+
+
+def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    """Warn that the node is missing, with the deadline for it to come back."""
+    if not is_node_missing(view, machine):
+        return Step()
+    until = add_seconds(missing_since(machine, moment), view.settings.cadence.lost_node_limit_s)
+    verdict = _node_lost_verdict(
+        machine,
+        f"node {machine.node_name} of machine {machine.name} is gone, and nobody let it go: "
+        f"restart its kubelet, which brings it back; if no node joins until {rfc3339(until)} "
+        "(cadence.lostNodeLimit), the machine is given up and its instance ended",
+    )
+    return report_step(verdict)
+
+
+def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    """Delete a Machine whose node stayed missing, unless pods are still bound to it."""
+    read_step = confirm_missing(view, machine, moment)
+    if read_step is not None:
+        return read_step
+    if view.node(machine.node_name) is None:  # Otherwise the pods belong to another Machine's node.
+        read = live_reads.list_missing_node_pods(view, machine)
+        read_step = live_reads.ensure_fresh(view, read, 0.0, moment)
+        if read_step is not None:
+            return read_step
+        if pods := _bound_pods(view, machine):
+            return _wait_for_pods(view, machine, pods, moment)
+    limit_min = view.settings.cadence.lost_node_limit_s / 60
+    verdict = _node_lost_verdict(
+        machine,
+        f"node {machine.node_name} of machine {machine.name} has been gone for {limit_min:g} min, "
+        "and none has joined: the machine is given up and its instance ended",
+    )
+    return delete_failed_machine(
+        machine, verdict, cause="its node did not come back", metric_reason="liveness"
+    )
+
+
+def _bound_pods(view: View, machine: Machine) -> tuple[str, ...]:
+    """Return the pods that may still run there. PodGC deletes the pods of a missing node."""
+    bound = [pod.key for pod in view.pods_on(machine.node_name) if not pod.is_terminal]
+    undecodable = [key for key, _ in view.unreadable_pods_on(machine.node_name)]
+    return tuple("/".join(key) for key in sorted({*bound, *undecodable}))
+
+
+def _wait_for_pods(
+    view: View, machine: Machine, pods: tuple[str, ...], moment: Moment
+) -> Step[Any]:
+    verdict = _node_lost_verdict(
+        machine,
+        f"node {machine.node_name} of machine {machine.name} has been gone for too long "
+        f"(cadence.lostNodeLimit), but pod {pods[0]} is bound to it: the machine is kept until no "
+        "pod is; restart its kubelet, or delete the pods if they run no more",
+    )
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    with_count = msgspec.structs.replace(verdict, evidence={**verdict.evidence, "pods": len(pods)})
+    return report_step(with_count, wake_at=requeue_at)
+
+
+def _node_lost_verdict(machine: Machine, message: str) -> Verdict:
+    return Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.NODE_LOST,
+        message=message,
+        evidence={"provider_id": machine.provider_id, "node": machine.node_name},
+        event="NodeLost",
+        is_warning=True,
+    )

@@ -1,0 +1,266 @@
+"""Node registration and initialization.
+
+Registration is one patch that adds the finalizer, the owner reference, the Machine's labels,
+annotations and taints, and the registered label. It runs once, so removed startup taints never come
+back (T138). Initialization follows when the node is Ready, has no startup taints and reports the
+requested resources.
+
+Nodes are matched by providerID; an empty one matches nothing (N15).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle import conditions
+from unmoor.lifecycle.effects import (
+    MetricSample,
+    Patch,
+    owner_reference,
+    patch_if_unchanged,
+    set_labels,
+    set_owners,
+)
+from unmoor.lifecycle.step import Step
+from unmoor.model import names, resources
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Condition, OwnerReference
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.machine import MACHINE_INITIALIZED, MACHINE_REGISTERED, Machine
+from unmoor.model.kinds import MACHINES
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import is_managed_machine, is_managed_node
+
+NOT_LAUNCHED = "NotLaunched"
+NODE_NOT_FOUND = "NodeNotFound"
+NODE_LOST = "NodeLost"
+MULTIPLE_NODES = "MultipleNodesFound"
+MACHINE_ONLY_ANNOTATIONS = frozenset(
+    (
+        names.LAUNCH_ATTEMPT,
+        names.LINKED,
+        names.REPLACEMENT,
+        names.REPLACEMENT_FOR,
+        names.STATIC_FIELDS,
+    )
+)
+"""Annotations about the launch or its command, which are not copied to the node."""
+
+PendingReason = tuple[str, str]
+"""The reason and message of the first unmet condition."""
+
+STARTUP_TAINTS_EXIST = "StartupTaintsExist"
+"""The Initialized condition's reason while a startup taint remains."""
+
+
+def find_node(view: View, machine: Machine) -> Node | PendingReason:
+    """Return the Machine's only node, or the reason why there is none."""
+    if not machine.is_launched:
+        return NOT_LAUNCHED, "the cloud has not said which instance it is"
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    if not nodes and machine.node_name:
+        return NODE_LOST, f"its node {machine.node_name} is gone"
+    if not nodes:
+        return NODE_NOT_FOUND, f"no node with providerID {machine.provider_id} has joined"
+    if len(nodes) > 1:
+        listed = ", ".join(node.name for node in nodes)
+        return MULTIPLE_NODES, f"several nodes have providerID {machine.provider_id}: {listed}"
+    return nodes[0]
+
+
+def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    """Take one step towards registration."""
+    node = find_node(view, machine)
+    if not isinstance(node, Node):
+        not_registered = conditions.false(MACHINE_REGISTERED, *node)
+        not_initialized = conditions.false(MACHINE_INITIALIZED, *node)
+        return Step(
+            effects=conditions.update(machine, not_registered, not_initialized, moment=moment)
+        )
+    if node.is_deleting:
+        return Step()  # The Machine is deleted along with its node.
+    if not is_registered(node):
+        return Step(effects=(registration_patch(machine, node),))
+    if not node.metadata.is_owned_by(machine.uid) and is_managed_node(view, node):
+        # Another Machine registered it first. With both as owners, deleting one keeps the node.
+        cause = f"machine {machine.name} stands for it as well"
+        return Step(effects=(set_owners(node, _owners(machine, node), cause=cause),))
+    metrics = (MetricSample("machines_registered", {"provisioner": machine.provisioner_name}),)
+    return Step(
+        effects=conditions.update(
+            machine,
+            conditions.true(MACHINE_REGISTERED),
+            moment=moment,
+            status={"nodeName": node.name},
+            metrics=metrics,
+        )
+    )
+
+
+def is_registered(node: Node) -> bool:
+    """Check whether :func:`registration_patch` has been applied to the node."""
+    is_labelled = node.metadata.labels.get(names.REGISTERED) == names.TRUE
+    return is_labelled and names.TERMINATION_FINALIZER in node.metadata.finalizers
+
+
+def registration_patch(machine: Machine, node: Node) -> Patch:
+    """Return the single patch that registers a node (T131-T137)."""
+    metadata: dict[str, Any] = {
+        "finalizers": _with_finalizer(node),
+        "ownerReferences": msgspec.to_builtins(_owners(machine, node)),
+        "labels": {**machine.metadata.labels, names.REGISTERED: names.TRUE},
+    }
+    body: dict[str, Any] = {"metadata": metadata}
+    if not machine.linked_to:
+        metadata["annotations"] = {
+            key: value
+            for key, value in machine.metadata.annotations.items()
+            if key not in MACHINE_ONLY_ANNOTATIONS
+        }
+        taints = taint.merge(node.spec.taints, machine.spec.taints)
+        taints = taint.merge(taints, machine.spec.startup_taints)
+        body["spec"] = {"taints": msgspec.to_builtins(taints)}
+    else:
+        # A linked node keeps its own annotations, but needs managed-by.
+        metadata["annotations"] = {names.MANAGED_BY: machine.managed_by}
+    metrics = () if machine.linked_to else (_created_metric(machine),)
+    cause = f"it is the node of machine {machine.name}"
+    return patch_if_unchanged(node, body, cause=cause, metrics=metrics)
+
+
+def _created_metric(machine: Machine) -> MetricSample:
+    return MetricSample("nodes_created", {"provisioner": machine.provisioner_name})
+
+
+def _with_finalizer(node: Node) -> list[str]:
+    existing = node.metadata.finalizers
+    if names.TERMINATION_FINALIZER in existing:
+        return list(existing)
+    return [*existing, names.TERMINATION_FINALIZER]
+
+
+def _owners(machine: Machine, node: Node) -> tuple[OwnerReference, ...]:
+    """Make the Machine an owner, and drop the Provisioner, which would bypass it (R4)."""
+    machine_ref = owner_reference(machine)
+    kept = tuple(
+        ref
+        for ref in node.metadata.owner_references
+        if ref.kind != "Provisioner" and ref.uid != machine_ref.uid
+    )
+    return (*kept, machine_ref)
+
+
+def restore_registration(view: View, machine: Machine) -> Step[Any]:
+    """Keep the registered label on the node; taints are not synced again (T133).
+
+    A node with neither label nor finalizer was re-created by its kubelet, and is registered anew.
+    """
+    machine_node = find_node(view, machine)
+    if (
+        isinstance(machine_node, Node)
+        and not machine_node.is_deleting
+        and not _was_registered(machine_node)
+    ):
+        return Step(effects=(registration_patch(machine, machine_node),))
+    effects = tuple(
+        set_labels(node, {names.REGISTERED: names.TRUE}, cause="it is registered")
+        for node in view.nodes_by_provider_id(machine.provider_id)
+        if not node.is_deleting and node.metadata.labels.get(names.REGISTERED) != names.TRUE
+    )
+    return Step(effects=effects)
+
+
+def _was_registered(node: Node) -> bool:
+    is_labelled = names.REGISTERED in node.metadata.labels
+    return is_labelled or names.TERMINATION_FINALIZER in node.metadata.finalizers
+
+
+def reinitialize(view: View, machine: Machine) -> Step[Any]:
+    """Set the initialized label on a node that was re-created after initialization."""
+    node = find_node(view, machine)
+    if not isinstance(node, Node) or node.is_deleting or node.is_initialized:
+        return Step()
+    if not is_registered(node) or initialization_blocker(machine, node) is not None:
+        return Step()
+    return Step(effects=(_initialized_patch(node),))
+
+
+def _initialized_patch(node: Node) -> Patch:
+    return set_labels(node, {names.INITIALIZED: names.TRUE}, cause="it has all that was promised")
+
+
+def initialize(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    """Take one step towards initialization: the node's label first, the condition after it."""
+    node = find_node(view, machine)
+    if not isinstance(node, Node):
+        return _set_not_initialized(machine, node, moment)
+    if node.is_deleting:
+        return Step()
+    blocker = initialization_blocker(machine, node)
+    if blocker is not None:
+        return _set_not_initialized(machine, blocker, moment)
+    if not node.is_initialized:
+        return Step(effects=(_initialized_patch(node),))
+    metrics = (MetricSample("machines_initialized", {"provisioner": machine.provisioner_name}),)
+    return Step(
+        effects=conditions.update(
+            machine, conditions.true(MACHINE_INITIALIZED), moment=moment, metrics=metrics
+        )
+    )
+
+
+def ready_to_initialize(view: View) -> Iterator[tuple[Machine, Node]]:
+    """Yield managed Machines, with their nodes, that only lack the Initialized condition."""
+    for machine in view.sorted(MACHINES):
+        if machine.is_initialized or machine.is_deleting or not machine.is_launched:
+            continue
+        node = find_node(view, machine) if is_managed_machine(machine, view.identity) else None
+        if isinstance(node, Node) and not (
+            node.is_deleting or initialization_blocker(machine, node)
+        ):
+            yield machine, node
+
+
+def _set_not_initialized(machine: Machine, blocker: PendingReason, moment: Moment) -> Step[Any]:
+    condition: Condition = conditions.false(MACHINE_INITIALIZED, *blocker)
+    return Step(effects=conditions.update(machine, condition, moment=moment))
+
+
+def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None:
+    """Return the first thing that keeps a node from being initialized."""
+    if not node.is_ready:
+        return "NodeNotReady", f"node {node.name} is not Ready"
+    for startup_taint in machine.spec.startup_taints:
+        if taint.has(node.spec.taints, startup_taint):
+            return STARTUP_TAINTS_EXIST, (
+                f"node {node.name} still has the startup taint {startup_taint.identity_text}: "
+                "whatever it waits for must remove it"
+            )
+    for key, effect in names.EPHEMERAL_TAINTS:
+        if taint.has(node.spec.taints, Taint(key=key, effect=effect)):
+            return "KnownEphemeralTaintsExist", (
+                f"node {node.name} still has the taint {key}:{effect}: the cloud's controller or "
+                "the node controller must remove it"  # T146
+            )
+    return _unregistered_resource(machine, node)
+
+
+def _unregistered_resource(machine: Machine, node: Node) -> PendingReason | None:
+    for name, requested in sorted(machine.spec.resources.requests.items()):
+        try:
+            is_requested = resources.parse_amount(name, requested) > 0
+            is_reported = resources.parse_amount(name, node.status.allocatable.get(name, 0)) > 0
+        except QuantityError as error:
+            return "ResourceNotRegistered", f"resource {name}: {error}"
+        if is_requested and not is_reported:
+            return "ResourceNotRegistered", (
+                f"node {node.name} reports no {name}, which was asked for: look at the device "
+                "plugin that should report it"
+            )
+    return None

@@ -1,0 +1,1 @@
+"""The provisioning controller, which creates Machines for pending pods."""

@@ -1,0 +1,375 @@
+"""The provisioning controller: batches pods that need capacity and creates Machines.
+
+Each pass considers pending pods and the pods of deleting nodes. In-flight Machines count as
+capacity and Machine names are deterministic, so nothing is launched twice for the same pods and a
+crash costs only one pass.
+
+Capacity on a command's replacements stays reserved for the pods that it will evict.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from typing import TypeVar
+
+import msgspec
+
+from unmoor.engine.cluster_state import ClusterState, to_machine_name
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.snapshot.builder import ClusterStateBuilder
+from unmoor.engine.solver import Solver
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.effects import AnyEffect, Create, MetricSample, Nominate, Observe, publish_all
+from unmoor.lifecycle.provisioning import create_backoff, events, exclusions, machine_template
+from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
+from unmoor.lifecycle.provisioning.events import CreatedCounts, ProvisioningResult, PublishedEvents
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import Key, Ref
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.orchestration import eviction_order
+from unmoor.policy.provisioning import nomination, offerings, pending_pods, reservations
+from unmoor.policy.provisioning.offerings import ObservedInstanceTypes
+from unmoor.policy.provisioning.pending_pods import PendingPods
+from unmoor.policy.rescheduling import scale_up_delay
+from unmoor.policy.termination import reclaim
+
+V = TypeVar("V")
+MAX_CREATES_PER_STEP = 3_000
+URGENT = -math.inf
+"""The batch start time that makes a batch end at once, after a spot warning."""
+LARGE_CLUSTER_PODS = 20_000
+DIAGNOSIS_INTERVAL_S = 60.0
+"""In a large cluster, diagnosing unschedulable pods takes seconds. It runs at most this often."""
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """In-memory state. Times are monotonic.
+
+    ``seen_uids``: pods that are in the batch or were planned. ``batch_started_at``: None without an
+    open batch. ``retry_at``: when planned pods that are still pending are retried. ``backoffs``:
+    create errors by provisioner. ``blocked_at``: by UID, when other pods last made a pod
+    unschedulable. ``state_builder`` and ``solver`` cache results between passes.
+    """
+
+    seen_uids: frozenset[str] = frozenset()
+    batch_started_at: float | None = None
+    last_added_at: float = 0.0
+    retry_at: float = 0.0
+    published: PublishedEvents = PublishedEvents()
+    backoffs: dict[str, CreateBackoff] = {}
+    blocked_at: dict[str, float] = {}
+    displaced: dict[str, Key] = {}
+    """By uid, the pods that a spot warning displaces. A new one ends the batch."""
+    diagnose_at: float = -math.inf
+    """When unschedulable pods may next be diagnosed."""
+    state_builder: ClusterStateBuilder = msgspec.field(default_factory=ClusterStateBuilder)
+    solver: Solver = msgspec.field(default_factory=Solver)
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step. ``key`` is constant."""
+    del key
+    if not view.identity.cluster or not view.identity.scheme:
+        return Step()  # Nothing can be launched without a cluster name and a cloud.
+    demand = pending_pods.get_pending_pods(view, moment)
+    batch = _update_batch(view, demand, memory or Memory(), moment)
+    if not demand.pods:
+        return Step(memory=_idle_memory(memory), verdicts=demand.verdicts)
+    due = batch.retry_at if batch.batch_started_at is None else _batch_ends_at(batch, view.settings)
+    if due is not None and moment.mono < due:
+        return Step(memory=batch, verdicts=demand.verdicts, wake_at=due)
+    return _run_pass(view, demand, batch, moment)
+
+
+def _idle_memory(memory: Memory | None) -> Memory | None:
+    """Keep only the caches while no pod needs capacity."""
+    if memory is None:
+        return None
+    memory.state_builder.release_view()
+    memory.solver.release_view()
+    return Memory(state_builder=memory.state_builder, solver=memory.solver)
+
+
+def _update_batch(view: View, demand: PendingPods, memory: Memory, moment: Moment) -> Memory:
+    """Add new pods to the batch. The first opens it, and a spot warning closes it."""
+    uids = frozenset(pod.uid for pod in demand.pods)
+    displaced = reclaim.find_displaced(view, demand.pods)
+    if not displaced.keys() <= memory.displaced.keys():
+        return msgspec.structs.replace(
+            memory, seen_uids=uids, displaced=displaced, batch_started_at=URGENT
+        )
+    if uids <= memory.seen_uids:
+        return msgspec.structs.replace(memory, seen_uids=uids)
+    started_at = moment.mono if memory.batch_started_at is None else memory.batch_started_at
+    return msgspec.structs.replace(
+        memory, seen_uids=uids, batch_started_at=started_at, last_added_at=moment.mono
+    )
+
+
+def _batch_ends_at(batch: Memory, settings: Settings) -> float | None:
+    """Return when the batch has been idle, or open, for long enough."""
+    if batch.batch_started_at is None:
+        return None
+    idle_at = batch.last_added_at + settings.batch_idle_duration_s
+    return min(idle_at, batch.batch_started_at + settings.batch_max_duration_s)
+
+
+def _run_pass(view: View, demand: PendingPods, batch: Memory, moment: Moment) -> Step[Memory]:
+    """Provision once the instance types and selector results are available."""
+    instance_types = offerings.get_observed_types(view)
+    queries: tuple[AnyEffect, ...] = ()
+    if instance_types is None or moment.mono >= offerings.get_refresh_time(view, instance_types):
+        queries = (Observe(kind=QueryKind.INSTANCE_TYPES, subject=view.identity.scheme),)
+    if instance_types is None or instance_types.problem is not None:
+        waiting = Step(effects=queries, memory=batch, verdicts=demand.verdicts)
+        return (
+            waiting
+            if instance_types is None
+            else join(waiting, _report_types_unknown(view, demand, instance_types))
+        )
+    assert instance_types.result is not None
+    queries += live_reads.discoveries_due(view, moment)
+    if live_reads.is_discovery_pending(view):
+        return Step(effects=queries, memory=batch, verdicts=demand.verdicts)
+    step = _provision(view, demand, instance_types.result, batch, moment)
+    return msgspec.structs.replace(step, effects=(*queries, *step.effects))
+
+
+def _report_types_unknown(
+    view: View, demand: PendingPods, instance_types: ObservedInstanceTypes
+) -> Step[Memory]:
+    assert instance_types.problem is not None
+    verdict = events.types_unknown_verdict(demand.pods[0], instance_types.problem)
+    return report_step(verdict, wake_at=offerings.get_refresh_time(view, instance_types))
+
+
+def _provision(
+    view: View,
+    demand: PendingPods,
+    types: tuple[InstanceType, ...],
+    batch: Memory,
+    moment: Moment,
+) -> Step[Memory]:
+    backoffs, errors = create_backoff.update_backoffs(view, batch.backoffs, moment)
+    batch = msgspec.structs.replace(batch, backoffs=backoffs)
+    pending = demand.unschedulable
+    demand = scale_up_delay.filter_deferred(view, demand, batch.blocked_at, moment)
+    cluster, plan = schedule_pods(view, demand, types, batch, moment)
+    plan = _without_premature(view, plan, demand, moment)
+    # Diagnosing unschedulable pods takes longer than planning, and would delay a spot replacement.
+    skips_diagnosis = batch.batch_started_at == URGENT or moment.mono < batch.diagnose_at
+    if skips_diagnosis:
+        plan = msgspec.structs.replace(plan, unschedulable={})
+    elif plan.unschedulable and len(view.all(PODS)) >= LARGE_CLUSTER_PODS:
+        batch = msgspec.structs.replace(batch, diagnose_at=moment.after(DIAGNOSIS_INTERVAL_S))
+    machines = MachineBatch(view, cluster, plan, demand)
+    result = machines.result()
+    pod_events, published = events.build_events(view, demand, result, batch.published, moment)
+    deferred = {pod.uid for pod in pending} - {pod.uid for pod in demand.unschedulable}
+    published = msgspec.structs.replace(
+        published, failed=_filter_keys(batch.published.failed, deferred) | published.failed
+    )
+    blocked_at = _filter_keys(
+        batch.blocked_at, {pod.uid for pod in pending} if skips_diagnosis else deferred
+    )
+    for pod in demand.unschedulable:
+        if scale_up_delay.is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
+            blocked_at[pod.uid] = moment.mono
+    retry_s = view.settings.cadence.pending_pod_retry_s
+    retry_at = moment.mono if machines.is_truncated else moment.after(retry_s)
+    return Step(
+        effects=(
+            *machines.creates,
+            *_nominate(result.placements, batch.displaced),
+            *publish_all(errors),
+            *pod_events,
+        ),
+        memory=msgspec.structs.replace(
+            batch,
+            batch_started_at=None,
+            last_added_at=0.0,
+            retry_at=retry_at,
+            published=published,
+            blocked_at=blocked_at,
+        ),
+        verdicts=(*errors, *demand.verdicts, *events.build_verdicts(demand, result)),
+        wake_at=retry_at,
+        metrics=(
+            MetricSample(
+                "provisioner_scheduling_queue_depth", value=float(len(demand.pods) + len(deferred))
+            ),
+        ),
+    )
+
+
+def _filter_keys(by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
+    return {uid: value for uid, value in by_uid.items() if uid in uids}
+
+
+def schedule_pods(
+    view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
+) -> tuple[ClusterState, SchedulingResult]:
+    """Return the cluster state and the plan for the pods that need capacity."""
+    cluster, moved = build_cluster_state(view, demand, types, batch, moment)
+    plan = _solve(batch.solver, cluster, demand.pods, moved)
+    if plan.machines and (reserved := _reserve_for_evicted(view, batch.solver, cluster, plan)):
+        with_reserved = msgspec.structs.replace(
+            cluster, nominations={**reserved, **cluster.nominations}
+        )
+        second_plan = _solve(batch.solver, with_reserved, demand.pods, moved)
+        if (
+            len(second_plan.machines) < len(plan.machines)
+            and second_plan.unschedulable.keys() <= plan.unschedulable.keys()
+        ):
+            return with_reserved, second_plan
+    return cluster, plan
+
+
+def _reserve_for_evicted(
+    view: View, solver: Solver, cluster: ClusterState, plan: SchedulingResult
+) -> dict[Key, str]:
+    """Place a command's evicted pods first, and return those that then need no new machine.
+
+    The command found placements for them, which a greedy solve in another order may miss.
+    """
+    running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
+    owners = {owner.uid for command in running for owner in command.moved}
+    on_new_machines = (view.all(PODS)[key] for machine in plan.machines for key in machine.pods)
+    pending = (pod for pod in on_new_machines if not pod.node_name)
+    pods = [
+        pod
+        for pod in pending
+        if (controller := pod.metadata.controller) and controller.uid in owners
+    ]
+    if not pods or len(pods) == len(plan.placements):
+        return {}
+    solo_plan = solver.solve(cluster, pods)
+    new_machines = {machine.name for machine in solo_plan.machines}
+    return {
+        pod: target for pod, target in solo_plan.placements.items() if target not in new_machines
+    }
+
+
+def build_cluster_state(
+    view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
+) -> tuple[ClusterState, list[Pod]]:
+    """Return the cluster state, and the pods for which a command reserves capacity in it."""
+    moved = reservations.find_reserved_pods(view)
+    placing = [pod.key for pod in (*demand.displaced, *(move.pod for move in moved))]
+    excluded = exclusions.find_exclusions(view, batch.backoffs, moment)
+    available = offerings.mark_unavailable(types, excluded.unavailable)
+    cluster = batch.state_builder.build(view, available, rescheduling=placing, exclusions=excluded)
+    cluster = reservations.close_source_nodes(
+        reservations.uncordon_recallable(view, reservations.reserve_limits(view, cluster)), moved
+    )
+    reserved = reservations.get_reserved_nominations(view, cluster, moved)
+    nominations = nomination.get_nominations(view, cluster, demand.pods) | reserved
+    cluster = msgspec.structs.replace(cluster, nominations=nominations)
+    return cluster, [move.pod for move in moved if move.pod.key in reserved]
+
+
+def _solve(
+    solver: Solver, cluster: ClusterState, pods: Sequence[Pod], moved: Sequence[Pod]
+) -> SchedulingResult:
+    """Solve with capacity reserved for the ``moved`` pods, and launch nothing for them.
+
+    A moved pod that no longer fits its destination loses its reservation.
+    """
+    while True:
+        plan = solver.solve(cluster, (*pods, *moved))
+        on_new_machines = {key for machine in plan.machines for key in machine.pods}
+        fitting = [pod for pod in moved if pod.key not in on_new_machines]
+        if len(fitting) == len(moved):
+            return plan
+        moved = fitting
+
+
+def _without_premature(
+    view: View, plan: SchedulingResult, demand: PendingPods, moment: Moment
+) -> SchedulingResult:
+    """Drop machines that only serve pods for which a command has just found capacity.
+
+    A greedy solve in another order may miss those placements. If the command was wrong, the
+    replacement pod soon becomes pending and gets its machine then.
+    """
+    queued = {pod.key for pod in demand.displaced if eviction_order.is_queued(view, pod, moment)}
+    queued |= {
+        pod.key
+        for pod in demand.unschedulable
+        if scale_up_delay.is_waiting_for_claim(view, pod, moment)
+    }
+    needed = tuple(machine for machine in plan.machines if not queued.issuperset(machine.pods))
+    return msgspec.structs.replace(plan, machines=needed)
+
+
+class MachineBatch:
+    """The Create effects for a plan's machines, under their final names.
+
+    ``is_truncated``: the plan has more machines than one step may create.
+    """
+
+    def __init__(
+        self, view: View, cluster: ClusterState, plan: SchedulingResult, demand: PendingPods
+    ) -> None:
+        self.creates: list[Create] = []
+        self.is_truncated = False
+        self._cluster, self._plan = cluster, plan
+        self._names: dict[str, str] = {}
+        self._used_names: set[str] = set()
+        self._created: dict[str, CreatedCounts] = {}
+        self._types = {template.provisioner: template.resolved for template in cluster.templates}
+        pods = {pod.key: pod for pod in demand.pods}
+        for machine in plan.machines:
+            if len(self.creates) < MAX_CREATES_PER_STEP:
+                self._add(view, machine, pods[machine.pods[0]])
+            else:
+                self.is_truncated = True
+
+    def _add(self, view: View, machine: NewMachine, first_pod: Pod) -> None:
+        provisioner = view.provisioner(machine.provisioner)
+        assert provisioner is not None, machine.provisioner
+        name = machine_template.name_for_pod(view, provisioner.name, first_pod, self._used_names)
+        self._used_names.add(name)
+        self._names[machine.name] = name
+        types = self._types.get(provisioner.name, {})
+        self.creates.append(machine_template.create(view, provisioner, machine, name, types))
+        counts, pods = self._created.get(provisioner.name, CreatedCounts()), machine.pods
+        self._created[provisioner.name] = CreatedCounts(
+            counts.machines + 1,
+            counts.pods + len(pods),
+            counts.to_evict + machine_template.count_bound(view, pods),
+        )
+
+    def result(self) -> ProvisioningResult:
+        """Return the outcome of the pass."""
+        in_flight = [node.name for node in self._cluster.nodes if not node.is_node]
+        in_flight += [machine.name for machine in self._cluster.in_flight]
+        refs = {name: MACHINES.ref(to_machine_name(name)) for name in in_flight}
+        refs |= {node.name: NODES.ref(node.name) for node in self._cluster.nodes if node.is_node}
+        refs |= {planned_name: MACHINES.ref(name) for planned_name, name in self._names.items()}
+        placements = self._plan.placements.items()
+        return ProvisioningResult(
+            cluster=self._cluster,
+            plan=self._plan,
+            placements={pod: refs[name] for pod, name in placements if name in refs},
+            created=self._created,
+        )
+
+
+def _nominate(placements: dict[Key, Ref], displaced: dict[str, Key]) -> Iterator[Nominate]:
+    by_target: dict[str, list[Key]] = {}
+    for pod, ref in placements.items():
+        by_target.setdefault(str(ref), []).append(pod)
+    if by_target:
+        nominations = {target: tuple(pods) for target, pods in by_target.items()}
+        destinations = {uid: placements[pod] for uid, pod in displaced.items() if pod in placements}
+        yield Nominate(
+            nominations=nominations, destinations=destinations, cause="pods are planned onto them"
+        )

@@ -1,0 +1,97 @@
+"""Exponential backoff for provisioners whose Machines the API server rejects.
+
+RBAC, an admission webhook or a quota that rejects one Machine usually rejects all of its
+provisioner's. So one Machine is retried at growing intervals, and the others follow once it is
+created. The error is kept in the view; the count is in memory, and restarts if lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import PROVISIONERS, object_ref
+from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.state.observations import Problem, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+class CreateBackoff(msgspec.Struct, frozen=True):
+    """The last create error, the ``count``-th in a row. Times are monotonic.
+
+    Nothing is retried before ``until``. ``is_new``: the error came after the previous pass.
+    """
+
+    problem: Problem
+    at: float
+    count: int
+    until: float
+    is_new: bool = True
+
+
+def update_backoffs(
+    view: View, previous: Mapping[str, CreateBackoff], moment: Moment
+) -> tuple[dict[str, CreateBackoff], tuple[Verdict, ...]]:
+    """Return the backoffs by provisioner name, and their verdicts.
+
+    ``previous``: the backoffs that the last pass returned.
+    """
+    backoffs = {}
+    for provisioner in view.sorted(PROVISIONERS):
+        observation = view.observation(QueryKind.CREATION, provisioner.uid)
+        if observation is None or observation.problem is None:
+            continue
+        last = previous.get(provisioner.name)
+        if last is not None and last.at == observation.at.mono:
+            backoffs[provisioner.name] = msgspec.structs.replace(last, is_new=False)
+            continue
+        count = 1 if last is None else last.count + 1
+        until = observation.retry_at(_backoff_s(view, count))
+        backoffs[provisioner.name] = CreateBackoff(
+            observation.problem, observation.at.mono, count, until
+        )
+    verdicts = [
+        _verdict(provisioner, backoffs[provisioner.name], moment)
+        for provisioner in view.sorted(PROVISIONERS)
+        if provisioner.name in backoffs
+    ]
+    return backoffs, tuple(verdicts)
+
+
+def describe_rejection(backoff: CreateBackoff, subject: str = "its machines") -> str:
+    """Describe the API server's error."""
+    problem = backoff.problem
+    detail = problem.message or "it does not say why"
+    return f"the server refuses {subject} ({problem.kind}): {detail}"
+
+
+def _backoff_s(view: View, count: int) -> float:
+    """10 s, doubling to five minutes, by default."""
+    timing = view.settings.cadence
+    return exponential_delay_s(
+        timing.pending_pod_retry_s, count - 1, timing.creation_backoff_most_s
+    )
+
+
+def _verdict(provisioner: Provisioner, backoff: CreateBackoff, moment: Moment) -> Verdict:
+    """Publish an event for each new error, and none while waiting."""
+    message = describe_rejection(backoff, f"the machines of provisioner {provisioner.name}")
+    return Verdict(
+        subject=object_ref(provisioner),
+        method=Method.PROVISIONING,
+        reason=Reason.CREATION_REFUSED,
+        message=(
+            f"{message}; its rights, admission webhooks and quotas decide; one machine is tried "
+            "again from time to time"
+        ),
+        evidence={
+            "kind": backoff.problem.kind,
+            "refusals": backoff.count,
+            "again_in_s": round(max(backoff.until - moment.mono, 0)),
+        },
+        event="FailedCreate" if backoff.is_new else "",
+        is_warning=True,
+    )

@@ -1,0 +1,391 @@
+"""Events and verdicts of a provisioning pass.
+
+Events are rate limited, since thousands of pods may be pending. Nominated events use a token
+bucket. FailedScheduling is published once per pod in five minutes, for a limited number of pods per
+pass; a changed cause is published at once, up to three times in that window.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import groupby
+from math import inf
+
+import msgspec
+
+from unmoor.engine.cluster_state import ClusterState
+from unmoor.engine.reasons import INSUFFICIENT_CAPACITY, Constraint, FilterFailure
+from unmoor.engine.results import SchedulingResult
+from unmoor.lifecycle.effects import Publish, publish
+from unmoor.lifecycle.provisioning.machine_template import format_to_evict
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Key, Ref, find_condition
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.taint import Taint
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.kinds import MACHINES, NODES, PROVISIONERS, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Problem
+from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning import pending_pods
+from unmoor.policy.provisioning.pending_pods import PendingPods
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+NOMINATED = "Nominated"
+FAILED_SCHEDULING = "FailedScheduling"
+AWAITING_STARTUP_TAINT = "AwaitingStartupTaint"
+NOMINATED_RATE_PER_S = 5.0
+NOMINATED_BURST = 10.0
+MAX_FAILURE_EVENTS_PER_PASS = 100
+MAX_CAUSES_PER_WINDOW = 3
+"""Events per pod within ``cadence.failedSchedulingDedupe``, since causes may flap."""
+MAX_LISTED_FAILURES = 3
+"""Per node or provisioner in a message."""
+MAX_LISTED_TARGETS = 4
+"""Nodes and provisioners whose failures a message lists; the others are counted."""
+
+
+_DIGITS = re.compile(r"\d+")
+
+
+class CreatedCounts(msgspec.Struct, frozen=True):
+    """Created machines and their pods, of which ``to_evict`` still run on a deleting node."""
+
+    machines: int = 0
+    pods: int = 0
+    to_evict: int = 0
+
+
+class ProvisioningResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome of one pass. ``placements`` is by pod key, ``created`` by provisioner."""
+
+    cluster: ClusterState
+    plan: SchedulingResult
+    placements: dict[Key, Ref] = {}
+    created: dict[str, CreatedCounts] = {}
+
+
+class PublishedFailure(msgspec.Struct, frozen=True):
+    """When (monotonic) a pod's failure was first published, its cause, and the event count."""
+
+    at: float
+    cause: str
+    count: int = 1
+
+
+class PublishedEvents(msgspec.Struct, frozen=True):
+    """The events published for pending pods, by UID, and the token bucket for nominations."""
+
+    nominated: dict[str, str] = {}
+    failed: dict[str, PublishedFailure] = {}
+    tokens: float = NOMINATED_BURST
+    refilled_at: float = 0.0
+
+    def failure_published_at(self, pod: Pod) -> float:
+        """Return when the pod's failure was published; -inf if never, so that it sorts first."""
+        previous = self.failed.get(pod.uid)
+        return -inf if previous is None else previous.at
+
+
+def build_verdicts(demand: PendingPods, result: ProvisioningResult) -> tuple[Verdict, ...]:
+    """Return the verdicts of a pass: provisioners first, then pods."""
+    return (
+        *_skipped_verdicts(result.cluster),
+        *_created_verdicts(result),
+        *(
+            verdict
+            for pod in demand.unschedulable
+            for verdict in _pending_pod_verdicts(pod, result)
+        ),
+        *(verdict for pod in demand.displaced for verdict in _evicted_pod_verdicts(pod, result)),
+    )
+
+
+def build_events(
+    view: View,
+    demand: PendingPods,
+    result: ProvisioningResult,
+    published: PublishedEvents,
+    moment: Moment,
+) -> tuple[tuple[Publish, ...], PublishedEvents]:
+    """Return the events for pending pods, and the updated record of published events."""
+    nominated, failed = {}, {}
+    tokens = published.tokens + NOMINATED_RATE_PER_S * max(moment.mono - published.refilled_at, 0.0)
+    tokens = min(tokens, NOMINATED_BURST)
+    dedupe_s = view.settings.cadence.failed_scheduling_dedupe_s
+    causes, overdue = _Causes(result.plan), _OverdueTaints(view, moment)
+    new_events: list[Publish] = []
+    failure_count = 0
+    # Diagnosis is limited per pass, so pods without an event yet go first.
+    for pod in sorted(demand.unschedulable, key=published.failure_published_at):
+        target, previous = result.placements.get(pod.key), published.failed.get(pod.uid)
+        if previous is not None and moment.mono >= previous.at + dedupe_s:
+            previous = None
+        if target is not None:
+            is_published = published.nominated.get(pod.uid) == str(target)
+            if not is_published and tokens >= 1:
+                tokens -= 1
+                new_events.append(_nominated_event(pod, target))
+                is_published = True
+            if is_published:
+                nominated[pod.uid] = str(target)
+        taint_message = "" if target is None else overdue.describe(pod, target)
+        if (target is None or taint_message) and failure_count < MAX_FAILURE_EVENTS_PER_PASS:
+            current = _next_failure(previous, taint_message or causes.get(pod), moment)
+            if current is not None and current is not previous:
+                new_events += (
+                    [_startup_taint_event(pod, taint_message)]
+                    if taint_message
+                    else _failure_events(pod, result)
+                )
+                failure_count += 1
+                previous = current
+        if previous is not None:
+            # Kept for a nominated pod too, which may become unschedulable again.
+            failed[pod.uid] = previous
+    return tuple(new_events), PublishedEvents(nominated, failed, tokens, moment.mono)
+
+
+class _Causes:
+    """Failure messages without pod names and numbers, which change constantly.
+
+    Equivalent pods share one tuple of failures, so each is formatted once.
+    """
+
+    def __init__(self, plan: SchedulingResult) -> None:
+        self._plan = plan
+        self._cache: dict[int, str] = {}
+
+    def get(self, pod: Pod) -> str:
+        """Return the pod's cause; "" if it has none or was not diagnosed."""
+        failures = self._plan.unschedulable.get(pod.key)
+        if not failures:
+            return ""
+        cause = self._cache.get(id(failures))
+        if cause is None:
+            cause = self._cache[id(failures)] = _DIGITS.sub("#", _format_failures(failures))
+        return cause
+
+
+class _OverdueTaints:
+    """Finds startup and ephemeral taints that have stayed on a Ready node for too long.
+
+    The solver ignores these taints to avoid launching a second node; kube-scheduler does not.
+    """
+
+    def __init__(self, view: View, moment: Moment) -> None:
+        self._view, self._moment = view, moment
+        self._timeout_s = view.settings.cadence.startup_taint_patience_s
+        self._taints: dict[str, tuple[Taint, ...]] = {}
+
+    def describe(self, pod: Pod, target: Ref) -> str:
+        """Describe the overdue taint that keeps the pod off its target; "" if there is none."""
+        if target.kind != NODES.kind:
+            return ""
+        taints = self._taints.get(target.name)
+        if taints is None:
+            taints = self._taints[target.name] = self._find_overdue(target.name)
+        untolerated = taint.first_untolerated(pod.spec.tolerations, taints)
+        if untolerated is None:
+            return ""
+        kind, remover = "startup taint", "whatever it waits for"
+        if untolerated.identity in names.EPHEMERAL_TAINTS:
+            kind, remover = "taint", "the cloud's controller or the node controller"
+        return (
+            f"it is to run on node {target.name}, which still has the {kind} "
+            f"{untolerated.identity_text}: {remover} must remove it"
+        )
+
+    def _find_overdue(self, name: str) -> tuple[Taint, ...]:
+        node = self._view.node(name)
+        if node is None or node.is_initialized or not node.is_ready:
+            return ()
+        ready = find_condition(node.status.conditions, "Ready")
+        ready_at = ready.last_transition_time if ready is not None else None
+        since = ready_at or node.metadata.creation_timestamp
+        if self._moment.since_s(since) < self._timeout_s:
+            return ()
+        machines = self._view.machines_by_provider_id(node.provider_id)
+        startup_taints = [
+            startup for machine in machines for startup in machine.spec.startup_taints
+        ]
+        return tuple(
+            node_taint
+            for node_taint in node.spec.taints
+            if taint.has(startup_taints, node_taint)
+            or node_taint.identity in names.EPHEMERAL_TAINTS
+        )
+
+
+def _next_failure(
+    previous: PublishedFailure | None, cause: str, moment: Moment
+) -> PublishedFailure | None:
+    """Return the failure to record; ``previous`` itself if no new event is due."""
+    if not cause:
+        return previous
+    if previous is None:
+        return PublishedFailure(moment.mono, cause)
+    if previous.cause == cause or previous.count >= MAX_CAUSES_PER_WINDOW:
+        return previous
+    return PublishedFailure(previous.at, cause, previous.count + 1)
+
+
+def types_unknown_verdict(pod: Pod, problem: Problem) -> Verdict:
+    """Report, on one pod, that provisioning cannot run without instance types."""
+    return Verdict(
+        subject=object_ref(pod),
+        method=Method.PROVISIONING,
+        reason=Reason.TYPES_UNKNOWN,
+        message=(
+            f"no machine can be chosen for pod {pod.namespace}/{pod.name}, nor for any other: the "
+            f"cloud does not say what it sells ({problem.kind}): {problem.message}; it is asked "
+            "again"
+        ),
+        evidence={"kind": problem.kind},
+        event=FAILED_SCHEDULING,
+        is_warning=True,
+    )
+
+
+def _skipped_verdicts(cluster: ClusterState) -> Iterator[Verdict]:
+    for template in cluster.templates:
+        cause = template.problem or (template.hold.message if template.hold is not None else "")
+        if template.max_machines == 0:
+            yield Verdict(
+                subject=PROVISIONERS.ref(template.provisioner),
+                method=Method.PROVISIONING,
+                reason=Reason.PROVISIONER_SKIPPED,
+                message=f"provisioner {template.provisioner} is skipped: {cause}",
+                is_refusal=False,
+            )
+
+
+def _created_verdicts(result: ProvisioningResult) -> Iterator[Verdict]:
+    for name, counts in sorted(result.created.items()):
+        pods, machines = counts.pods, counts.machines
+        yield Verdict(
+            subject=PROVISIONERS.ref(name),
+            method=Method.PROVISIONING,
+            reason=Reason.PLANNED,
+            message=(
+                f"{pluralize(pods, 'pod')} without a place{format_to_evict(counts.to_evict)}: "
+                f"provisioner {name} makes {pluralize(machines, 'machine')}"
+            ),
+            evidence={"pods": pods, "machines": machines},
+            is_refusal=False,
+        )
+
+
+def _pending_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verdict]:
+    if constraint := pending_pods.describe_consolidation_hindrance(pod):
+        yield _verdict(
+            pod,
+            Reason.MAY_HINDER_CONSOLIDATION,
+            f"pod {_name(pod)} {constraint}: that may keep consolidation from removing its node",
+            is_refusal=False,
+        )
+    for preference in result.plan.relaxed.get(pod.key, ()):
+        message = f"pod {_name(pod)} is placed without what it would prefer: {preference}"
+        yield _verdict(pod, Reason.PREFERENCE_RELAXED, message)
+    yield from _unschedulable_verdicts(pod, result)
+
+
+def _evicted_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verdict]:
+    """The pod is still running, so no event is published."""
+    for verdict in _unschedulable_verdicts(pod, result):
+        yield msgspec.structs.replace(verdict, event="", is_warning=False)
+
+
+def _unschedulable_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verdict]:
+    failures = result.plan.unschedulable.get(pod.key)
+    message = f"there is no place for pod {_name(pod)}, nor can one be made"
+    if failures:
+        yield _failed_scheduling(pod, f"{message}: {_format_failures(failures)}")
+    elif failures is not None:
+        yield _verdict(pod, Reason.UNPLACEABLE, f"{message}; a later look says why")
+
+
+def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
+    """Format filter failures, nearest fit first, merging identical messages.
+
+    Misconfigured provisioners come last: the first is explained, the others only named.
+    """
+    groups = [
+        list(group) for _, group in groupby(failures, key=lambda failure: failure.destination)
+    ]
+    usable = [group for group in groups if not _is_misconfigured(group)]
+    misconfigured = [group for group in groups if _is_misconfigured(group)]
+    targets_by_message: dict[str, list[str]] = {}
+    for group in (*usable[:MAX_LISTED_TARGETS], *misconfigured[:1]):
+        for message in _format_group(group):
+            targets_by_message.setdefault(message, []).append(group[0].destination)
+    parts = [_with_targets(message, targets) for message, targets in targets_by_message.items()]
+    if others := format_names(tuple(group[0].destination for group in misconfigured[1:])):
+        parts.append(f"not in order either, as kubectl describe provisioner says: {others}")
+    more = len(usable) - MAX_LISTED_TARGETS
+    return "; ".join(parts) + (f"; and {pluralize(more, 'more provisioner')}" if more > 0 else "")
+
+
+def _is_misconfigured(group: list[FilterFailure]) -> bool:
+    """Check for a provisioner that can launch nothing, whatever the cloud has available."""
+    return bool(group[0].destination) and all(
+        failure.constraint is Constraint.PROVISIONER and failure.subject != INSUFFICIENT_CAPACITY
+        for failure in group
+    )
+
+
+def _format_group(failures: list[FilterFailure]) -> list[str]:
+    messages = [str(failure) for failure in failures[:MAX_LISTED_FAILURES]]
+    more = len(failures) - len(messages)
+    return [*messages, *([f"and {more} more"] if more > 0 else [])]
+
+
+def _with_targets(message: str, targets: list[str]) -> str:
+    """Append the targets, unless the message already names the provisioner."""
+    [first, *_] = targets
+    is_named = not first or f"provisioner {first}" in message.replace("/", " ")
+    return message if is_named else f"{message} (at {', '.join(targets)})"
+
+
+def _failed_scheduling(pod: Pod, message: str) -> Verdict:
+    return Verdict(
+        subject=object_ref(pod),
+        method=Method.PROVISIONING,
+        reason=Reason.UNPLACEABLE,
+        message=message,
+        event=FAILED_SCHEDULING,
+        is_warning=True,
+    )
+
+
+def _verdict(pod: Pod, reason: Reason, message: str, *, is_refusal: bool = True) -> Verdict:
+    """Return a verdict that is only logged."""
+    return Verdict(
+        subject=object_ref(pod),
+        method=Method.PROVISIONING,
+        reason=reason,
+        message=message,
+        event="",
+        is_refusal=is_refusal,
+    )
+
+
+def _failure_events(pod: Pod, result: ProvisioningResult) -> list[Publish]:
+    return [event for verdict in _unschedulable_verdicts(pod, result) for event in publish(verdict)]
+
+
+def _startup_taint_event(pod: Pod, message: str) -> Publish:
+    ref = object_ref(pod)
+    return Publish(regarding=ref, reason=AWAITING_STARTUP_TAINT, message=message, is_warning=True)
+
+
+def _nominated_event(pod: Pod, target: Ref) -> Publish:
+    suffix = ", which is coming up" if target.kind == MACHINES.kind else ""
+    message = f"it is to run on {target.kind.lower()} {target.name}{suffix}"
+    return Publish(regarding=object_ref(pod), reason=NOMINATED, message=message)
+
+
+def _name(pod: Pod) -> str:
+    return f"{pod.namespace}/{pod.name}"

@@ -1,0 +1,80 @@
+"""Finds the nodes, offerings and provisioners that a solve must not rely on.
+
+These are nodes that have long been NotReady or are drained by others, offerings with insufficient
+capacity or registration failures, and provisioners that cannot launch for now.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from unmoor.engine.cluster_state import Exclusions, ProvisionerHold
+from unmoor.engine.scheduling.limits import compute_remaining
+from unmoor.lifecycle.machine.launch import truncate_message
+from unmoor.lifecycle.provisioning import create_backoff
+from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
+from unmoor.model import resources
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_provisioner_backoffs
+
+
+def find_exclusions(
+    view: View, backoffs: Mapping[str, CreateBackoff], moment: Moment
+) -> Exclusions:
+    """Return the current exclusions. ``backoffs``: create errors by provisioner."""
+    unready_nodes, unavailable = (
+        find_overdue_nodes(view, moment),
+        offerings.get_unavailable_offerings(view, moment),
+    )
+    holds = _provisioner_holds(view, backoffs, unready_nodes, moment)
+    return Exclusions(
+        overdue_taint_nodes=unready_nodes,
+        externally_drained=pending_pods.get_unmanaged_deleted_nodes(view),
+        avoided=offerings.get_avoided_offerings(view, moment),
+        unavailable=unavailable,
+        holds=holds,
+    )
+
+
+def _provisioner_holds(
+    view: View, backoffs: Mapping[str, CreateBackoff], unready_nodes: frozenset[str], moment: Moment
+) -> dict[str, ProvisionerHold]:
+    """Return the provisioners that cannot launch now, so that pods use other ones.
+
+    An exceeded limit or unready nodes stop all launches. After insufficient capacity, one machine
+    at a time is tried, since the failed offerings are excluded anyway.
+    """
+    holds = {}
+    for provisioner in view.sorted(PROVISIONERS):
+        if shortage := offerings.get_recent_capacity_error(view, provisioner, moment):
+            error = truncate_message(shortage.message)
+            message = f"the cloud had no capacity for its last machine: {error}"
+            holds[provisioner.name] = ProvisionerHold(
+                f"{message}; one is tried at a time", allows_probe=True
+            )
+    for name, backoff in backoffs.items():
+        holds[name] = ProvisionerHold(
+            create_backoff.describe_rejection(backoff), allows_probe=moment.mono >= backoff.until
+        )
+    for provisioner in view.sorted(PROVISIONERS):
+        if message := _describe_exceeded_limits(provisioner):
+            holds[provisioner.name] = ProvisionerHold(message)
+    for name, pause in get_provisioner_backoffs(view, unready_nodes, moment).items():
+        holds[name] = ProvisionerHold(f"it pauses: {pause}")
+    return holds
+
+
+def _describe_exceeded_limits(provisioner: Provisioner) -> str:
+    """Check the limits against the status, which may count machines that the solve does not."""
+    if not provisioner.limits:
+        return ""
+    try:
+        used = resources.parse_resources(provisioner.status.resources)
+    except QuantityError:
+        return ""
+    return "; ".join(map(str, compute_remaining(provisioner, used).check({})))

@@ -1,0 +1,193 @@
+"""Builds and names the Machine for a planned machine.
+
+The name is derived from the provisioner and the first pod, so repeating a plan after a crash, or in
+another replica, finds the existing Machine. If that one has no room for the pod, the new name gets
+a numeric suffix.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+
+import msgspec
+
+from unmoor.engine.results import NewMachine
+from unmoor.engine.scheduling.nodes import pick_label_value
+from unmoor.lifecycle.effects import Create, MetricSample, owner_reference
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import JSON, Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import MACHINES, PODS, object_ref
+from unmoor.model.requirement import IN, NodeSelectorRequirement
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drift.static import build_hash_annotations
+
+HASH_CHARS = 10
+MAX_PREFIX_CHARS = 200
+MAX_ANNOTATED_PODS = 100
+"""Only the largest pods are listed in the Machine's annotation."""
+PROVISIONING_REASON = "provisioning"
+"""The ``reason`` label of ``machines_created``."""
+_OMITTED_KEYS = frozenset((names.INSTANCE_TYPE, names.HOSTNAME))
+"""Requirement keys that are written separately, or have no value before the node exists."""
+
+
+class MachinePurpose(msgspec.Struct, frozen=True):
+    """Why a Machine is created.
+
+    ``reason``: the metric label. ``command``: the Disruption that it is a replacement for.
+    ``replaced_types``: the instance types that it replaces.
+    """
+
+    reason: str = PROVISIONING_REASON
+    command: str = ""
+    replaced_types: tuple[str, ...] = ()
+
+    @property
+    def annotations(self) -> dict[str, str]:
+        """The annotations that record the purpose on the Machine."""
+        values = {
+            names.REPLACEMENT: "" if self.reason == PROVISIONING_REASON else names.TRUE,
+            names.REPLACEMENT_FOR: self.command,
+            names.REPLACED_TYPES: ",".join(self.replaced_types),
+        }
+        return {name: value for name, value in values.items() if value}
+
+
+def create(
+    view: View,
+    provisioner: Provisioner,
+    planned: NewMachine,
+    name: str,
+    types_by_name: Mapping[str, InstanceType],
+    purpose: MachinePurpose = MachinePurpose(),
+) -> Create:
+    """Return the effect that creates the planned machine under ``name``."""
+    types, offerings = format_names(planned.instance_types), _describe_offerings(planned)
+    body: JSON = {
+        "apiVersion": MACHINES.api_version,
+        "kind": MACHINES.kind,
+        "metadata": {
+            "name": name,
+            "labels": _labels(provisioner, planned, types_by_name),
+            "annotations": _annotations(view, provisioner, planned) | purpose.annotations,
+            "finalizers": [names.TERMINATION_FINALIZER],
+            "ownerReferences": [msgspec.to_builtins(owner_reference(provisioner))],
+        },
+        "spec": _spec(provisioner, planned),
+    }
+    metric = MetricSample(
+        "machines_created", {"reason": purpose.reason, "provisioner": provisioner.name}
+    )
+    return Create(
+        ref=MACHINES.ref(name),
+        body=body,
+        owner=object_ref(provisioner),
+        cause=(
+            f"for {_describe_pods(view, planned)}: {types}, {offerings}, {_describe_price(planned)}"
+        ),
+        metrics=(metric,),
+    )
+
+
+def name_for_pod(view: View, provisioner: str, pod: Pod, used_names: Collection[str]) -> str:
+    """Return the name of the Machine for a pod. ``used_names``: those this plan assigned."""
+    return generate_name(view, provisioner, pod.uid, used_names)
+
+
+def generate_name(view: View, provisioner: str, seed: str, used_names: Collection[str]) -> str:
+    """Return a free Machine name derived from ``seed``."""
+    digest = hashlib.sha256(seed.encode()).hexdigest()[:HASH_CHARS]
+    name = base = f"{provisioner[:MAX_PREFIX_CHARS].rstrip('.-')}-{digest}"
+    number = 1
+    undecodable = view.decode_errors(MACHINES)
+    while name in used_names or view.machine(name) is not None or ("", name) in undecodable:
+        number += 1
+        name = f"{base}-{number}"
+    return name
+
+
+def _describe_pods(view: View, planned: NewMachine) -> str:
+    listed = format_names(tuple("/".join(pod) for pod in planned.pods))
+    message = f"{pluralize(len(planned.pods), 'pod')} ({listed})"
+    return message + format_to_evict(count_bound(view, planned.pods))
+
+
+def count_bound(view: View, pods: Iterable[Key]) -> int:
+    """Count the pods that still run on a deleting node."""
+    all_pods = view.all(PODS)
+    return sum(key in all_pods and bool(all_pods[key].node_name) for key in pods)
+
+
+def format_to_evict(count: int) -> str:
+    """Return the clause that follows a pod count in a message."""
+    return f", {count:,} of them still to be evicted" if count else ""
+
+
+def _describe_offerings(planned: NewMachine) -> str:
+    zone, capacity_type = (
+        planned.requirements.get(key) for key in (names.ZONE, names.CAPACITY_TYPE)
+    )
+    zones = "any zone" if zone.is_complement else format_names(tuple(sorted(zone.values)))
+    capacity_types = (
+        "" if capacity_type.is_complement else f"{' or '.join(sorted(capacity_type.values))} "
+    )
+    return f"{capacity_types}in {zones}"
+
+
+def _describe_price(planned: NewMachine) -> str:
+    price = format_usd_per_h(planned.price_usd_per_h, planned.price_book)
+    return price if planned.price_usd_per_h is None else f"from {price}"
+
+
+def _labels(
+    provisioner: Provisioner, planned: NewMachine, types_by_name: Mapping[str, InstanceType]
+) -> dict[str, str]:
+    """Choose a value for each custom label that the requirements leave open.
+
+    Labels that instance types define are skipped: another value would match none of them.
+    """
+    types = [types_by_name[name] for name in planned.instance_types if name in types_by_name]
+    chosen = {
+        requirement.key: value
+        for requirement in planned.requirements
+        if (value := pick_label_value(requirement))
+        and not any(requirement.key in instance_type.labels for instance_type in types)
+    }
+    return {**chosen, **provisioner.node_labels}
+
+
+def _annotations(view: View, provisioner: Provisioner, planned: NewMachine) -> dict[str, str]:
+    generated = {
+        names.CREATED_FOR: ",".join("/".join(pod) for pod in planned.pods[:MAX_ANNOTATED_PODS]),
+        names.MANAGED_BY: view.identity.cluster,
+        **build_hash_annotations(view, provisioner),
+    }
+    return {**provisioner.spec.annotations, **generated}
+
+
+def _spec(provisioner: Provisioner, planned: NewMachine) -> dict[str, Any]:
+    template = provisioner.spec
+    type_requirement = NodeSelectorRequirement(
+        key=names.INSTANCE_TYPE, operator=IN, values=planned.instance_types
+    )
+    requirements = [
+        part
+        for requirement in planned.requirements
+        if requirement.key not in _OMITTED_KEYS
+        for part in requirement.to_api()
+    ]
+    spec = {
+        "requirements": (*requirements, type_requirement),
+        "resources": {"requests": resources.render(planned.requests)},
+        "taints": template.taints,
+        "startupTaints": template.startup_taints,
+        "kubelet": template.kubelet_configuration,
+        "machineTemplateRef": template.provider_ref,
+    }
+    return {field: msgspec.to_builtins(value) for field, value in spec.items() if value}

@@ -1,0 +1,111 @@
+"""The cordon, taint and condition that the node agent writes to its Node (R72).
+
+Each function returns the next strategic merge patch, or None if the Node is up to date. The agent
+never writes the kubelet's Ready condition, or removes a cordon that it did not set (R27).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+
+import msgspec
+
+from unmoor.lifecycle.effects import Patch, cordon, patch_if_unchanged, patch_metadata
+from unmoor.model import names
+from unmoor.model.core import taint
+from unmoor.model.core.meta import JSON, find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.moment import exponential_delay_s, rfc3339
+from unmoor.policy.shutdown import status
+
+CLAIM = names.SHUTDOWN_CLAIM
+CONDITION = "ShuttingDown"
+TAINT = taint.Taint(key=names.SHUTTING_DOWN, effect=taint.NO_SCHEDULE)
+"""Keeps out the DaemonSet pods that tolerate a cordon. NoExecute would ignore the phases."""
+MIN_BACKOFF_S, MAX_BACKOFF_S = 0.2, 60.0
+
+
+def announce(node: Node, now: datetime) -> Patch | None:
+    """Set the cordon and the taint together, then the condition."""
+    if not taint.has(node.spec.taints, TAINT):
+        body = cordon(node, claim=CLAIM).body
+        body["spec"]["taints"] = list(msgspec.to_builtins((*node.spec.taints, TAINT)))
+        return patch_if_unchanged(node, body)
+    existing = find_condition(node.status.conditions, CONDITION)
+    if existing is not None and existing.is_true:
+        return None
+    condition = {
+        "status": "True",
+        "reason": status.REJECTED_REASON,
+        "message": status.NOT_READY_MESSAGE,
+        "lastHeartbeatTime": rfc3339(now),
+        "lastTransitionTime": rfc3339(now),
+    }
+    return _with_condition(node, condition)
+
+
+def is_repelled_by_taint(pod: Pod) -> bool:
+    """Return False for a pod that tolerates the taint or bypassed the scheduler."""
+    is_scheduled = find_condition(pod.status.conditions, "PodScheduled") is not None
+    return is_scheduled and not taint.tolerates_all(pod.spec.tolerations, (TAINT,))
+
+
+def withdraw(node: Node, managers: Sequence[JSON] = ()) -> Patch | None:
+    """Remove the marks. A command or a deletion that began meanwhile inherits the cordon.
+
+    ``managers``: the Node's ``managedFields``. Only they show that a user replaced our cordon while
+    the agent was down.
+    """
+    if node.has_shutdown_claim or taint.has(node.spec.taints, TAINT):
+        remaining = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
+        body: JSON = {"spec": {"taints": remaining or None}}
+        if node.has_shutdown_claim and _is_cordoned_by_another(managers):
+            body["metadata"] = {"annotations": {names.CORDONED: None}}
+        elif node.has_shutdown_claim:
+            new_claim = node.disruption or ("termination" if node.is_deleting else None)
+            body["metadata"] = {"annotations": {names.CORDONED: new_claim}}
+            if new_claim is None:
+                body["spec"]["unschedulable"] = None
+        return patch_if_unchanged(node, body)
+    if find_condition(node.status.conditions, CONDITION) is None:
+        return None
+    return _with_condition(node, {"$patch": "delete"})
+
+
+def maintain(node: Node, published: str | None) -> Patch | None:
+    """Keep the config annotation current (None removes it), and drop a stale cordon claim.
+
+    After that, any new cordon counts as a user's.
+    """
+    changes: dict[str, str | None] = {}
+    if node.metadata.annotations.get(names.SHUTDOWN_CONFIG) != published:
+        changes[names.SHUTDOWN_CONFIG] = published
+    if is_cordon_lifted(node):
+        changes[names.CORDONED] = None
+    return patch_metadata(node, annotations=changes) if changes else None
+
+
+def maintenance_backoff_s(writes: int) -> float:
+    """Return the wait after consecutive writes, failed or not: another writer may compete."""
+    return exponential_delay_s(MIN_BACKOFF_S, writes, MAX_BACKOFF_S)
+
+
+def is_cordon_lifted(node: Node) -> bool:
+    """True when the agent claims a cordon that is no longer there."""
+    return node.has_shutdown_claim and not node.is_cordoned
+
+
+def _is_cordoned_by_another(managers: Sequence[JSON]) -> bool:
+    """Our cordon and its claim are one patch, so they have the same field manager."""
+    return any(
+        "f:unschedulable" in fields.get("f:spec", {})
+        and f"f:{names.CORDONED}" not in fields.get("f:metadata", {}).get("f:annotations", {})
+        for fields in (entry.get("fieldsV1") or {} for entry in managers)
+    )
+
+
+def _with_condition(node: Node, fields: JSON) -> Patch:
+    body = {"status": {"conditions": [{"type": CONDITION, **fields}]}}
+    return patch_if_unchanged(node, body, subresource="status")

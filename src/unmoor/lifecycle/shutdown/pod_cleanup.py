@@ -1,0 +1,100 @@
+"""Deletes pods that a node shutdown terminated or rejected (R76).
+
+With ``unmoor.keptShutdownPods`` set, that many of the newest are kept per controller, and the
+others are deleted once replaced. They are recognized by their status message, since the reason
+"Terminated" has other causes.
+
+Bare pods are never deleted, as nothing else holds their spec; nor are pods with a finalizer, which
+a Job has not counted yet.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from unmoor.lifecycle.effects import MetricSample, delete_if_unchanged
+from unmoor.lifecycle.step import Step
+from unmoor.model.config.settings import METHODS
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Job
+from unmoor.model.kinds import DAEMON_SETS, JOBS, REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.moment import MIN_TIME, Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pause
+from unmoor.policy.shutdown.status import REJECTED_MESSAGE, TERMINATED_MESSAGE
+
+MAX_DELETIONS_PER_STEP = 100
+
+
+def is_ended_by_shutdown(pod: Pod) -> bool:
+    """True for a finished pod with one of the shutdown manager's two messages."""
+    return pod.is_terminal and pod.status.message.endswith((TERMINATED_MESSAGE, REJECTED_MESSAGE))
+
+
+def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
+    """Take one step for the pods of the controller whose uid is ``key``."""
+    del memory
+    keep = view.settings.kept_shutdown_pods
+    if keep is None:
+        return Step()
+    pods = [pod for pod in view.pods_owned_by(key) if not pod.is_deleting]
+    terminated = sorted(
+        filter(is_ended_by_shutdown, pods), key=lambda pod: (_created_at(pod), pod.name)
+    )
+    surplus = terminated[: max(len(terminated) - keep, 0)]
+    if not surplus:
+        return Step()
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    if pause.get_cluster_pause(view, moment) is not None or view.settings.observe == METHODS:
+        return Step(wake_at=requeue_at)
+    metrics = (MetricSample("shutdown_pods_deleted_total"),)
+    effects = tuple(
+        delete_if_unchanged(
+            pod, cause="a node shutdown ended it, and it is replaced", metrics=metrics
+        )
+        for pod in _filter_replaced(view, surplus, pods)
+        if not pod.metadata.finalizers
+    )
+    return Step(effects=effects[:MAX_DELETIONS_PER_STEP], wake_at=requeue_at)
+
+
+def _filter_replaced(view: View, terminated: list[Pod], pods: list[Pod]) -> list[Pod]:
+    """Return the terminated pods that their owner has replaced."""
+    others = [pod for pod in pods if not is_ended_by_shutdown(pod)]
+    ready = [pod for pod in others if pod.is_ready]
+    owner, namespace = terminated[0].metadata.controller, terminated[0].namespace
+    if owner is None or owner.kind == STATEFUL_SETS.kind:
+        return []  # its replacement needs its name, so the StatefulSet deletes it
+    if owner.kind == DAEMON_SETS.kind:
+        covered_nodes = {pod.node_name for pod in ready}
+        return [pod for pod in terminated if pod.node_name in covered_nodes]
+    if owner.kind == JOBS.kind:
+        job = view.get(JOBS, owner.name, namespace)
+        return (
+            terminated
+            if job and job.uid == owner.uid and _is_job_satisfied(job, len(ready))
+            else []
+        )
+    replica_set = view.get(REPLICA_SETS, owner.name, namespace)
+    if replica_set is not None and replica_set.uid == owner.uid:
+        return terminated if len(ready) >= replica_set.spec.desired else []
+    healthy = (pod for pod in others if pod.is_ready or pod.status.phase == "Succeeded")
+    newest = max(map(_created_at, healthy), default=MIN_TIME)
+    return [pod for pod in terminated if _created_at(pod) < newest]
+
+
+def _is_job_satisfied(job: Job, ready: int) -> bool:
+    """Check that the Job is complete or fully running. A failed Job's pods are evidence."""
+    if job.is_finished:
+        return any(
+            condition.type == "Complete" and condition.is_true
+            for condition in job.status.conditions
+        )
+    desired = job.spec.parallelism or 1
+    if job.spec.completions is not None:
+        desired = min(desired, job.spec.completions - job.status.succeeded)
+    return ready >= desired
+
+
+def _created_at(pod: Pod) -> datetime:
+    return pod.metadata.creation_timestamp or MIN_TIME

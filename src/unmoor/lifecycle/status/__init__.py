@@ -1,0 +1,1 @@
+"""Status and validation events of configuration objects."""

@@ -1,0 +1,345 @@
+"""Maintains a Provisioner's status, hash annotation and gauges.
+
+Validation errors, and requirements that no instance type meets, are reported in the ``Active``
+condition and in events. Cloud responses enqueue nothing, so the controller polls until the instance
+types are known. ``karpenter.sh/provisioner-hash`` is updated only while the spec is valid, so that
+a typo causes no drift.
+
+The spec is never written, nor is a provisioner whose instances all belong to another controller. If
+another writer overwrites the status, it is restored only after ``cadence.provisionerMetrics``.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from unmoor.engine import node_classes
+from unmoor.engine.node_classes import PoolClass
+from unmoor.engine.scheduling import diagnosis
+from unmoor.engine.scheduling.limits import compute_remaining
+from unmoor.lifecycle import conditions
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    MetricSample,
+    Publish,
+    patch_metadata,
+    publish_all,
+    set_conditions,
+    with_condition,
+)
+from unmoor.lifecycle.event_dedupe import deduplicate
+from unmoor.lifecycle.step import Step
+from unmoor.model import names, resources
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import Condition, find_condition
+from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.provisioner import ACTIVE, Provisioner, node_requirements, validate
+from unmoor.model.kinds import PROVISIONERS, object_ref
+from unmoor.model.moment import Moment, earliest
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import Requirements
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import FieldError
+from unmoor.policy.disruption import annotation_errors
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning.resource_usage import ProvisionerUsage, compute_usage
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_REPORTED_ERRORS = 10
+"""A final event counts the remaining errors."""
+MAX_CONDITION_ERRORS = 3
+NODE_CLASS_NOT_READY = "NodeClassNotReady"
+NO_MATCHING_TYPES = "NothingOnSale"
+"""The condition and event reason when no instance type meets the requirements."""
+GAUGES = ("provisioner_limit", "provisioner_usage", "provisioner_usage_pct")
+
+
+class DesiredStatus(msgspec.Struct, frozen=True):
+    """The desired status and hash annotation. An empty ``hash`` keeps the annotation."""
+
+    hash: str
+    active: Condition
+    capacity: Resources
+    last_scale_time: datetime | None
+
+
+class InstanceTypeCheck(msgspec.Struct, frozen=True):
+    """The cached result of matching ``types`` against a provisioner's requirements."""
+
+    requirements: Requirements
+    defaults: frozenset[str]
+    types: tuple[InstanceType, ...]
+    message: str
+    pool_class: PoolClass
+    reason: str
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """The state of the last reconcile. Times are monotonic.
+
+    ``synced``: the desired status that the object last matched, and since when. ``gauge_keys``: the
+    series that are set. ``type_check``: cached, since explaining a mismatch is slow.
+    """
+
+    resource_version: str
+    checked_at: float
+    synced: tuple[DesiredStatus, float] | None
+    published: dict[Publish, float]
+    gauge_keys: tuple[tuple[str, str], ...]
+    type_check: InstanceTypeCheck | None = None
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Update the status of the provisioner named ``key``."""
+    provisioner = view.provisioner(key)
+    if provisioner is None:
+        return Step(metrics=_delete_gauges(key))
+    if provisioner.is_deleting or ("", key) in view.decode_errors(PROVISIONERS):
+        return Step(memory=memory)  # The cached object is stale or about to be deleted.
+    version = provisioner.metadata.resource_version
+    if memory is not None and memory.resource_version == version:
+        due = memory.checked_at + view.settings.cadence.provisioner_status_s
+        if moment.mono < due:
+            return Step(memory=memory, wake_at=due)
+    errors, usage = validate(provisioner), compute_usage(view, key)
+    type_check = _check_instance_types(view, provisioner, memory) if not errors else None
+    unmet = type_check.message if type_check is not None else ""
+    desired = desired_status(view, provisioner, errors, usage)
+    reason = type_check.reason if type_check is not None else ""
+    if unmet:
+        active = conditions.false(ACTIVE, reason, unmet)
+        desired = msgspec.structs.replace(desired, active=active)
+    writes, synced, wake_at = _next_patch(view, provisioner, desired, memory, moment, usage)
+    # Malformed disruption annotations block disruption, but not provisioning.
+    verdicts = _verdicts(
+        provisioner, (*errors, *annotation_errors.validate_annotations(provisioner))
+    )
+    if unmet:
+        message = f"provisioner/{key}: {unmet}"
+        field = "spec.requirements" if reason == NO_MATCHING_TYPES else "spec.providerRef"
+        verdicts += (_warning(provisioner, message, {"field": field}, reason),)
+    events, published = deduplicate(
+        view, publish_all(verdicts), memory.published if memory else {}, moment
+    )
+    if type_check is None and not errors:
+        retry_s = view.settings.cadence.pending_pod_retry_s
+        wake_at = earliest(wake_at, moment.after(retry_s))
+    gauges = _gauges(provisioner, usage.capacity)
+    gauge_keys = tuple(gauges)
+    return Step(
+        effects=(*events, *writes),
+        memory=Memory(version, moment.mono, synced, published, gauge_keys, type_check),
+        verdicts=verdicts,
+        wake_at=wake_at,
+        metrics=_gauge_samples(key, gauges, memory.gauge_keys if memory else None),
+    )
+
+
+def _check_instance_types(
+    view: View, provisioner: Provisioner, memory: Memory | None
+) -> InstanceTypeCheck | None:
+    """Match the requirements against the instance types; None until those are known."""
+    instance_types = offerings.get_observed_types(view)
+    if instance_types is None or instance_types.result is None:
+        return None
+    requirements, defaults = node_requirements(provisioner), frozenset(provisioner.defaulted_keys)
+    pool_class = node_classes.for_provisioner(view, provisioner)
+    cached = memory.type_check if memory is not None else None
+    if (
+        cached is not None
+        and cached.types is instance_types.result
+        and cached.pool_class == pool_class
+        and (cached.requirements, cached.defaults) == (requirements, defaults)
+    ):
+        return cached
+    types = pool_class.resolve(instance_types.result)
+    if problem := pool_class.explain_unusable(types, instance_types.result):
+        message, reason = "; ".join(problem), NODE_CLASS_NOT_READY
+    else:
+        mismatch = diagnosis.explain_requirements(requirements, types, defaults)
+        message, reason = mismatch and f"spec.requirements: {mismatch}", NO_MATCHING_TYPES
+    return InstanceTypeCheck(
+        requirements, defaults, instance_types.result, message, pool_class, reason
+    )
+
+
+# Desired status
+
+
+def desired_status(
+    view: View, provisioner: Provisioner, errors: tuple[FieldError, ...], usage: ProvisionerUsage
+) -> DesiredStatus:
+    """Return the provisioner's desired hash annotation and status."""
+    created = [
+        machine.metadata.creation_timestamp
+        for machine in view.machines_launched_by(provisioner.name)
+    ]
+    times = [time for time in (*created, provisioner.status.last_scale_time) if time is not None]
+    return DesiredStatus(
+        hash=provisioner_hash(provisioner) if not errors else "",
+        active=_active_condition(errors),
+        capacity=usage.capacity,
+        last_scale_time=max(times, default=None),
+    )
+
+
+def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
+    if not errors:
+        return conditions.true(ACTIVE)
+    shown = [
+        str(error).removeprefix(f"{error.object}: ") for error in errors[:MAX_CONDITION_ERRORS]
+    ]
+    more = len(errors) - len(shown)
+    return conditions.false(
+        ACTIVE, "Invalid", ". ".join([*shown, f"{more} more fields are wrong"] if more else shown)
+    )
+
+
+def _is_hash_current(provisioner: Provisioner, desired: DesiredStatus) -> bool:
+    return desired.hash in {"", provisioner.metadata.annotations.get(names.PROVISIONER_HASH)}
+
+
+def _is_status_current(provisioner: Provisioner, desired: DesiredStatus) -> bool:
+    status, new = provisioner.status, desired.active
+    old = find_condition(status.conditions, ACTIVE)
+    return (
+        old is not None
+        and (old.status, old.reason, old.message) == (new.status, new.reason, new.message)
+        and old.last_transition_time is not None
+        and _stored_resources(provisioner) == desired.capacity
+        and status.last_scale_time == desired.last_scale_time
+    )
+
+
+def _stored_resources(provisioner: Provisioner) -> Resources | None:
+    """Return ``status.resources``, or None if it is malformed."""
+    try:
+        return resources.parse_resources(provisioner.status.resources)
+    except QuantityError:
+        return None
+
+
+def _next_patch(
+    view: View,
+    provisioner: Provisioner,
+    desired: DesiredStatus,
+    memory: Memory | None,
+    moment: Moment,
+    usage: ProvisionerUsage,
+) -> tuple[tuple[AnyEffect, ...], tuple[DesiredStatus, float] | None, float | None]:
+    """Return the next patch, the synced state and the requeue time.
+
+    Only one patch is sent per step, since each has a resourceVersion precondition.
+    """
+    synced = memory.synced if memory is not None else None
+    is_hash_current = _is_hash_current(provisioner, desired)
+    if is_hash_current and _is_status_current(provisioner, desired):
+        is_new = synced is None or synced[0] != desired
+        return (), ((desired, moment.mono) if is_new else synced), None
+    if not usage.is_managed or not view.identity.cluster or not view.identity.scheme:
+        return (), None, None
+    if synced is not None and synced[0] == desired:
+        retry_at = synced[1] + view.settings.cadence.provisioner_metrics_s
+        if moment.mono < retry_at:
+            return (), synced, retry_at
+    if not is_hash_current:
+        cause = "what is static in it has changed"
+        return (
+            (patch_metadata(provisioner, annotations=_hash_annotation(desired), cause=cause),),
+            None,
+            None,
+        )
+    return (_status_patch(provisioner, desired, moment),), None, None
+
+
+def _hash_annotation(desired: DesiredStatus) -> dict[str, str]:
+    return {names.PROVISIONER_HASH: desired.hash}
+
+
+def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Moment) -> AnyEffect:
+    before = provisioner.status
+    removed = dict.fromkeys(name for name in before.resources if name not in desired.capacity)
+    status: dict[str, Any] = {"resources": {**removed, **resources.render(desired.capacity)}}
+    if desired.last_scale_time is not None:
+        status["lastScaleTime"] = msgspec.to_builtins(desired.last_scale_time)
+    after = with_condition(before.conditions, desired.active, moment.wall)
+    cause = (
+        conditions.describe_changes(before.conditions, after) or "what its nodes and machines have"
+    )
+    return set_conditions(provisioner, after, status, cause=cause)
+
+
+# Events
+
+
+def _verdicts(provisioner: Provisioner, errors: tuple[FieldError, ...]) -> tuple[Verdict, ...]:
+    verdicts = tuple(
+        _warning(provisioner, str(error), {"field": error.field, "value": error.value})
+        for error in errors[:MAX_REPORTED_ERRORS]
+    )
+    more = len(errors) - MAX_REPORTED_ERRORS
+    if more > 0:
+        message = f"provisioner/{provisioner.name}: {more} more fields are wrong; mend these first"
+        verdicts += (_warning(provisioner, message, {}),)
+    return verdicts
+
+
+def _warning(
+    provisioner: Provisioner, message: str, evidence: dict[str, Any], event: str = "Invalid"
+) -> Verdict:
+    return Verdict(
+        subject=object_ref(provisioner),
+        method=Method.LIFECYCLE,
+        reason=Reason.PROVISIONER_INVALID,
+        message=message,
+        evidence=evidence,
+        event=event,
+        is_warning=True,
+    )
+
+
+# Metrics
+
+
+def _gauges(provisioner: Provisioner, used: Resources) -> dict[tuple[str, str], float]:
+    """Map (metric, resource) to a value; CPU is in cores. A zero limit has no percentage."""
+    limits = compute_remaining(provisioner, {}).amounts
+    values = {}
+    for name, limit in sorted(limits.items()):
+        values[GAUGES[0], name] = _gauge_value(name, limit)
+    for name in sorted({*limits, *used}):
+        values[GAUGES[1], name] = _gauge_value(name, used.get(name, 0))
+    for name, limit in sorted(limits.items()):
+        if limit > 0:
+            values[GAUGES[2], name] = 100.0 * used.get(name, 0) / limit
+    return values
+
+
+def _gauge_value(name: str, amount: int) -> float:
+    return amount / 1000 if name == resources.CPU else float(amount)
+
+
+def _gauge_samples(
+    provisioner: str,
+    gauges: dict[tuple[str, str], float],
+    previous: tuple[tuple[str, str], ...] | None,
+) -> tuple[MetricSample, ...]:
+    """Set the gauges and delete stale series; without ``previous``, delete all first."""
+    deletions = _delete_gauges(provisioner) if previous is None else ()
+    deletions += tuple(
+        MetricSample(metric, {"provisioner": provisioner, "resource_type": name}, None)
+        for metric, name in previous or ()
+        if (metric, name) not in gauges
+    )
+    return deletions + tuple(
+        MetricSample(metric, {"provisioner": provisioner, "resource_type": name}, value)
+        for (metric, name), value in gauges.items()
+    )
+
+
+def _delete_gauges(provisioner: str) -> tuple[MetricSample, ...]:
+    return tuple(MetricSample(metric, {"provisioner": provisioner}, None) for metric in GAUGES)

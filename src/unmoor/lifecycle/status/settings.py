@@ -1,0 +1,42 @@
+"""Reports invalid settings as events on their ConfigMap.
+
+The last valid value stays in effect, so a typo stops nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from unmoor.lifecycle.effects import publish_all
+from unmoor.lifecycle.step import Step
+from unmoor.model.config import settings
+from unmoor.model.core.meta import Key
+from unmoor.model.kinds import CONFIG_MAPS, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_REPORTED_ERRORS = 10
+
+
+def reconcile(view: View, key: Key, memory: None, moment: Moment) -> Step[Any]:
+    """Report the invalid values of the ConfigMap ``key``."""
+    del memory, moment
+    namespace, name = key
+    config = view.get(CONFIG_MAPS, name, namespace)
+    if config is None:
+        return Step()
+    _, errors = settings.read(config.data, view.settings, name=name)
+    verdicts = tuple(
+        Verdict(
+            subject=object_ref(config),
+            method=Method.LIFECYCLE,
+            reason=Reason.SETTINGS_INVALID,
+            message=str(error),
+            evidence={"field": error.field, "value": error.value},
+            event="InvalidSetting",
+            is_warning=True,
+        )
+        for error in errors
+    )
+    return Step(effects=publish_all(verdicts, MAX_REPORTED_ERRORS), verdicts=verdicts)

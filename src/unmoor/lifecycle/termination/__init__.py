@@ -1,0 +1,1 @@
+"""Node termination: finalizer, drain, eviction and volume detachment."""

@@ -1,0 +1,402 @@
+"""The node termination controller: drain, terminate the instance, remove the finalizer.
+
+The phase is derived from the view in every step, so a restart loses only the eviction backoff. The
+instance is terminated only after the drain. If it is already gone, the finalizer is removed at
+once, unless the out-of-service taint is about to free volumes (R20). If the cloud reports not-found
+while the node still heartbeats, the node is drained and then kept until the heartbeat stops or an
+operator steps in.
+
+The finalizer is shared with Karpenter, so unmanaged nodes are never touched. Other finalizers are
+kept.
+"""
+
+from __future__ import annotations
+
+from typing import TypeAlias, assert_never
+
+import msgspec
+
+from unmoor.lifecycle import event_dedupe, instance_status
+from unmoor.lifecycle.effects import (
+    Delete,
+    MetricSample,
+    Observe,
+    Patch,
+    Terminate,
+    cordon,
+    publish,
+    remove_finalizer,
+)
+from unmoor.lifecycle.step import Step, join
+from unmoor.lifecycle.termination import drain, volume_detach
+from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment, earliest
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.node_heartbeat import find_liveness_evidence
+from unmoor.policy.ownership import (
+    explain_unmanaged_node,
+    is_managed_machine,
+    is_managed_node,
+    is_managed_scheme,
+)
+from unmoor.policy.shutdown.non_graceful import format_items
+from unmoor.policy.termination.drain import get_deadline
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+class NodeIgnored(msgspec.Struct, frozen=True):
+    """The node does not exist, is not being deleted, or lacks the termination finalizer."""
+
+
+class UnmanagedNode(msgspec.Struct, frozen=True):
+    """The node has the finalizer but is not managed by this controller."""
+
+    node: Node
+
+
+class InstanceGone(msgspec.Struct, frozen=True):
+    """The cloud reports that the instance no longer exists."""
+
+    node: Node
+
+
+class AwaitingOutOfService(msgspec.Struct, frozen=True):
+    """The instance is terminating or gone; the Node stays so its taint can free volumes (R20)."""
+
+    node: Node
+    volumes: tuple[str, ...]
+    since: float
+
+
+class DrainingNode(msgspec.Struct, frozen=True):
+    """Pods remain, or the live read that confirms the drain is pending."""
+
+    node: Node
+    progress: drain.DrainProgress
+
+
+class AwaitingDetach(msgspec.Struct, frozen=True):
+    """Volumes of evicted pods are still attached."""
+
+    node: Node
+    volumes: tuple[str, ...]
+    until: float
+    progress: drain.DrainProgress
+
+
+class InstanceMissingButAlive(msgspec.Struct, frozen=True):
+    """The node is drained and heartbeats, but the cloud reports its instance as not found."""
+
+    node: Node
+    progress: drain.DrainProgress
+
+
+class TerminatingNode(msgspec.Struct, frozen=True):
+    """The node is drained, so its instance can be terminated."""
+
+    node: Node
+    progress: drain.DrainProgress
+
+
+class RemovingNodeFinalizer(msgspec.Struct, frozen=True):
+    """The instance is terminating, has another node, or never existed."""
+
+    node: Node
+    cause: str
+
+
+Phase: TypeAlias = (
+    NodeIgnored
+    | UnmanagedNode
+    | InstanceGone
+    | AwaitingOutOfService
+    | DrainingNode
+    | AwaitingDetach
+    | InstanceMissingButAlive
+    | TerminatingNode
+    | RemovingNodeFinalizer
+)
+
+
+def determine_phase(view: View, key: str, memory: Memory | None, moment: Moment) -> Phase:
+    """Derive the node's termination phase from the view."""
+    node = view.node(key)
+    if node is None or not node.is_deleting:
+        return NodeIgnored()
+    if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
+        return NodeIgnored()
+    if not is_managed_node(view, node):
+        return UnmanagedNode(node)
+    is_alive = instance_status.is_missing_but_alive(view, node.provider_id, moment)
+    if instance_status.is_gone(view, node.provider_id) and not is_alive:
+        return _out_of_service_phase(view, node, memory, moment) or InstanceGone(node)
+    if instance_status.is_termination_accepted(view, node.provider_id):
+        waiting = (
+            _out_of_service_phase(view, node, memory, moment)
+            if volume_detach.pending_volumes(view, node)
+            else None
+        )
+        return waiting or RemovingNodeFinalizer(node, "its machine was told to go")
+    progress = drain.reconcile(view, node, drain_options(view, node), memory, moment)
+    if not progress.is_drained:
+        return DrainingNode(node, progress)
+    return _when_drained(view, node, progress, moment)
+
+
+def _out_of_service_phase(
+    view: View, node: Node, memory: Memory | None, moment: Moment
+) -> AwaitingOutOfService | None:
+    volumes = volume_detach.volumes_awaiting_taint(view, node, moment)
+    started_at = memory_for_node(node, memory, moment).instance_gone_at
+    since = moment.mono if started_at is None else started_at
+    is_in_time = moment.mono < since + view.settings.cadence.detach_limit_s
+    return AwaitingOutOfService(node, volumes, since) if volumes and is_in_time else None
+
+
+def _when_drained(view: View, node: Node, progress: drain.DrainProgress, moment: Moment) -> Phase:
+    until = _detaching_since(progress, moment) + view.settings.cadence.detach_limit_s
+    volumes = volume_detach.pending_volumes(view, node)
+    is_in_time = not progress.is_past_deadline and moment.mono < until
+    if volumes and is_in_time and not volume_detach.is_wait_futile(view, node, moment):
+        return AwaitingDetach(node, volumes, until, progress)
+    progress = drain.confirm(view, node, Method.TERMINATION, progress, moment)
+    if not progress.is_drained:
+        return DrainingNode(node, progress)
+    if others := [
+        other.name for other in view.nodes_by_provider_id(node.provider_id) if other.uid != node.uid
+    ]:
+        return RemovingNodeFinalizer(
+            node, f"the last node of its machine ends it, and {others[0]} is left"
+        )
+    if instance_status.is_missing_but_alive(view, node.provider_id, moment):
+        return InstanceMissingButAlive(node, progress)
+    if node.provider_id:
+        return TerminatingNode(node, progress)
+    return RemovingNodeFinalizer(node, "it has no machine")
+
+
+def _detaching_since(progress: drain.DrainProgress, moment: Moment) -> float:
+    since = progress.memory.detaching_at
+    return moment.mono if since is None else since
+
+
+def drain_options(view: View, node: Node) -> drain.DrainOptions:
+    """Return the drain options for a terminating node."""
+    return drain.DrainOptions(
+        method=Method.TERMINATION,
+        excludes_from_load_balancers=True,
+        deadline=get_deadline(node, view.settings.drain_deadline_s),
+    )
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step for the node named ``key``."""
+    phase = determine_phase(view, key, memory, moment)
+    match phase:
+        case NodeIgnored():
+            return Step()
+        case UnmanagedNode(node):
+            return _report(view, node, _unmanaged_verdict(view, node), memory, moment)
+        case InstanceGone(node):
+            return _handle_instance_gone(view, node, memory, moment)
+        case AwaitingOutOfService():
+            return _wait_for_out_of_service(view, phase, memory, moment)
+        case DrainingNode(node, progress) | InstanceMissingButAlive(node, progress):
+            return _while_waiting(view, node, progress.step, moment)
+        case AwaitingDetach():
+            return _wait_for_detach(view, phase, moment)
+        case TerminatingNode(node, progress):
+            return join(progress.step, _terminate(view, node, progress, moment))
+        case RemovingNodeFinalizer(node, cause):
+            return Step(
+                effects=(_remove_termination_finalizer(node, cause, moment),), memory=memory
+            )
+        case never:
+            assert_never(never)
+
+
+def _delete_machines(view: View, node: Node) -> Step[Memory]:
+    """Delete the node's Machines. Their finalizer in turn waits for the node."""
+    return Step(
+        effects=tuple(
+            Delete(ref=object_ref(machine), cause=f"its node {node.name} is being deleted")
+            for machine in view.machines_claiming(node.provider_id)
+            if not machine.is_deleting and is_managed_machine(machine, view.identity)
+        )
+    )
+
+
+def _while_waiting(view: View, node: Node, step: Step[Memory], moment: Moment) -> Step[Memory]:
+    """Add what every waiting phase does: delete the Machines and poll the instance."""
+    combined = join(join(_delete_machines(view, node), step), _poll_instance(view, node, moment))
+    if not instance_status.is_missing_but_alive(view, node.provider_id, moment):
+        return combined
+    verdict = _missing_but_alive_verdict(
+        node, find_liveness_evidence(view, node.provider_id, moment)
+    )
+    return join(combined, _report(view, node, verdict, combined.memory, moment))
+
+
+def _report(
+    view: View, node: Node, verdict: Verdict, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Report a verdict, with its event deduplicated."""
+    state = memory_for_node(node, memory, moment)
+    effects, published = event_dedupe.deduplicate(view, publish(verdict), state.published, moment)
+    new_memory = msgspec.structs.replace(state, published=published)
+    return Step(effects=effects, memory=new_memory, verdicts=(verdict,))
+
+
+def _missing_but_alive_verdict(node: Node, evidence: str) -> Verdict:
+    return Verdict(
+        subject=object_ref(node),
+        method=Method.TERMINATION,
+        reason=Reason.MACHINE_DISPUTED,
+        message=(
+            f"the cloud knows no machine {node.provider_id}, but {evidence}: "
+            "the node is drained, and stays until the cloud finds the "
+            "machine or the node falls silent; look whether our credentials are those of the "
+            "machine's account and region, or end the machine yourself"
+        ),
+        evidence={"provider_id": node.provider_id},
+        event="MachineDisputed",
+        is_warning=True,
+    )
+
+
+def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
+    """Check periodically whether the instance still exists."""
+    if not node.provider_id:
+        return Step()
+    interval_s = view.settings.cadence.instance_look_s
+    observation = view.instance(node.provider_id)
+    due = moment.mono if observation is None else observation.retry_at(interval_s)
+    if moment.mono < due:
+        return Step(wake_at=due)
+    query = Observe(kind=QueryKind.INSTANCE, subject=node.provider_id, cause="is it still there?")
+    return Step(effects=(query,), wake_at=moment.after(interval_s))
+
+
+def _wait_for_detach(view: View, phase: AwaitingDetach, moment: Moment) -> Step[Memory]:
+    node, volumes = phase.node, phase.volumes
+    since = _detaching_since(phase.progress, moment)
+    verdict = Verdict(
+        subject=object_ref(node),
+        method=Method.TERMINATION,
+        reason=Reason.VOLUMES_ATTACHED,
+        message=(
+            f"{pluralize(len(volumes), 'volume')} of evicted pods still attached "
+            f"({', '.join(volumes[:3])}): the machine goes when they are detached, or "
+            f"{view.settings.cadence.detach_limit_s:g} s after its pods (cadence.detachLimit)"
+        ),
+        evidence={"volumes": len(volumes), "left_s": round(phase.until - moment.mono)},
+        event="AwaitingVolumeDetachment",
+    )
+    state = msgspec.structs.replace(phase.progress.memory, detaching_at=since)
+    poll_at = moment.after(view.settings.cadence.drain_poll_s)
+    waiting = join(
+        _report(view, node, verdict, state, moment),
+        Step(wake_at=earliest(poll_at, phase.until)),
+    )
+    return _while_waiting(view, node, join(phase.progress.step, waiting), moment)
+
+
+def _wait_for_out_of_service(
+    view: View, phase: AwaitingOutOfService, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """The out-of-service controller sets the taint, on the same proof as for any node."""
+    node, timing = phase.node, view.settings.cadence
+    volumes = format_items(phase.volumes, "volume")
+    verdict = Verdict(
+        subject=object_ref(node),
+        method=Method.TERMINATION,
+        reason=Reason.VOLUMES_ATTACHED,
+        message=(
+            f"node {node.name} outlives its machine until the out-of-service taint has freed "
+            f"{volumes}, for {timing.detach_limit_s:g} s at most (cadence.detachLimit)"
+        ),
+        evidence={"volumes": len(phase.volumes)},
+        event="AwaitingVolumeDetachment",
+    )
+    state = msgspec.structs.replace(
+        memory_for_node(node, memory, moment), instance_gone_at=phase.since
+    )
+    cordon_patch = cordon(node, claim=Method.TERMINATION.value, cause="its machine is gone")
+    waiting = Step[Memory](
+        effects=() if node.is_cordoned else (cordon_patch,),
+        wake_at=min(moment.after(timing.power_poll_s), phase.since + timing.detach_limit_s),
+    )
+    return join(
+        join(_delete_machines(view, node), waiting), _report(view, node, verdict, state, moment)
+    )
+
+
+def _terminate(
+    view: View, node: Node, progress: drain.DrainProgress, moment: Moment
+) -> Step[Memory]:
+    """Terminate the instance of a drained node."""
+    delete_step = _delete_machines(view, node)
+    due = instance_status.termination_retry_at(view, node.provider_id)
+    if due is not None and moment.mono < due:
+        verdict = instance_status.termination_error_verdict(
+            view, object_ref(node), Method.TERMINATION, node.provider_id
+        )
+        error_step = _report(view, node, verdict, progress.memory, moment)
+        check = instance_status.check_state(view, node.provider_id)
+        return join(join(delete_step, error_step), Step(effects=check, wake_at=due))
+    machine = view.machine_for_node(node)
+    terminate = Terminate(
+        provider_id=node.provider_id,
+        machine=object_ref(machine) if machine is not None else None,
+        cause=progress.summary,
+    )
+    retry_at = moment.after(view.settings.cadence.terminate_again_s)
+    return join(delete_step, Step(effects=(terminate,), wake_at=retry_at))
+
+
+def _handle_instance_gone(
+    view: View, node: Node, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Remove the finalizer without a drain (R20, T077)."""
+    verdict = Verdict(
+        subject=object_ref(node),
+        method=Method.TERMINATION,
+        reason=Reason.MACHINE_GONE,
+        message=f"the machine {node.provider_id} of node {node.name} does not exist any more",
+        evidence={"provider_id": node.provider_id},
+        is_refusal=False,
+    )
+    release = _remove_termination_finalizer(node, "its machine does not exist any more", moment)
+    return join(
+        _delete_machines(view, node), Step(effects=(release,), memory=memory, verdicts=(verdict,))
+    )
+
+
+def _remove_termination_finalizer(node: Node, cause: str, moment: Moment) -> Patch:
+    """Remove the finalizer. The metrics are recorded once the patch succeeds (T079, T080)."""
+    labels = {"provisioner": node.provisioner_name}
+    duration_s = moment.since_s(node.metadata.deletion_timestamp)
+    metrics = (
+        MetricSample("nodes_terminated", labels),
+        MetricSample("nodes_termination_time_seconds", labels, duration_s),
+    )
+    patch = remove_finalizer(node, names.TERMINATION_FINALIZER, cause=cause)
+    return msgspec.structs.replace(patch, metrics=metrics)
+
+
+def _unmanaged_verdict(view: View, node: Node) -> Verdict:
+    is_known = is_managed_scheme(node.provider_id, view.identity)
+    return Verdict(
+        subject=object_ref(node),
+        method=Method.TERMINATION,
+        reason=Reason.NOT_MANAGED if is_known else Reason.MACHINE_UNKNOWN,
+        message=explain_unmanaged_node(view, node),
+        evidence={"provider_id": node.provider_id},
+        event="NotOurs" if is_known else "MachineUnknown",
+        is_warning=not is_known,
+    )

@@ -1,0 +1,358 @@
+"""Drains a node: cordon, exclude from load balancers, evict by priority group.
+
+Shared by node termination and ``unmoor drain``, which accepts any node and neither labels nor
+terminates it. The phase is derived from the node and its pods. Memory holds only eviction backoffs
+and counts of returning pods (R1).
+
+An eviction counts only once its result is in the view. An undecodable pod blocks the drain. Callers
+use :func:`confirm` before acting on a finished drain, since the view may have missed a pod.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TypeAlias, assert_never
+
+import msgspec
+
+from unmoor.lifecycle import event_dedupe, live_reads
+from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, publish_all
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.lifecycle.termination import events, eviction
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model import names
+from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import MAX_LISTED_NAMES
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment, earliest
+from unmoor.model.state.snapshot import View
+from unmoor.policy.orchestration import eviction_order
+from unmoor.policy.pods import StuckPodTimeouts
+from unmoor.policy.termination import drain, reclaim
+from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_DELETIONS_PER_STEP = 1_000
+
+
+class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of a drain. The defaults are those of ``unmoor drain``."""
+
+    method: Method = Method.DRAIN
+    excludes_from_load_balancers: bool = False
+    deadline: DrainDeadline = DrainDeadline()
+
+
+class Cordoning(msgspec.Struct, frozen=True):
+    """The node still needs its cordon or its load balancer label."""
+
+
+class AwaitingLoadBalancers(msgspec.Struct, frozen=True):
+    """The node is labelled, and load balancers need time to deregister it."""
+
+    until: float
+
+
+class Evicting(msgspec.Struct, frozen=True):
+    """Pods remain. ``undecodable`` holds the key and error of those that cannot be decoded."""
+
+    plan: DrainPlan
+    undecodable: tuple[tuple[Key, str], ...] = ()
+
+
+class AwaitingScheduler(msgspec.Struct, frozen=True):
+    """No pods remain, but kube-scheduler may not have seen the cordon yet."""
+
+    until: float
+
+
+class Drained(msgspec.Struct, frozen=True):
+    """No pod is waited for, though some may remain.
+
+    ``cut_off``: pods left at the deadline. ``skipped``: stuck or returning pods (T078, R1).
+    """
+
+    cut_off: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
+
+
+Phase: TypeAlias = Cordoning | AwaitingLoadBalancers | Evicting | AwaitingScheduler | Drained
+
+
+class DrainProgress(msgspec.Struct, frozen=True):
+    """A step of a drain, and whether the node is drained.
+
+    ``summary``: for a drained node, a message that names any remaining pods.
+    """
+
+    step: Step[Memory]
+    is_drained: bool = False
+    is_past_deadline: bool = False
+    summary: str = ""
+
+    @property
+    def memory(self) -> Memory:
+        """The drain's memory, which every one of its steps sets."""
+        assert self.step.memory is not None
+        return self.step.memory
+
+
+def determine_phase(
+    view: View, node: Node, options: DrainOptions, memory: Memory, moment: Moment
+) -> Phase:
+    """Derive the drain phase from the node and its pods."""
+    takes_over = options.method is Method.DRAIN and node.has_shutdown_claim
+    if not node.is_cordoned or takes_over or missing_labels(node, options):
+        return Cordoning()
+    timing = view.settings.cadence
+    cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono
+    returning = eviction.returning_uids(view, node, memory)
+    skipped = eviction.skipped_uids(view, node, memory, returning)
+    plan = drain.plan_drain(
+        view.pods_on(node.name),
+        moment,
+        timeouts=StuckPodTimeouts(timing.stuck_terminating_s, memory.terminating),
+        deadline=options.deadline,
+        abandoned=skipped,
+        returning=returning,
+    )
+    undecodable = view.unreadable_pods_on(node.name)
+    if plan.waiting or undecodable:
+        left_s = options.deadline.get_remaining_s(moment.wall)
+        until = cordoned_at + view.settings.load_balancer_wait_s
+        if (
+            options.excludes_from_load_balancers
+            and moment.mono < until
+            and not _is_deadline_near(plan, left_s)
+        ):
+            reclaim_s = reclaim.get_remaining_s(view, node, moment)
+            if reclaim_s is not None:
+                longest_s = max((pod.grace_s for pod in plan.waiting), default=0)
+                until = min(until, moment.after(reclaim_s - longest_s))
+            if moment.mono < until:
+                return AwaitingLoadBalancers(until)
+        is_cut_off = left_s is not None and left_s <= -timing.drain_cut_off_s  # E12
+        if is_cut_off and _has_cutoff_elapsed(view, memory, moment):
+            remaining = (*(pod.key for pod in plan.waiting), *(key for key, _ in undecodable))
+            return Drained(tuple("/".join(key) for key in remaining))
+        return Evicting(plan, undecodable)
+    if moment.mono < (until := cordoned_at + timing.cordon_quiet_s):
+        return AwaitingScheduler(until)
+    skipped_pods = (pod for pod in view.pods_on(node.name) if pod.uid in skipped)
+    skipped_names = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *skipped_pods))
+    return Drained(skipped=tuple(skipped_names))
+
+
+def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
+    """Check whether a pod needs all the time before the deadline for its grace period."""
+    return left_s is not None and left_s <= max((pod.grace_s for pod in plan.waiting), default=0)
+
+
+def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
+    """Pods are deleted before the cutoff even if the controller missed the deadline (E12)."""
+    cut_off_s = view.settings.cadence.drain_cut_off_s
+    return (
+        memory.deadline_passed_at is not None
+        and moment.mono >= memory.deadline_passed_at + cut_off_s
+    )
+
+
+def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
+    """Return the label that excludes a node from load balancers. An existing value is kept."""
+    if not options.excludes_from_load_balancers:
+        return {}
+    if names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels:
+        return {}
+    return {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}  # T069
+
+
+def reconcile(
+    view: View, node: Node, options: DrainOptions, memory: Memory | None, moment: Moment
+) -> DrainProgress:
+    """Take one step of the drain, with events deduplicated."""
+    state = eviction.memory_for_node(node, memory, moment)
+    min_s = view.settings.cadence.deadline_least_s
+    deadline = options.deadline.with_min_duration(min_s, state.started_at, moment)
+    options = msgspec.structs.replace(options, deadline=deadline)
+    progress = _reconcile_phase(view, node, options, state, moment)
+    effects, published = event_dedupe.deduplicate(
+        view, progress.step.effects, state.published, moment
+    )
+    new_memory = msgspec.structs.replace(progress.memory, published=published)
+    step = msgspec.structs.replace(progress.step, effects=effects, memory=new_memory)
+    left_s = deadline.get_remaining_s(moment.wall)
+    is_past_deadline = left_s is not None and left_s <= 0
+    return msgspec.structs.replace(progress, step=step, is_past_deadline=is_past_deadline)
+
+
+def confirm(
+    view: View, node: Node, method: Method, progress: DrainProgress, moment: Moment
+) -> DrainProgress:
+    """Return the progress, as drained only once a live read has listed the node's pods.
+
+    If the read finds more pods, the next reconcile sees them in the view.
+    """
+    if not progress.is_drained:
+        return progress
+    read_step = _ensure_pods_listed(view, node, method, progress.memory, moment)
+    if read_step is None:
+        return progress
+    # Do not report the node as drained before that is confirmed.
+    unreported = msgspec.structs.replace(progress.step, verdicts=())
+    return DrainProgress(join(unreported, read_step), is_past_deadline=progress.is_past_deadline)
+
+
+def _ensure_pods_listed(
+    view: View, node: Node, method: Method, memory: Memory, moment: Moment
+) -> Step[Memory] | None:
+    """List the pods live once no more can be bound. Returns None when that is done."""
+    cordoned_at = moment.mono if memory.cordoned_at is None else memory.cordoned_at
+    since = cordoned_at + view.settings.cadence.cordon_quiet_s
+    return live_reads.ensure_fresh(view, live_reads.list_pods(view, node, method), since, moment)
+
+
+def _reconcile_phase(
+    view: View, node: Node, options: DrainOptions, memory: Memory, moment: Moment
+) -> DrainProgress:
+    is_cordoned = node.is_cordoned and not missing_labels(node, options)
+    observed = eviction.record_results(
+        view, node, memory, moment, method=options.method, is_cordoned=is_cordoned
+    )
+    phase = determine_phase(view, node, options, observed.memory, moment)
+    match phase:
+        case Cordoning():
+            patch = cordon(
+                node,
+                claim="" if options.method is Method.DRAIN else options.method,
+                labels=missing_labels(node, options),
+                cause=f"{options.method}: no new pods",
+            )
+            return _to_progress(Step(effects=(patch,)), observed)
+        case AwaitingLoadBalancers(until):
+            wait_s = view.settings.load_balancer_wait_s
+            verdict = events.load_balancer_verdict(node, options.method, wait_s)
+            return _to_progress(report_step(verdict, wake_at=until), observed)
+        case Evicting():
+            return _evict(view, node, options, phase, observed, moment)
+        case AwaitingScheduler(until):
+            verdict = events.recent_cordon_verdict(
+                node, options.method, view.settings.cadence.cordon_quiet_s
+            )
+            return _to_progress(report_step(verdict, wake_at=until), observed)
+        case Drained(cut_off, skipped):
+            return _drained(
+                events.drained_verdict(node, options.method, cut_off, skipped), observed
+            )
+        case never:
+            assert_never(never)
+
+
+def _to_progress(step: Step[Memory], observed: eviction.EvictionUpdate) -> DrainProgress:
+    combined = Step(
+        effects=(*observed.effects, *step.effects),
+        memory=step.memory if step.memory is not None else observed.memory,
+        verdicts=(*observed.verdicts, *step.verdicts),
+        wake_at=step.wake_at,
+    )
+    return DrainProgress(combined)
+
+
+def _evict(
+    view: View,
+    node: Node,
+    options: DrainOptions,
+    phase: Evicting,
+    observed: eviction.EvictionUpdate,
+    moment: Moment,
+) -> DrainProgress:
+    memory, left_s = observed.memory, options.deadline.get_remaining_s(moment.wall)
+    plan = _select_evictions(view, node, phase.plan, memory, left_s, moment)
+    read_step: Step[Memory] | None = None
+    if memory.deadline_passed_at is None and left_s is not None and left_s <= 0:
+        # Pods that the watch missed must be deleted too.
+        read_step = _ensure_pods_listed(view, node, options.method, memory, moment)
+        if read_step is None:
+            memory = msgspec.structs.replace(memory, deadline_passed_at=moment.mono)
+    pdbs = {pod.uid: drain.get_pdbs(view, pod) for pod in plan.to_evict}
+    evict_step = eviction.evict_due(view, plan, pdbs, memory, moment)
+    deletions = _enforce_deadline(options, plan, moment)
+    blocked = eviction.blocked_verdicts(view, node, plan, pdbs, evict_step, options.method)
+    verdicts = (
+        *events.remaining_pod_verdicts(node, options.method, plan),
+        *events.undecodable_pod_verdicts(node, options.method, phase.undecodable),
+        *events.invalid_deadline_verdicts(node, options.method, options.deadline),
+        *(verdict for _, verdict in deletions),
+        *blocked,
+        *events.stuck_pod_verdicts(node, options.method, plan),
+    )
+    step = Step(
+        effects=(
+            *evict_step.effects,
+            *(delete for delete, _ in deletions),
+            *publish_all(verdicts, events.MAX_POD_EVENTS_PER_STEP + MAX_LISTED_NAMES),
+        ),
+        memory=evict_step.memory,
+        verdicts=verdicts,
+        wake_at=earliest(evict_step.wake_at, moment.after(view.settings.cadence.drain_poll_s)),
+    )
+    return _to_progress(step if read_step is None else join(step, read_step), observed)
+
+
+def _select_evictions(
+    view: View, node: Node, plan: DrainPlan, memory: Memory, left_s: float | None, moment: Moment
+) -> DrainPlan:
+    """A spot warning replaces the eviction order of a command: there is no time for it."""
+    reclaim_s = reclaim.get_remaining_s(view, node, moment)
+    if reclaim_s is None:
+        return eviction_order.apply_eviction_order(view, node, plan, moment, left_s)
+    if left_s is not None:
+        reclaim_s = min(reclaim_s, left_s - reclaim.MARGIN_S)
+    draining_s = moment.mono - memory.started_at
+    return reclaim.select_evictions(view, plan, moment, left_s=reclaim_s, draining_s=draining_s)
+
+
+def _enforce_deadline(
+    options: DrainOptions, plan: DrainPlan, moment: Moment
+) -> list[tuple[AnyEffect, Verdict]]:
+    """Shorten grace periods to fit the deadline, and bypass PDBs once it is due (E10, E12)."""
+    left_s = options.deadline.get_remaining_s(moment.wall)
+    if left_s is None:
+        return []
+    shortened_s = drain.get_shortened_grace_s(left_s)
+    deletions: list[tuple[AnyEffect, Verdict]] = []
+    for pod in (*plan.to_shorten, *plan.to_force_delete)[:MAX_DELETIONS_PER_STEP]:
+        pdb_note = "" if pod.is_deleting else "; it is deleted past its disruption budget"
+        verdict = events.drain_warning(
+            pod,
+            options.method,
+            Reason.CUT_OFF,
+            f"pod {pod.namespace}/{pod.name} gets {shortened_s} s of its {pod.grace_s} s of "
+            f"grace: the drain of its node ends at {options.deadline.at:%H:%M:%S} UTC{pdb_note}",
+            grace_s=shortened_s,
+            asked_s=pod.grace_s,
+        )
+        cause = f"the deadline leaves {shortened_s} s of {pod.grace_s} s"
+        deletions.append((Delete(ref=object_ref(pod), grace_s=shortened_s, cause=cause), verdict))
+    return deletions
+
+
+def _drained(verdict: Verdict, observed: eviction.EvictionUpdate) -> DrainProgress:
+    progress = _to_progress(report_step(verdict), observed)
+    return msgspec.structs.replace(progress, is_drained=True, summary=verdict.message)
+
+
+def manual_drain_step(
+    deadline: DrainDeadline = DrainDeadline(),
+) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
+    """Return the step function of ``unmoor drain``, keyed by node name."""
+    options = DrainOptions(deadline=deadline)
+
+    def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+        node = view.node(key)
+        if node is None:
+            return Step()
+        progress = reconcile(view, node, options, memory, moment)
+        return confirm(view, node, options.method, progress, moment).step
+
+    return step

@@ -1,0 +1,202 @@
+"""Verdicts and events that report the progress of a drain and what blocks it."""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model.core.meta import Key, Object
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import EvictionPriority
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.kinds import object_ref
+from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.policy.pods import describe_unreadable
+from unmoor.policy.termination.drain import (
+    DrainDeadline,
+    DrainPlan,
+    describe_pdb_block,
+    is_blocked_by_pdbs,
+)
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_POD_EVENTS_PER_STEP = 5
+
+
+def drain_warning(
+    subject: Object, method: Method, reason: Reason, message: str, **evidence: str | float
+) -> Verdict:
+    """Return a FailedDraining warning."""
+    return Verdict(
+        subject=object_ref(subject),
+        method=method,
+        reason=reason,
+        message=message,
+        evidence={**evidence},
+        event="FailedDraining",
+        is_warning=True,
+    )
+
+
+def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
+    """Report the wait for load balancers, with a message that stays constant."""
+    return Verdict(
+        subject=object_ref(node),
+        method=method,
+        reason=Reason.LOAD_BALANCER,
+        message=(
+            f"node {node.name}: evictions begin when load balancers have had {wait_s:g} s to take "
+            "it out (unmoor.loadBalancerWait)"
+        ),
+        evidence={"wait_s": wait_s},
+        event="AwaitingLoadBalancers",
+    )
+
+
+def remaining_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verdict]:
+    """Report the pods that the drain waits for."""
+    count = len(plan.waiting)
+    if not count:
+        return []
+    pod_names = format_names(tuple("/".join(pod.key) for pod in plan.waiting))
+    priority_note = f"; {describe_eviction_priority(plan.waiting_for)}" if plan.waiting_for else ""
+    verdict = drain_warning(
+        node,
+        method,
+        Reason.PODS_LEFT,
+        f"{pluralize(count, 'pod')} still to go: {pod_names}{priority_note}",
+        pods=count,
+        terminating=sum(pod.is_deleting for pod in plan.waiting),
+        asked_now=len(plan.to_evict),
+    )
+    return [verdict]
+
+
+def describe_eviction_priority(owner: EvictionPriority) -> str:
+    """Explain why other evictable pods wait for this owner's pods."""
+    return (
+        f"the pods of {owner.kind} {owner.namespace}/{owner.name} go first, since others could "
+        "take the only room that they have"
+    )
+
+
+def undecodable_pod_verdicts(
+    node: Node, method: Method, pods: tuple[tuple[Key, str], ...]
+) -> list[Verdict]:
+    """Report undecodable pods, given as (key, error)."""
+    return [
+        drain_warning(
+            node,
+            method,
+            Reason.UNREADABLE_POD,
+            describe_unreadable(key, problem),
+            pod="/".join(key),
+        )
+        for key, problem in pods[:MAX_POD_EVENTS_PER_STEP]
+    ]
+
+
+def stuck_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verdict]:
+    """Report pods that are stuck terminating and no longer waited for (T078)."""
+    return [
+        drain_warning(
+            node,
+            method,
+            Reason.STUCK_POD,
+            describe_stuck_pod(pod),
+            pod=f"{pod.namespace}/{pod.name}",
+        )
+        for pod in plan.stuck[:MAX_POD_EVENTS_PER_STEP]
+    ]
+
+
+def describe_stuck_pod(pod: Pod) -> str:
+    """Describe a pod that is stuck terminating, and what to check."""
+    return (
+        f"pod {pod.namespace}/{pod.name} should have been gone at {pod.gone_by:%H:%M:%S} UTC and "
+        "is not waited for any longer: look at its finalizers, and whether the node still answers"
+    )
+
+
+def recent_cordon_verdict(node: Node, method: Method, quiet_s: float) -> Verdict:
+    """Explain why a node without pods does not count as drained yet."""
+    return Verdict(
+        subject=object_ref(node),
+        method=method,
+        reason=Reason.RECENT_CORDON,
+        message=(
+            f"no pod is waited for on node {node.name}, which is drained once its cordon is "
+            f"{quiet_s:g} s old: pods that were bound just before it may still appear"
+        ),
+        evidence={"quiet_s": quiet_s},
+        event="AwaitingScheduler",
+    )
+
+
+def drained_verdict(
+    node: Node, method: Method, cut_off: tuple[str, ...], skipped: tuple[str, ...]
+) -> Verdict:
+    """Report the end of a drain and the pods that remain.
+
+    ``cut_off``: pods left at the deadline. ``skipped``: pods no longer waited for before it.
+    """
+    if not cut_off:
+        suffix = (
+            f", but for {pluralize(len(skipped), 'pod')} given up before: {format_names(skipped)}"
+            if skipped
+            else ""
+        )
+        return Verdict(
+            subject=object_ref(node),
+            method=method,
+            reason=Reason.DRAINED,
+            message=f"node {node.name} is drained{suffix}",
+            is_refusal=False,
+        )
+    return drain_warning(
+        node,
+        method,
+        Reason.CUT_OFF,
+        f"the drain of node {node.name} was cut off at its deadline: "
+        f"{pluralize(len(cut_off), 'pod')} still there: {format_names(cut_off)}",
+        pods=len(cut_off),
+    )
+
+
+def invalid_deadline_verdicts(node: Node, method: Method, deadline: DrainDeadline) -> list[Verdict]:
+    """Report a malformed deadline."""
+    if not deadline.problem:
+        return []
+    message = f"node {node.name}: {deadline.problem}; it is ignored"
+    return [drain_warning(node, method, Reason.INVALID, message)]
+
+
+def eviction_error_verdict(
+    node: Node,
+    pod: Pod,
+    problem: Problem,
+    pdbs: tuple[PodDisruptionBudget, ...],
+    method: Method,
+) -> Verdict:
+    """Report a rejected eviction on both the node and the pod."""
+    if len(pdbs) > 1:
+        reason, message = Reason.MULTIPLE_PDBS, describe_pdb_block(pod, pdbs)
+    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):
+        reason, message = Reason.PDB_BLOCKED, describe_pdb_block(pod, pdbs)
+    else:
+        reason = Reason.EVICTION_REFUSED
+        message = (
+            f"the eviction of pod {pod.namespace}/{pod.name} was refused "
+            f"({problem.kind}): {problem.message}; it is asked again"
+        )
+    verdict = drain_warning(
+        node,
+        method,
+        reason,
+        message,
+        pod=f"{pod.namespace}/{pod.name}",
+        budgets=", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs),
+        code=problem.code,
+    )
+    return msgspec.structs.replace(verdict, also_on=(object_ref(pod),))

@@ -1,0 +1,402 @@
+"""Sends evictions with a per-pod backoff, and tracks their results.
+
+The backoff is keyed by UID, so a replacement pod of the same name starts afresh. It doubles from
+100 ms to 10 s, honours Retry-After, and resets when the pod's PDBs allow disruptions again (E15).
+
+A workload that tolerates the cordon may be scheduled back onto the node (R1). After a few rounds
+this is reported, and its pods are *skipped* once each has been evicted one more time. If a PDB does
+not allow evicting them all at once, they are retried only rarely, in case another node fits by
+then.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.lifecycle.effects import AnyEffect, Evict, Publish, publish_all
+from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.termination.events import drain_warning, eviction_error_verdict
+from unmoor.model.core.meta import Key, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment, earliest, exponential_delay_s
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import pdb_deadlock
+from unmoor.policy.pods import filter_awaited, get_stuck_timeouts
+from unmoor.policy.termination.drain import DrainPlan, is_blocked_by_pdbs
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_EVICTIONS_PER_STEP = 1_000
+PdbsByPod: TypeAlias = Mapping[str, tuple[PodDisruptionBudget, ...]]
+"""The PDBs of each pod in the current eviction group, by pod UID."""
+
+
+class EvictionAttempt(msgspec.Struct, frozen=True):
+    """The eviction state of one pod. ``pdbs``: their state at the last attempt."""
+
+    ref: Ref
+    owner: str = ""
+    count: int = 0
+    not_before: float = 0.0
+    pdbs: tuple[tuple[str, int], ...] = ()
+    is_accepted: bool = False
+    round: int = 0
+    """The rounds that its owner had completed before this pod's first attempt."""
+
+
+class EvictionRounds(msgspec.Struct, frozen=True):
+    """Counts the evictions of one owner's pods from this node."""
+
+    pods_per_round: int = 0
+    evicted: int = 0
+
+    @property
+    def completed(self) -> int:
+        """The number of full rounds."""
+        return self.evicted // max(self.pods_per_round, 1)
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """In-memory state of a drain. Losing it resets the backoffs and the round counts."""
+
+    attempts: dict[str, EvictionAttempt] = {}
+    rounds: dict[str, EvictionRounds] = {}
+    node_uid: str = ""
+    """A new node of the same name starts afresh."""
+    cordoned_at: float | None = None
+    """Since when the cordon and the load balancer label have been seen in place."""
+    started_at: float = 0.0
+    terminating: dict[str, float] = {}
+    """Since when each pod has been seen terminating, by UID."""
+    deadline_passed_at: float | None = None
+    """When the deadline was first seen to have passed; pods are deleted from then on (E12)."""
+    instance_gone_at: float | None = None
+    """Since when volumes are waited for although the instance is terminating or gone (R20)."""
+    detaching_at: float | None = None
+    """When the wait for volumes began (T05)."""
+    returning_retry_at: float = 0.0
+    """When returning pods may next be evicted, all at once (R1)."""
+    published: dict[Publish, float] = {}
+    """When each event was last published."""
+
+
+class EvictionUpdate(msgspec.Struct, frozen=True):
+    """The updated memory, with the events and verdicts that follow from it."""
+
+    memory: Memory
+    effects: tuple[AnyEffect, ...] = ()
+    verdicts: tuple[Verdict, ...] = ()
+
+
+def memory_for_node(node: Node, memory: Memory | None, moment: Moment) -> Memory:
+    """Return the memory of this node's drain, or a new one if the UID differs."""
+    if memory is not None and memory.node_uid == node.uid:
+        return memory
+    return Memory(node_uid=node.uid, started_at=moment.mono)
+
+
+def record_results(
+    view: View, node: Node, memory: Memory, moment: Moment, *, method: Method, is_cordoned: bool
+) -> EvictionUpdate:
+    """Record eviction results. Each accepted eviction is published and counted once.
+
+    ``is_cordoned``: the cordon and any load balancer label are in place.
+    """
+    terminating = {
+        pod.uid: memory.terminating.get(pod.uid, moment.mono)
+        for pod in view.pods_on(node.name)
+        if pod.is_deleting
+    }
+    timeouts = get_stuck_timeouts(view, terminating)
+    live = filter_awaited(view.pods_on(node.name), moment, timeouts)
+    rounds = _update_round_sizes(live, memory.rounds)
+    attempts: dict[str, EvictionAttempt] = {}
+    evicted_events: list[Publish] = []
+    live_uids = {pod.uid for pod in live}
+    for uid, attempt in sorted(memory.attempts.items()):
+        observation = view.observation(QueryKind.EVICTION, uid)
+        if not attempt.is_accepted and observation is not None and observation.result is True:
+            retry_at = observation.at.after(view.settings.cadence.admitted_wait_s)
+            attempt = msgspec.structs.replace(  # noqa: PLW2901 - the same try, one fact later
+                attempt, is_accepted=True, not_before=retry_at
+            )
+            evicted_events.append(
+                Publish(
+                    regarding=attempt.ref,
+                    reason="Evicted",
+                    message=f"evicted from node {node.name}, which is being drained",
+                )
+            )
+            if attempt.owner in rounds:
+                owner_rounds = rounds[attempt.owner]
+                rounds[attempt.owner] = msgspec.structs.replace(
+                    owner_rounds, evicted=owner_rounds.evicted + 1
+                )
+        if uid in live_uids:
+            attempts[uid] = attempt
+    # An uncordon lets pods bind again, so a new cordon restarts the wait.
+    since = moment.mono if memory.cordoned_at is None else memory.cordoned_at
+    cordoned_at = since if is_cordoned else None
+    updated = msgspec.structs.replace(
+        memory, attempts=attempts, rounds=rounds, cordoned_at=cordoned_at, terminating=terminating
+    )
+    verdicts = _returning_verdicts(view, node, updated, live, method)
+    return EvictionUpdate(updated, (*evicted_events, *publish_all(verdicts)), verdicts)
+
+
+def _update_round_sizes(
+    live: tuple[Pod, ...], rounds: dict[str, EvictionRounds]
+) -> dict[str, EvictionRounds]:
+    """A round is the most pods an owner has had here: some bind just before the cordon."""
+    counts = Counter(_owner_uid(pod) for pod in live if not pod.is_deleting)
+    begun = {
+        owner: msgspec.structs.replace(rounds.get(owner, EvictionRounds()), pods_per_round=count)
+        for owner, count in counts.items()
+        if owner and (owner not in rounds or rounds[owner].pods_per_round < count)
+    }
+    return {**rounds, **begun}
+
+
+def _owner_uid(pod: Pod) -> str:
+    owner = pod.metadata.controller
+    return owner.uid if owner is not None else ""
+
+
+def is_returning(view: View, memory: Memory, pod: Pod) -> bool:
+    """Check whether the pod's owner has returned to this node for enough rounds (R1)."""
+    return _completed_rounds(memory, pod) >= view.settings.returning_pods_rounds
+
+
+def _completed_rounds(memory: Memory, pod: Pod) -> int:
+    if (attempt := memory.attempts.get(pod.uid)) is not None:
+        return attempt.round
+    rounds = memory.rounds.get(_owner_uid(pod))
+    return 0 if rounds is None else rounds.completed
+
+
+def returning_uids(view: View, node: Node, memory: Memory) -> frozenset[str]:
+    """Return the UIDs of pods that keep returning to the node (R1)."""
+    return frozenset(pod.uid for pod in view.pods_on(node.name) if is_returning(view, memory, pod))
+
+
+def skipped_uids(
+    view: View, node: Node, memory: Memory, returning: frozenset[str]
+) -> frozenset[str]:
+    """Return the UIDs of ``returning`` pods that were evicted again or terminate (R1)."""
+    return frozenset(
+        pod.uid
+        for pod in view.pods_on(node.name)
+        if pod.uid in returning and (pod.is_deleting or _is_accepted(memory, pod))
+    )
+
+
+def _is_accepted(memory: Memory, pod: Pod) -> bool:
+    attempt = memory.attempts.get(pod.uid)
+    return attempt is not None and attempt.is_accepted
+
+
+def _returning_verdicts(
+    view: View, node: Node, memory: Memory, live: tuple[Pod, ...], method: Method
+) -> tuple[Verdict, ...]:
+    verdicts = []
+    for pod in live:
+        if not is_returning(view, memory, pod):
+            continue
+        owner = pod.metadata.controller
+        workload = f"{owner.kind} {pod.namespace}/{owner.name}" if owner else pod.name
+        rounds = _completed_rounds(memory, pod)
+        verdict = drain_warning(
+            node,
+            method,
+            Reason.RETURNING_PODS,
+            f"pods of {workload} came back to this node {pluralize(rounds, 'time')} although it is "
+            "cordoned: they are not waited for once they are evicted again; remove the toleration "
+            "of node.kubernetes.io/unschedulable, or run it as a DaemonSet",
+            owner=workload,
+            rounds=rounds,
+        )
+        if verdict not in verdicts:
+            verdicts.append(verdict)
+    return tuple(verdicts)
+
+
+def evict_due(
+    view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory, moment: Moment
+) -> Step[Memory]:
+    """Evict the pods whose backoff has ended, and record their next retry times."""
+    attempts = dict(memory.attempts)
+    returning_retry_at = memory.returning_retry_at
+    due_at = _returning_due_at(view, plan, pdbs_by_pod, memory, moment)
+    effects: list[AnyEffect] = []
+    wake_times: list[float] = []
+    # Evicting returning pods helps only if the instance can terminate right afterwards.
+    only_returning = all(is_returning(view, memory, pod) for pod in plan.waiting)
+    for pod in (
+        queued
+        for queued in plan.to_evict
+        if only_returning or not is_returning(view, memory, queued)
+    ):
+        pdbs = _pdb_state(pdbs_by_pod[pod.uid])
+        attempt = attempts.get(pod.uid) or _initial_attempt(view, pod, memory, pdbs, moment)
+        if attempt is not None:
+            attempts[pod.uid] = attempt
+        is_relaxed = attempt is not None and _has_pdb_relaxed(attempt, pdbs)
+        if is_returning(view, memory, pod):
+            allowed_at = due_at
+        elif attempt is None or is_relaxed:
+            allowed_at = moment.mono
+        else:
+            allowed_at = _next_attempt_at(view, pod.uid, attempt)
+        if moment.mono < allowed_at:
+            wake_times.append(allowed_at)
+            continue
+        if len(effects) >= MAX_EVICTIONS_PER_STEP:
+            wake_times.append(moment.mono)
+            break
+        count = attempt.count if attempt is not None and not is_relaxed else 0
+        wait_s = _backoff_s(view, count)
+        effects.append(Evict(ref=object_ref(pod), cause=f"attempt {count + 1}"))
+        wake_times.append(moment.after(wait_s))
+        attempts[pod.uid] = EvictionAttempt(
+            ref=object_ref(pod),
+            owner=_owner_uid(pod),
+            count=count + 1,
+            not_before=moment.after(wait_s),
+            pdbs=pdbs,
+            is_accepted=attempt is not None and attempt.is_accepted,
+            round=_completed_rounds(memory, pod),
+        )
+        if is_returning(view, memory, pod):
+            returning_retry_at = max(
+                returning_retry_at, moment.after(_backoff_s(view, attempts[pod.uid].round))
+            )
+    return Step(
+        effects=tuple(effects),
+        memory=msgspec.structs.replace(
+            memory, attempts=attempts, returning_retry_at=returning_retry_at
+        ),
+        wake_at=earliest(*wake_times),
+    )
+
+
+def _returning_due_at(
+    view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory, moment: Moment
+) -> float:
+    """Return when to evict the returning pods, which must all be evicted together.
+
+    Each round waits longer, since a pod that has not started is deleted at once and its replacement
+    may arrive just as fast. While no PDB blocks them, they are evicted on arrival.
+    """
+    if _find_restrictive_pdbs(view, plan, pdbs_by_pod, memory):
+        return (
+            max(memory.returning_retry_at, memory.started_at)
+            + view.settings.cadence.returning_retry_s
+        )
+    observations = (view.observation(QueryKind.EVICTION, pod.uid) for pod in plan.waiting)
+    is_blocked = any(
+        observation is not None and observation.problem is not None for observation in observations
+    )
+    return memory.returning_retry_at if is_blocked else moment.mono
+
+
+def _find_restrictive_pdbs(
+    view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory
+) -> dict[Key, int]:
+    """Return the PDBs that forbid evicting all returning pods, and what each must allow."""
+    pods = [pod for pod in plan.to_evict if is_returning(view, memory, pod)]
+    return (
+        pdb_deadlock.find_too_strict_pdbs(pods, lambda pod: pdbs_by_pod[pod.uid])
+        if len(pods) > 1
+        else {}
+    )
+
+
+def _initial_attempt(
+    view: View,
+    pod: Pod,
+    memory: Memory,
+    pdbs: tuple[tuple[str, int], ...],
+    moment: Moment,
+) -> EvictionAttempt | None:
+    """Delay the first eviction of a replacement pod, longer with each round."""
+    rounds = _completed_rounds(memory, pod)
+    if not rounds:
+        return None
+    return EvictionAttempt(
+        ref=object_ref(pod),
+        owner=_owner_uid(pod),
+        not_before=moment.after(_backoff_s(view, rounds)),
+        pdbs=pdbs,
+        round=rounds,
+    )
+
+
+def _has_pdb_relaxed(attempt: EvictionAttempt, pdbs: tuple[tuple[str, int], ...]) -> bool:
+    """Check whether the PDBs changed since the last attempt and now allow it (E15)."""
+    if not attempt.count or attempt.is_accepted or pdbs == attempt.pdbs:
+        return False
+    return all(allowed > 0 for _, allowed in pdbs)
+
+
+def _next_attempt_at(view: View, uid: str, attempt: EvictionAttempt) -> float:
+    observation = view.observation(QueryKind.EVICTION, uid)
+    if (
+        observation is None
+        or observation.problem is None
+        or observation.problem.retry_after_s is None
+    ):
+        return attempt.not_before
+    return max(attempt.not_before, observation.at.after(observation.problem.retry_after_s))
+
+
+def _backoff_s(view: View, attempts: int) -> float:
+    timing = view.settings.cadence
+    return exponential_delay_s(timing.eviction_backoff_s, attempts, timing.eviction_backoff_most_s)
+
+
+def _pdb_state(pdbs: tuple[PodDisruptionBudget, ...]) -> tuple[tuple[str, int], ...]:
+    return tuple((pdb.uid or pdb.name, pdb.status.disruptions_allowed) for pdb in pdbs)
+
+
+def blocked_verdicts(
+    view: View,
+    node: Node,
+    plan: DrainPlan,
+    pdbs_by_pod: PdbsByPod,
+    evict_step: Step[Memory],
+    method: Method,
+) -> tuple[Verdict, ...]:
+    """Report the pods whose eviction is rejected, with the cause and the remedy.
+
+    A 429 is omitted if the PDB now allows the eviction and this step retries it.
+    """
+    restrictive = _find_restrictive_pdbs(view, plan, pdbs_by_pod, evict_step.memory or Memory())
+    verdicts = [
+        drain_warning(
+            node,
+            method,
+            Reason.PDB_BLOCKED,
+            pdb_deadlock.describe_returning_pods(key, needed),
+            budgets="/".join(key),
+        )
+        for key, needed in restrictive.items()
+    ]
+    retried = {effect.ref.uid for effect in evict_step.effects if isinstance(effect, Evict)}
+    for pod in plan.to_evict:
+        observation = view.observation(QueryKind.EVICTION, pod.uid)
+        if observation is None or observation.problem is None:
+            continue
+        is_throttled = observation.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+        pdbs = pdbs_by_pod[pod.uid]
+        if pod.uid in retried and is_throttled and not is_blocked_by_pdbs(pod, pdbs):
+            continue
+        verdicts.append(eviction_error_verdict(node, pod, observation.problem, pdbs, method))
+    return tuple(verdicts)

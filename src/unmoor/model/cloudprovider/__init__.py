@@ -1,0 +1,1 @@
+"""Cloud provider types: instances, instance types, offerings and prices."""

@@ -1,0 +1,115 @@
+"""Price books: named price sources for offerings.
+
+A book lists explicit prices, scales the catalog's prices, or both. Its name is shown with every
+figure derived from it. An unknown price is None, never zero.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType, Offering
+from unmoor.model.validation import truncate_text
+
+ANY_ZONE = "*"
+"""In a price list: every zone that has no entry of its own."""
+CAPACITY_TYPES = (names.ON_DEMAND, names.SPOT)
+MIN_PERCENT = -99.0
+MAX_PERCENT = 1000.0
+
+PriceList: TypeAlias = Mapping[tuple[str, str, str], float]
+"""USD per hour by instance type, zone or ANY_ZONE, and capacity type."""
+
+_PERCENTAGE = re.compile(r"([+-][0-9]{1,6}(?:\.[0-9]{1,6})?) ?%")
+
+
+class PriceError(ValueError):
+    """Invalid prices; the message gives location, value, problem and remedy."""
+
+
+class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
+    """A named set of prices.
+
+    ``fallback_factor`` multiplies the catalog price of unlisted offerings; None makes them unknown.
+    ``spot_note`` is a caveat that is shown with each spot price.
+    """
+
+    name: str
+    listed: PriceList = {}
+    fallback_factor: float | None = None
+    spot_note: str = ""
+
+    @property
+    def full_name(self) -> str:
+        """The name with the spot note."""
+        return f"{self.name}, {self.spot_note}" if self.spot_note else self.name
+
+    def price_usd_per_h(self, instance_type: str, offering: Offering) -> float | None:
+        """Return the hourly price of an offering, None if unknown."""
+        for zone in (offering.zone, ANY_ZONE):
+            listed = self.listed.get((instance_type, zone, offering.capacity_type))
+            if listed is not None:
+                return listed
+        if self.fallback_factor is None or offering.price_usd_per_h is None:
+            return None
+        return offering.price_usd_per_h * self.fallback_factor
+
+    def apply(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
+        """Return the same types with the prices of this book, and its name."""
+        return tuple(
+            msgspec.structs.replace(
+                kind,
+                price_book=self.name,
+                spot_book=self.full_name if self.spot_note else "",
+                offerings=tuple(
+                    msgspec.structs.replace(
+                        offering, price_usd_per_h=self.price_usd_per_h(kind.name, offering)
+                    )
+                    for offering in kind.offerings
+                ),
+            )
+            for kind in types
+        )
+
+    def unused_entries(self, types: Iterable[InstanceType]) -> tuple[str, ...]:
+        """Return the sorted entries that match no offering of these types, and may be typos."""
+        offered = {
+            (kind.name, zone, offering.capacity_type)
+            for kind in types
+            for offering in kind.offerings
+            for zone in (offering.zone, ANY_ZONE)
+        }
+        return tuple(" ".join(entry) for entry in sorted(self.listed) if entry not in offered)
+
+
+def identity_book(name: str, spot_note: str = "") -> PriceBook:
+    """Return a book that keeps the catalog's prices."""
+    return PriceBook(name=name, fallback_factor=1.0, spot_note=spot_note)
+
+
+def is_percentage(text: str) -> bool:
+    """True if the text ends with a percent sign."""
+    return text.rstrip().endswith("%")
+
+
+def adjusted_book(name: str, text: str, spot_note: str = "") -> PriceBook:
+    """Return a book of catalog prices adjusted by ``text``, as in ``+10%`` or ``-2.5 %``.
+
+    Raises PriceError naming the text.
+    """
+    match = _PERCENTAGE.fullmatch(text.strip())
+    if match is None:
+        raise PriceError(
+            f"{truncate_text(text)!r} is no percentage; write it with a sign, as in +10% or -25%"
+        )
+    percent = float(match[1])
+    if not MIN_PERCENT <= percent <= MAX_PERCENT:
+        remedy = f"use {MIN_PERCENT:+g}% to {MAX_PERCENT:+g}%"
+        raise PriceError(f"{truncate_text(text)!r} leaves no price that can be compared; {remedy}")
+    factor = (100 + percent) / 100
+    return PriceBook(name=f"{name} {percent:+g} %", fallback_factor=factor, spot_note=spot_note)

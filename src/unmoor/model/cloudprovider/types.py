@@ -1,0 +1,192 @@
+"""Cloud provider types: instances, instance types, offerings and launch requests.
+
+These are not API objects. ``provider_id`` is a Node's ``spec.providerID``: ``scheme://...``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+from datetime import datetime
+from enum import StrEnum
+
+import msgspec
+
+from unmoor.model import resources
+from unmoor.model.cloudprovider.ec2_capacity import DataSheet
+from unmoor.model.config.settings import AWSSettings
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, get_capacity_type
+from unmoor.model.resources import Resources
+
+MIN_PRICE, MAX_PRICE = 1e-9, 1e9
+"""USD per hour. Every valid price book stays in this range, including its adjustment."""
+
+
+class InstanceState(StrEnum):
+    """The provider-neutral state of an instance."""
+
+    PENDING = "pending"
+    RUNNING = "running"
+    STOPPING = "stopping"
+    """It may still write to its volumes."""
+    STOPPED = "stopped"
+    """Powered off, but not gone: it may be started again (PENDING), or terminated."""
+    SHUTTING_DOWN = "shutting-down"
+    TERMINATED = "terminated"
+
+    @property
+    def is_terminating(self) -> bool:
+        """Termination has begun or finished, so garbage collection skips it."""
+        return self in {self.SHUTTING_DOWN, self.TERMINATED}
+
+    @property
+    def is_powered_off(self) -> bool:
+        """Fully stopped or terminated, so that nothing runs on it."""
+        return self in {self.STOPPED, self.TERMINATED}
+
+
+class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
+    """A cloud instance. ``token`` identifies its launch attempt, ``cluster`` its owner.
+
+    ``image``, ``subnet`` and ``security_groups`` are IDs, empty if the cloud does not report them.
+    ``price_book`` names the source of ``price_usd_per_h``.
+    """
+
+    provider_id: str
+    state: InstanceState
+    instance_type: str
+    zone: str
+    capacity_type: str
+    cluster: str
+    token: str = ""
+    machine: str = ""
+    image: str = ""
+    subnet: str = ""
+    security_groups: tuple[str, ...] = ()
+    launched_at: datetime | None = None
+    labels: dict[str, str] = {}
+    capacity: dict[str, int] = {}
+    allocatable: dict[str, int] = {}
+    price_usd_per_h: float | None = None
+    price_book: str = ""
+    sold_out: tuple[OfferingName, ...] = ()
+    """From a launch: the offerings that had no capacity before this one succeeded."""
+
+    def __post_init__(self) -> None:
+        """Treat an invalid price as unknown."""
+        _drop_invalid_price(self)
+
+
+class OfferingName(msgspec.Struct, frozen=True):
+    """Identifies an offering: instance type, zone and capacity type."""
+
+    instance_type: str
+    zone: str
+    capacity_type: str
+
+    def __str__(self) -> str:
+        """``m5.large us-east-1a spot``."""
+        return f"{self.instance_type} {self.zone} {self.capacity_type}"
+
+
+class Offering(msgspec.Struct, frozen=True, kw_only=True):
+    """An instance type in one zone at one capacity type.
+
+    A ``price_usd_per_h`` of None is unknown, never free. Negative, out-of-range and NaN prices
+    become None.
+    """
+
+    zone: str
+    capacity_type: str
+    price_usd_per_h: float | None = None
+    is_available: bool = True
+    zone_id: str = ""
+    """The account-independent name of the zone, "" when it is unknown."""
+
+    def __post_init__(self) -> None:
+        """Treat an invalid price as unknown."""
+        _drop_invalid_price(self)
+
+
+def _drop_invalid_price(priced: CloudInstance | Offering) -> None:
+    price = priced.price_usd_per_h
+    if price is not None and not (price == 0 or MIN_PRICE <= price <= MAX_PRICE):
+        msgspec.structs.force_setattr(priced, "price_usd_per_h", None)
+
+
+class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
+    """An instance type. ``capacity`` has cpu in millicores, all else in whole units.
+
+    Amounts are clamped to MAX_AMOUNT. ``price_book`` names the source of its prices, ``spot_book``
+    that of its spot prices if it differs.
+    """
+
+    name: str
+    arch: str
+    capacity: Resources
+    allocatable: Resources
+    offerings: tuple[Offering, ...] = ()
+    labels: dict[str, str] = {}
+    price_book: str = ""
+    spot_book: str = ""
+    data_sheet: DataSheet | None = None
+    """The hardware, from which a node class derives capacity. None: the amounts above are fixed."""
+
+    def __post_init__(self) -> None:
+        """Clamp the amounts, so that sums cannot overflow."""
+        for field in ("capacity", "allocatable"):
+            reported = getattr(self, field)
+            if (clamped := resources.clamp(reported)) is not reported:
+                msgspec.structs.force_setattr(self, field, clamped)
+
+    def book_of(self, capacity_type: str) -> str:
+        """Return the name of the price book for this capacity type."""
+        return (capacity_type == SPOT and self.spot_book) or self.price_book
+
+    def without(self, names: Container[str]) -> InstanceType:
+        """Mark the named offerings as unavailable; return ``self`` if none matches.
+
+        ``names`` holds ``str(OfferingName)`` values.
+        """
+        matches = [
+            str(OfferingName(self.name, offering.zone, offering.capacity_type)) in names
+            for offering in self.offerings
+        ]
+        if not any(matches):
+            return self
+        offerings = tuple(
+            msgspec.structs.replace(offering, is_available=False) if is_match else offering
+            for offering, is_match in zip(self.offerings, matches, strict=True)
+        )
+        return msgspec.structs.replace(self, offerings=offerings)
+
+
+def price_for_labels(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> float | None:
+    """Return the hourly price of the offering that these labels name, available or not."""
+    instance_type = types.get(labels.get(INSTANCE_TYPE, ""))
+    key = (labels.get(ZONE), get_capacity_type(labels))
+    for offering in instance_type.offerings if instance_type is not None else ():
+        if (offering.zone, offering.capacity_type) == key:
+            return offering.price_usd_per_h
+    return None
+
+
+class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """What to launch. Requests with the same ``token`` always return the same instance."""
+
+    token: str
+    cluster: str
+    machine: str
+    requirements: tuple[tuple[str, str, tuple[str, ...]], ...] = ()
+    """(key, operator, values), as in a node selector term."""
+    requests: Resources = {}
+    labels: dict[str, str] = {}
+    tags: dict[str, str] = {}
+    avoid: tuple[OfferingName, ...] = ()
+    """Offerings to use only as a last resort."""
+    node_class: NodeClass = NodeClass()
+    settings: AWSSettings = AWSSettings()
+    """The settings that the node was planned with."""
+    taints: tuple[Taint, ...] = ()
+    """Taints and startup taints that the node registers with."""

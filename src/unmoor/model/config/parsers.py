@@ -1,0 +1,152 @@
+"""Parsers for setting values.
+
+Each takes the text and returns the value, or raises a ValueError whose message is the remedy.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import msgspec
+
+from unmoor.model import duration, names
+
+ALL = "all"
+"""Selects every choice of a list setting."""
+OFF = "off"
+"""Disables an optional limit."""
+
+_TRUE = frozenset({"1", "t", "T", "true", "TRUE", "True"})
+_FALSE = frozenset({"0", "f", "F", "false", "FALSE", "False"})
+_ABSOLUTE_URL = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://[^\s/?#]+\S*")
+_WHOLE_NUMBER = re.compile(r"[0-9]{1,9}")
+_DECIMAL_NUMBER = re.compile(r"[0-9]{1,9}(?:\.[0-9]{0,9})?|\.[0-9]{1,9}")
+
+
+def parse_text(raw: str) -> str:
+    """Return the text unchanged."""
+    return raw
+
+
+def parse_bool(raw: str) -> bool:
+    """Parse a boolean as Go's strconv.ParseBool does."""
+    if raw in _TRUE or raw in _FALSE:
+        return raw in _TRUE
+    raise ValueError("write true or false")
+
+
+def duration_parser(min_s: float) -> Callable[[str], float]:
+    """Return a parser for a duration of at least ``min_s`` seconds."""
+
+    def parse_duration(raw: str) -> float:
+        try:
+            seconds = duration.parse(raw)
+        except duration.DurationError:
+            raise ValueError("write a duration, as in 1h30m or 300ms") from None
+        if seconds < min_s:
+            raise ValueError(f"use at least {duration.format_duration(min_s)}")
+        return seconds
+
+    return parse_duration
+
+
+def optional_duration_parser(min_s: float) -> Callable[[str], float | None]:
+    """Return a parser for a duration of at least ``min_s`` seconds, or OFF."""
+    parse_duration = duration_parser(min_s)
+
+    def parse_optional(raw: str) -> float | None:
+        return None if raw == OFF else parse_duration(raw)
+
+    return parse_optional
+
+
+def int_parser(minimum: int) -> Callable[[str], int]:
+    """Return a parser for an integer of at least ``minimum``."""
+
+    def parse_int(raw: str) -> int:
+        if not _WHOLE_NUMBER.fullmatch(raw) or int(raw) < minimum:
+            raise ValueError(f"write a whole number, at least {minimum}")
+        return int(raw)
+
+    return parse_int
+
+
+def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
+    """Return a parser for an integer of at least ``minimum``, or OFF."""
+
+    def parse_optional(raw: str) -> int | None:
+        try:
+            return None if raw == OFF else int_parser(minimum)(raw)
+        except ValueError as error:
+            raise ValueError(f"{error}, or {OFF}") from None
+
+    return parse_optional
+
+
+def parse_decimal(raw: str) -> float:
+    """Parse a non-negative decimal number."""
+    if not _DECIMAL_NUMBER.fullmatch(raw):
+        raise ValueError("write a decimal number that is not negative, as in 0.075")
+    return float(raw)
+
+
+def parse_ratio(raw: str) -> float:
+    """Parse a ratio from 0 to 1; a larger value is probably a percentage."""
+    if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > 1:
+        raise ValueError("write a share of 1, as in 0.3 for 30 %")
+    return float(raw)
+
+
+def parse_factor(raw: str) -> float | None:
+    """Parse a positive decimal number, or OFF."""
+    if raw == OFF:
+        return None
+    if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) <= 0:
+        raise ValueError(f"write a decimal number above zero, as in 2, or {OFF}")
+    return float(raw)
+
+
+def choice_parser(allowed: tuple[str, ...]) -> Callable[[str], str]:
+    """Return a parser for one of the allowed values."""
+
+    def parse_choice(raw: str) -> str:
+        if raw not in allowed:
+            raise ValueError(f"write {' or '.join(allowed)}")
+        return raw
+
+    return parse_choice
+
+
+def choices_parser(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]:
+    """Return a parser for ALL or a comma-separated subset, in the order of ``allowed``."""
+
+    def parse_choices(raw: str) -> tuple[str, ...]:
+        chosen = {choice.strip() for choice in raw.split(",")} - {""}
+        if chosen == {ALL}:
+            return allowed
+        if not chosen <= set(allowed):
+            options = f"{', '.join(allowed)}, with commas, or {ALL}, or nothing"
+            raise ValueError(f"write some of {options}")
+        return tuple(choice for choice in allowed if choice in chosen)
+
+    return parse_choices
+
+
+def parse_url(raw: str) -> str:
+    """Parse an absolute URL, which may be empty."""
+    if raw and not _ABSOLUTE_URL.fullmatch(raw):
+        raise ValueError("write an absolute URL, as in https://example.org, or nothing")
+    return raw
+
+
+def parse_tags(raw: str) -> dict[str, str]:
+    """Parse a JSON object of strings, rejecting restricted tags."""
+    try:
+        tags = msgspec.json.decode(raw, type=dict[str, str])
+    except msgspec.MsgspecError:
+        raise ValueError('write a JSON object of texts, as in {"team": "shop"}') from None
+    for key in tags:
+        if names.is_restricted_tag(key):
+            raise ValueError(f"remove the tag {key}: instances are found by it")
+    return tags

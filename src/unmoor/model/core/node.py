@@ -1,0 +1,98 @@
+"""The Node type and its predicates."""
+
+from __future__ import annotations
+
+from msgspec import field
+
+from unmoor.model import names
+from unmoor.model.core.meta import Condition, Object, Struct, find_condition
+from unmoor.model.core.taint import Taint, is_soft_taint
+
+
+class NodeSpec(Struct):
+    """API reference: v1.NodeSpec."""
+
+    provider_id: str = field(default="", name="providerID")
+    unschedulable: bool = False
+    taints: tuple[Taint, ...] = ()
+
+
+class AttachedVolume(Struct):
+    """API reference: v1.AttachedVolume."""
+
+    name: str = ""
+    device_path: str = ""
+
+
+class NodeStatus(Struct):
+    """API reference: v1.NodeStatus; quantities as written."""
+
+    capacity: dict[str, str | int | float] = {}
+    allocatable: dict[str, str | int | float] = {}
+    conditions: tuple[Condition, ...] = ()
+    volumes_in_use: tuple[str, ...] = ()
+    volumes_attached: tuple[AttachedVolume, ...] = ()
+
+
+class Node(Object):
+    """API reference: v1.Node."""
+
+    spec: NodeSpec = NodeSpec()
+    status: NodeStatus = NodeStatus()
+
+    @property
+    def provider_id(self) -> str:
+        """The instance, as ``scheme://...``; "" until it is set."""
+        return self.spec.provider_id
+
+    @property
+    def is_cordoned(self) -> bool:
+        """No new pods: ``spec.unschedulable``."""
+        return self.spec.unschedulable
+
+    @property
+    def is_ready(self) -> bool:
+        """Its Ready condition is True; absent or Unknown is not ready."""
+        ready = find_condition(self.status.conditions, "Ready")
+        return ready is not None and ready.is_true
+
+    @property
+    def is_initialized(self) -> bool:
+        """Labelled ``karpenter.sh/initialized=true``."""
+        return self.metadata.labels.get(names.INITIALIZED) == names.TRUE
+
+    @property
+    def provisioner_name(self) -> str:
+        """The name of the owning Provisioner, "" if there is none."""
+        return self.metadata.labels.get(names.PROVISIONER_NAME, "")
+
+    @property
+    def disruption(self) -> str:
+        """The name of the Disruption that acts on the node, "" when none does."""
+        return self.metadata.annotations.get(names.DISRUPTION, "")
+
+    @property
+    def has_soft_taint(self) -> bool:
+        """It has unmoor's soft taint for likely next candidates."""
+        return any(map(is_soft_taint, self.spec.taints))
+
+    @property
+    def has_shutdown_taint(self) -> bool:
+        """Its agent has announced a shutdown, and has not seen a cancel or a boot since."""
+        return any(taint.key == names.SHUTTING_DOWN for taint in self.spec.taints)
+
+    @property
+    def has_shutdown_claim(self) -> bool:
+        """Its agent claims the cordon, and will remove it after a cancel or a boot."""
+        return self.metadata.annotations.get(names.CORDONED) == names.SHUTDOWN_CLAIM
+
+    @property
+    def has_managed_cordon(self) -> bool:
+        """Cordoned by unmoor, for its deletion or for the command that it is annotated with (R27).
+
+        The annotation alone is not enough: ``kubectl uncordon`` leaves it in place, and a later
+        cordon is a user's.
+        """
+        claim = self.metadata.annotations.get(names.CORDONED, "")
+        is_in_progress = self.is_deleting or claim == self.disruption
+        return self.is_cordoned and bool(claim) and is_in_progress

@@ -1,0 +1,176 @@
+"""The Pod type and its predicates (DaemonSet-owned, static, terminal, ...)."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from unmoor.model import names
+from unmoor.model.core.meta import ConditionState, Object, Struct, find_condition
+from unmoor.model.core.pod_spec import (
+    Affinity,
+    Container,
+    ContainerStatus,
+    PodResourceClaim,
+    ResourceRequirements,
+    SchedulingGate,
+    TopologySpreadConstraint,
+    Volume,
+)
+from unmoor.model.core.taint import Toleration
+from unmoor.model.moment import add_seconds
+
+
+class PodSpec(Struct):
+    """API reference: v1.PodSpec."""
+
+    node_name: str = ""
+    containers: tuple[Container, ...] = ()
+    init_containers: tuple[Container, ...] = ()
+    resources: ResourceRequirements | None = None
+    overhead: dict[str, str | int | float] = {}
+    tolerations: tuple[Toleration, ...] = ()
+    node_selector: dict[str, str] = {}
+    affinity: Affinity | None = None
+    topology_spread_constraints: tuple[TopologySpreadConstraint, ...] = ()
+    scheduling_gates: tuple[SchedulingGate, ...] = ()
+    volumes: tuple[Volume, ...] = ()
+    resource_claims: tuple[PodResourceClaim, ...] = ()
+    priority: int | None = None
+    priority_class_name: str = ""
+    termination_grace_period_seconds: int | None = None
+    host_network: bool = False
+    scheduler_name: str = ""
+
+
+class PodStatus(Struct):
+    """API reference: v1.PodStatus."""
+
+    phase: str = "Pending"
+    reason: str = ""
+    message: str = ""
+    conditions: tuple[ConditionState, ...] = ()
+    start_time: datetime | None = None
+    nominated_node_name: str = ""
+    container_statuses: tuple[ContainerStatus, ...] = ()
+    init_container_statuses: tuple[ContainerStatus, ...] = ()
+    resources: ResourceRequirements | None = None
+    allocated_resources: dict[str, str | int | float] = {}
+
+
+class Pod(Object):
+    """API reference: v1.Pod."""
+
+    spec: PodSpec = PodSpec()
+    status: PodStatus = PodStatus()
+
+    @property
+    def node_name(self) -> str:
+        """The node that the pod is bound to, "" while it is pending."""
+        return self.spec.node_name
+
+    @property
+    def is_gated(self) -> bool:
+        """It has ``schedulingGates``."""
+        return bool(self.spec.scheduling_gates)
+
+    @property
+    def is_unschedulable(self) -> bool:
+        """kube-scheduler has marked it Unschedulable."""
+        condition = find_condition(self.status.conditions, "PodScheduled")
+        return (
+            condition is not None
+            and condition.status == "False"
+            and condition.reason == "Unschedulable"
+        )
+
+    @property
+    def is_resize_infeasible(self) -> bool:
+        """The kubelet has marked its in-place resize Infeasible."""
+        condition = find_condition(self.status.conditions, "PodResizePending")
+        return condition is not None and condition.reason == "Infeasible"
+
+    @property
+    def nominated_to(self) -> str:
+        """The node that kube-scheduler has nominated it to, "" once it is bound."""
+        return "" if self.spec.node_name else self.status.nominated_node_name
+
+    @property
+    def is_daemon(self) -> bool:
+        """Owned by a DaemonSet, so it is never rescheduled (R1)."""
+        owner = self.metadata.controller
+        return owner is not None and owner.kind == "DaemonSet"
+
+    @property
+    def is_static(self) -> bool:
+        """The mirror pod of a static pod."""
+        if names.MIRROR_POD in self.metadata.annotations:
+            return True
+        for owner in self.metadata.owner_references:  # noqa: SIM110  # hot path
+            if owner.kind == "Node":
+                return True
+        return False
+
+    @property
+    def is_of_its_node(self) -> bool:
+        """A DaemonSet or static pod, which exists only as long as its node."""
+        return self.is_daemon or self.is_static
+
+    @property
+    def is_terminal(self) -> bool:
+        """Finished, whatever the outcome."""
+        return self.status.phase in {"Succeeded", "Failed"}
+
+    @property
+    def is_unmanaged(self) -> bool:
+        """A bare pod: no controller will create a replacement."""
+        return self.metadata.controller is None and not self.is_static
+
+    @property
+    def has_empty_dir(self) -> bool:
+        """It has an emptyDir volume, whose data is lost on eviction."""
+        return any(volume.empty_dir is not None for volume in self.spec.volumes)
+
+    @property
+    def is_ready(self) -> bool:
+        """Its Ready condition is True."""
+        ready = find_condition(self.status.conditions, "Ready")
+        return ready is not None and ready.is_true
+
+    @property
+    def is_do_not_evict(self) -> bool:
+        """Annotated ``karpenter.sh/do-not-evict`` with exactly "true"."""
+        return self.metadata.annotations.get(names.DO_NOT_EVICT) == names.TRUE
+
+    @property
+    def grace_s(self) -> int:
+        """Its termination grace period in seconds; the API's default is 30."""
+        grace = self.spec.termination_grace_period_seconds
+        return 30 if grace is None else max(grace, 0)
+
+    @property
+    def gone_by(self) -> datetime | None:
+        """When a terminating pod should be gone; deletionTimestamp includes the grace period."""
+        return self.metadata.deletion_timestamp
+
+    @property
+    def longest_grace_s(self) -> int:
+        """The longer of its own grace period and that of its deletion."""
+        return max(self.grace_s, self.metadata.deletion_grace_period_seconds or 0)
+
+    @property
+    def stops_by(self) -> datetime | None:
+        """The latest time at which a terminating pod stops.
+
+        When a deletion's grace period is shortened, deletionTimestamp is recomputed from the
+        original request, but the kubelet counts the shorter period from when it sees the update.
+        The pod's own grace period is never exceeded.
+        """
+        grace_s = self.metadata.deletion_grace_period_seconds
+        if self.gone_by is None or grace_s is None or grace_s >= self.grace_s:
+            return self.gone_by
+        return add_seconds(self.gone_by, self.grace_s - grace_s)
+
+    def is_stuck(self, now: datetime, tolerance_s: float) -> bool:
+        """True when it still exists ``tolerance_s`` seconds after it should have stopped."""
+        gone_by = self.stops_by
+        return gone_by is not None and now > add_seconds(gone_by, tolerance_s)

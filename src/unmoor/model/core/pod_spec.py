@@ -1,0 +1,251 @@
+"""The parts of a PodSpec that affect scheduling (API reference: core/v1).
+
+Requests, ports, volumes, affinity and topology spread. Any value decodes; the engine validates and
+evaluates them.
+"""
+
+from __future__ import annotations
+
+from msgspec import field
+
+from unmoor.model.core.label_selector import LabelSelector
+from unmoor.model.core.meta import Struct
+from unmoor.model.core.node_selector import NodeSelector, NodeSelectorTerm
+
+DO_NOT_SCHEDULE = "DoNotSchedule"
+SCHEDULE_ANYWAY = "ScheduleAnyway"
+HONOR = "Honor"
+IGNORE = "Ignore"
+
+
+class ResourceRequirements(Struct):
+    """Requests and limits as written: resource name to quantity."""
+
+    requests: dict[str, str | int | float] = {}
+    limits: dict[str, str | int | float] = {}
+
+
+class ContainerPort(Struct):
+    """A container port; only ``host_port`` affects scheduling."""
+
+    host_port: int = 0
+    protocol: str = ""
+    host_ip: str = field(default="", name="hostIP")
+    container_port: int = 0
+
+
+class Container(Struct):
+    """One container; ``restart_policy`` "Always" on an init container makes it a sidecar."""
+
+    name: str = ""
+    resources: ResourceRequirements = ResourceRequirements()
+    ports: tuple[ContainerPort, ...] = ()
+    restart_policy: str | None = None
+
+
+class ContainerStateDetails(Struct):
+    """Of a container's state, only which one is set is read."""
+
+
+class ContainerState(Struct):
+    """API reference: v1.ContainerState."""
+
+    waiting: ContainerStateDetails | None = None
+    terminated: ContainerStateDetails | None = None
+
+    @property
+    def may_be_running(self) -> bool:
+        """The kubelet has reported it neither as waiting nor as terminated."""
+        return self.waiting is None and self.terminated is None
+
+
+class ContainerStatus(Struct):
+    """A container's actual resources, which may differ from its spec during a resize.
+
+    ``resources``: what it runs with. ``allocated_resources``: the requests that the kubelet has
+    admitted.
+    """
+
+    name: str = ""
+    resources: ResourceRequirements | None = None
+    allocated_resources: dict[str, str | int | float] = {}
+    state: ContainerState = ContainerState()
+
+
+class PreferredSchedulingTerm(Struct):
+    """A preferred node selector term with a ``weight`` of 1 to 100."""
+
+    weight: int = 0
+    preference: NodeSelectorTerm = NodeSelectorTerm()
+
+
+class NodeAffinity(Struct):
+    """API reference: v1.NodeAffinity."""
+
+    required: NodeSelector | None = field(
+        default=None, name="requiredDuringSchedulingIgnoredDuringExecution"
+    )
+    preferred: tuple[PreferredSchedulingTerm, ...] = field(
+        default=(), name="preferredDuringSchedulingIgnoredDuringExecution"
+    )
+
+
+class PodAffinityTerm(Struct):
+    """API reference: v1.PodAffinityTerm."""
+
+    topology_key: str = ""
+    label_selector: LabelSelector | None = None
+    namespaces: tuple[str, ...] = ()
+    namespace_selector: LabelSelector | None = None
+    match_label_keys: tuple[str, ...] = ()
+    mismatch_label_keys: tuple[str, ...] = ()
+
+
+class WeightedPodAffinityTerm(Struct):
+    """A preferred pod affinity term with a ``weight`` of 1 to 100."""
+
+    weight: int = 0
+    pod_affinity_term: PodAffinityTerm = PodAffinityTerm()
+
+
+class PodAffinity(Struct):
+    """API reference: v1.PodAffinity and v1.PodAntiAffinity."""
+
+    required: tuple[PodAffinityTerm, ...] = field(
+        default=(), name="requiredDuringSchedulingIgnoredDuringExecution"
+    )
+    preferred: tuple[WeightedPodAffinityTerm, ...] = field(
+        default=(), name="preferredDuringSchedulingIgnoredDuringExecution"
+    )
+
+
+class Affinity(Struct):
+    """Node affinity, pod affinity and pod anti-affinity."""
+
+    node_affinity: NodeAffinity | None = None
+    pod_affinity: PodAffinity | None = None
+    pod_anti_affinity: PodAffinity | None = None
+
+
+class TopologySpreadConstraint(Struct):
+    """How evenly pods are to be spread over the domains of ``topology_key``.
+
+    The policies are None where the API server's default holds: Honor for node affinity, Ignore for
+    taints.
+    """
+
+    topology_key: str = ""
+    max_skew: int = 1
+    when_unsatisfiable: str = DO_NOT_SCHEDULE
+    label_selector: LabelSelector | None = None
+    min_domains: int | None = None
+    match_label_keys: tuple[str, ...] = ()
+    node_affinity_policy: str | None = None
+    node_taints_policy: str | None = None
+
+
+class SchedulingGate(Struct):
+    """API reference: v1.PodSchedulingGate."""
+
+    name: str = ""
+
+
+class ClaimSource(Struct):
+    """API reference: v1.PersistentVolumeClaimVolumeSource."""
+
+    claim_name: str = ""
+
+
+class EmptyDirSource(Struct):
+    """API reference: v1.EmptyDirVolumeSource. Only its presence is read."""
+
+
+class ClaimSpec(Struct):
+    """API reference: v1.PersistentVolumeClaimSpec, as far as it decides where a pod may run."""
+
+    volume_name: str = ""
+    storage_class_name: str | None = None
+    access_modes: tuple[str, ...] = ()
+
+
+class ClaimTemplate(Struct):
+    """API reference: v1.PersistentVolumeClaimTemplate."""
+
+    spec: ClaimSpec = ClaimSpec()
+
+
+class EphemeralSource(Struct):
+    """A volume with a claim of its own, called ``<pod>-<volume>``."""
+
+    volume_claim_template: ClaimTemplate | None = None
+
+
+class CSIVolumeSource(Struct):
+    """An inline CSI volume, without a claim."""
+
+    driver: str = ""
+
+
+class EBSDisk(Struct):
+    """API reference: v1.AWSElasticBlockStoreVolumeSource."""
+
+    volume_id: str = field(default="", name="volumeID")
+
+
+class GCEDisk(Struct):
+    """API reference: v1.GCEPersistentDiskVolumeSource."""
+
+    pd_name: str = ""
+    read_only: bool = False
+
+
+class ISCSIDisk(Struct):
+    """API reference: v1.ISCSIVolumeSource."""
+
+    iqn: str = ""
+    read_only: bool = False
+
+
+class RBDDisk(Struct):
+    """API reference: v1.RBDVolumeSource."""
+
+    monitors: tuple[str, ...] = ()
+    pool: str = ""
+    image: str = ""
+    read_only: bool = False
+
+
+class PodResourceClaim(Struct):
+    """API reference: v1.PodResourceClaim (dynamic resource allocation)."""
+
+    name: str = ""
+
+
+KUBELET_PLUGINS = "/kubelet/plugins/"
+
+
+class HostPathSource(Struct):
+    """API reference: v1.HostPathVolumeSource."""
+
+    path: str = ""
+
+    @property
+    def csi_driver(self) -> str:
+        """The driver whose socket is kept in this directory by convention; "" for other paths."""
+        name = self.path.partition(KUBELET_PLUGINS)[2].rstrip("/")
+        return "" if "/" in name else name
+
+
+class Volume(Struct):
+    """API reference: v1.Volume. Only claim-backed volumes are awaited for detachment."""
+
+    name: str = ""
+    persistent_volume_claim: ClaimSource | None = None
+    ephemeral: EphemeralSource | None = None
+    csi: CSIVolumeSource | None = None
+    empty_dir: EmptyDirSource | None = None
+    aws_elastic_block_store: EBSDisk | None = None
+    gce_persistent_disk: GCEDisk | None = None
+    iscsi: ISCSIDisk | None = None
+    rbd: RBDDisk | None = None
+    host_path: HostPathSource | None = None

@@ -1,0 +1,160 @@
+"""Storage types: claims, volumes, StorageClasses, CSINodes and VolumeAttachments."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import field
+
+from unmoor.model import names
+from unmoor.model.core.meta import Object, ObjectMeta, Struct
+from unmoor.model.core.node_selector import NodeSelector
+from unmoor.model.core.pod_spec import ClaimSpec
+
+
+class PersistentVolumeClaim(Object):
+    """API reference: v1.PersistentVolumeClaim."""
+
+    spec: ClaimSpec = ClaimSpec()
+
+    @property
+    def is_bound(self) -> bool:
+        """It names a volume and the PV controller has completed the binding."""
+        return bool(self.spec.volume_name) and names.BIND_COMPLETED in self.metadata.annotations
+
+
+class VolumeNodeAffinity(Struct):
+    """Where a volume can be reached from."""
+
+    required: NodeSelector | None = None
+
+
+class CSIVolume(Struct):
+    """A CSI volume, identified by driver and handle."""
+
+    driver: str = ""
+    volume_handle: str = ""
+
+
+class DiskSource(Struct):
+    """A volume of a legacy in-tree plugin."""
+
+    volume_id: str = field(default="", name="volumeID")
+
+
+class PersistentVolumeSpec(Struct):
+    """API reference: v1.PersistentVolumeSpec."""
+
+    storage_class_name: str = ""
+    access_modes: tuple[str, ...] = ()
+    node_affinity: VolumeNodeAffinity | None = None
+    csi: CSIVolume | None = None
+    aws_elastic_block_store: DiskSource | None = None
+
+
+class PersistentVolume(Object):
+    """API reference: v1.PersistentVolume."""
+
+    spec: PersistentVolumeSpec = PersistentVolumeSpec()
+
+
+class TopologyLabelRequirement(Struct):
+    """One label, and the values that it may have (API reference: v1.TopologySelectorTerm)."""
+
+    key: str = ""
+    values: tuple[str, ...] = ()
+
+
+class TopologyTerm(Struct):
+    """All of the labels; a StorageClass has several such terms, of which one must hold."""
+
+    match_label_expressions: tuple[TopologyLabelRequirement, ...] = ()
+
+
+class StorageClass(Object):
+    """API reference: storage.k8s.io/v1 StorageClass."""
+
+    provisioner: str = ""
+    volume_binding_mode: str = "Immediate"
+    allowed_topologies: tuple[TopologyTerm, ...] = ()
+
+    @property
+    def is_default(self) -> bool:
+        """Annotated as the default class. If several are, the newest applies."""
+        return self.metadata.annotations.get(names.DEFAULT_STORAGE_CLASS) == names.TRUE
+
+    @property
+    def waits_for_consumer(self) -> bool:
+        """Its binding mode is WaitForFirstConsumer."""
+        return self.volume_binding_mode == "WaitForFirstConsumer"
+
+
+class VolumeNodeResources(Struct):
+    """The attach limit of one driver on a node; None: unlimited."""
+
+    count: int | None = None
+
+
+class CSINodeDriver(Struct):
+    """One driver on a node."""
+
+    name: str = ""
+    node_id: str = field(default="", name="nodeID")
+    allocatable: VolumeNodeResources | None = None
+
+
+class CSINodeSpec(Struct):
+    """API reference: storage.k8s.io/v1 CSINodeSpec."""
+
+    drivers: tuple[CSINodeDriver, ...] = ()
+
+
+class CSINode(Object):
+    """API reference: storage.k8s.io/v1 CSINode."""
+
+    spec: CSINodeSpec = CSINodeSpec()
+
+    @property
+    def volume_limits(self) -> dict[str, int]:
+        """How many volumes each driver attaches; a driver without a limit is left out."""
+        return {
+            driver.name: driver.allocatable.count
+            for driver in self.spec.drivers
+            if driver.allocatable is not None and driver.allocatable.count is not None
+        }
+
+
+def build_csi_node(name: str, limits: Mapping[str, int]) -> CSINode:
+    """Build the CSINode of a node with these limits by driver."""
+    drivers = tuple(
+        CSINodeDriver(name=driver, node_id=name, allocatable=VolumeNodeResources(count=limit))
+        for driver, limit in sorted(limits.items())
+    )
+    return CSINode(metadata=ObjectMeta(name=name), spec=CSINodeSpec(drivers=drivers))
+
+
+class VolumeAttachmentSource(Struct):
+    """What is attached."""
+
+    persistent_volume_name: str | None = None
+
+
+class VolumeAttachmentSpec(Struct):
+    """API reference: storage.k8s.io/v1 VolumeAttachmentSpec."""
+
+    attacher: str = ""
+    node_name: str = ""
+    source: VolumeAttachmentSource = VolumeAttachmentSource()
+
+
+class VolumeAttachmentStatus(Struct):
+    """API reference: storage.k8s.io/v1 VolumeAttachmentStatus."""
+
+    attached: bool = False
+
+
+class VolumeAttachment(Object):
+    """API reference: storage.k8s.io/v1 VolumeAttachment."""
+
+    spec: VolumeAttachmentSpec = VolumeAttachmentSpec()
+    status: VolumeAttachmentStatus = VolumeAttachmentStatus()

@@ -1,0 +1,161 @@
+"""Taints and tolerations.
+
+A taint is identified by key and effect, since the API server rejects two such taints on one node
+whatever their values. Any text decodes; a toleration with an unknown operator tolerates nothing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from datetime import datetime
+
+from unmoor.model import names
+from unmoor.model.core.meta import Struct
+
+NO_SCHEDULE = "NoSchedule"
+PREFER_NO_SCHEDULE = "PreferNoSchedule"
+NO_EXECUTE = "NoExecute"
+EFFECTS = (NO_SCHEDULE, PREFER_NO_SCHEDULE, NO_EXECUTE)
+
+HARD_EFFECTS = (NO_SCHEDULE, NO_EXECUTE)
+"""The effects that a pod must tolerate to be scheduled."""
+
+EXISTS = "Exists"
+GREATER = "Gt"
+LESS = "Lt"
+
+INT64_MAX = 2**63 - 1
+_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,18}")
+
+
+class Taint(Struct):
+    """API reference: core/v1 Taint."""
+
+    key: str = ""
+    value: str = ""
+    effect: str = ""
+    time_added: datetime | None = None
+
+    @property
+    def identity(self) -> tuple[str, str]:
+        """(key, effect): what makes two taints the same."""
+        return (self.key, self.effect)
+
+    def __str__(self) -> str:
+        """``key=value:effect``, as kubectl writes it."""
+        return f"{self.key}={self.value}:{self.effect}" if self.value else self.identity_text
+
+    @property
+    def identity_text(self) -> str:
+        """``key:effect``, the taint without its value."""
+        return f"{self.key}:{self.effect}"
+
+
+class Toleration(Struct):
+    """API reference: core/v1 Toleration. An empty ``operator`` means Equal."""
+
+    key: str = ""
+    operator: str = ""
+    value: str = ""
+    effect: str = ""
+    toleration_seconds: int | None = None
+
+
+CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
+"""A pod that tolerates this may be bound to a cordoned node."""
+SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
+"""unmoor's taint on likely next candidates. With another value, the taint is a user's."""
+
+
+def is_soft_taint(taint: Taint) -> bool:
+    """True for unmoor's soft taint, ignoring ``time_added``."""
+    return taint.identity == SOFT_TAINT.identity and taint.value == SOFT_TAINT.value
+
+
+def tolerates(toleration: Toleration, taint: Taint) -> bool:
+    """True when the toleration matches the taint, ignoring ``toleration_seconds``.
+
+    An empty key or effect matches all. Gt and Lt compare the taint's value with the toleration's as
+    64-bit integers; a non-integer is not tolerated. They need the feature gate
+    TaintTolerationComparisonOperators (Kubernetes 1.35); without it the server rejects such pods,
+    so no switch is needed here.
+    """
+    if toleration.effect and toleration.effect != taint.effect:
+        return False
+    if toleration.key and toleration.key != taint.key:
+        return False
+    match toleration.operator:
+        case "" | "Equal":
+            return toleration.value == taint.value
+        case "Exists":
+            return True
+        case "Gt" | "Lt":
+            return _compare(toleration.operator, toleration.value, taint.value)
+        case _:
+            return False
+
+
+def first_untolerated(
+    tolerations: Iterable[Toleration],
+    taints: Iterable[Taint],
+    *,
+    effects: tuple[str, ...] = HARD_EFFECTS,
+) -> Taint | None:
+    """Return the first taint with one of ``effects`` that is not tolerated."""
+    all_tolerations = tuple(tolerations)
+    for taint in taints:
+        if taint.effect in effects and not any(tolerates(t, taint) for t in all_tolerations):
+            return taint
+    return None
+
+
+def tolerates_all(
+    tolerations: Iterable[Toleration],
+    taints: Iterable[Taint],
+    *,
+    effects: tuple[str, ...] = HARD_EFFECTS,
+) -> bool:
+    """True when every taint with one of ``effects`` is covered by some toleration."""
+    return first_untolerated(tolerations, taints, effects=effects) is None
+
+
+def is_same(taint: Taint, other: Taint) -> bool:
+    """True when key and effect agree; the values may differ."""
+    return taint.identity == other.identity
+
+
+def has(taints: Iterable[Taint], target: Taint) -> bool:
+    """True when one of ``taints`` has the key and effect of ``target``."""
+    return any(is_same(taint, target) for taint in taints)
+
+
+def merge(existing: Iterable[Taint], added: Iterable[Taint]) -> tuple[Taint, ...]:
+    """Return ``existing`` followed by those of ``added`` that are not there yet.
+
+    Where both hold the same taint the existing one wins, with its value and its time.
+    """
+    merged: dict[tuple[str, str], Taint] = {}
+    for taint in (*existing, *added):
+        merged.setdefault(taint.identity, taint)
+    return tuple(merged.values())
+
+
+def without(taints: Iterable[Taint], removed: Iterable[Taint]) -> tuple[Taint, ...]:
+    """Return the taints that are not the same as any of ``removed``, in their order."""
+    identities = {taint.identity for taint in removed}
+    return tuple(taint for taint in taints if taint.identity not in identities)
+
+
+def _compare(operator: str, tolerated: str, tainted: str) -> bool:
+    threshold, value = _parse_int64(tolerated), _parse_int64(tainted)
+    if threshold is None or value is None:
+        return False
+    return value > threshold if operator == GREATER else value < threshold
+
+
+def _parse_int64(text: str) -> int | None:
+    if not _INTEGER.fullmatch(text):
+        return None
+    number = int(text)
+    return number if -INT64_MAX - 1 <= number <= INT64_MAX else None

@@ -1,0 +1,204 @@
+"""Builders for the OpenAPI schemas and printer columns of CRDs."""
+
+from __future__ import annotations
+
+from unmoor.model.core.meta import JSON
+
+
+def object_type(
+    description: str = "", *, required: tuple[str, ...] = (), **properties: JSON
+) -> JSON:
+    """An object with these properties."""
+    result: JSON = {"type": "object"}
+    if description:
+        result["description"] = description
+    if required:
+        result["required"] = list(required)
+    return result | {"properties": properties}
+
+
+def string(description: str = "") -> JSON:
+    """A string."""
+    return {"type": "string"} | ({"description": description} if description else {})
+
+
+def boolean(description: str = "") -> JSON:
+    """A boolean."""
+    return {"type": "boolean"} | ({"description": description} if description else {})
+
+
+def integer(
+    description: str = "", *, bits: int = 64, minimum: int | None = None, maximum: int | None = None
+) -> JSON:
+    """An integer, with optional bounds."""
+    result: JSON = {"type": "integer", "format": f"int{bits}"}
+    if description:
+        result["description"] = description
+    if minimum is not None:
+        result["minimum"] = minimum
+    if maximum is not None:
+        result["maximum"] = maximum
+    return result
+
+
+def array_type(items: JSON, description: str = "") -> JSON:
+    """An array of ``items``."""
+    result: JSON = {"type": "array", "items": items}
+    return result | ({"description": description} if description else {})
+
+
+def map_type(values: JSON, description: str = "") -> JSON:
+    """A map from strings to ``values``."""
+    result: JSON = {"type": "object", "additionalProperties": values}
+    return result | ({"description": description} if description else {})
+
+
+def free_form(description: str) -> JSON:
+    """An object whose unknown fields are preserved."""
+    return {
+        "type": "object",
+        "description": description,
+        "x-kubernetes-preserve-unknown-fields": True,
+    }
+
+
+def time(description: str = "") -> JSON:
+    """An RFC 3339 timestamp."""
+    result = {"type": "string", "format": "date-time"}
+    return result | ({"description": description} if description else {})
+
+
+def quantity() -> JSON:
+    """A resource quantity: integer or string."""
+    return {
+        "anyOf": [{"type": "integer"}, {"type": "string"}],
+        "x-kubernetes-int-or-string": True,
+    }
+
+
+def quantities(description: str = "") -> JSON:
+    """A resource list."""
+    return map_type(quantity(), description)
+
+
+def taints(description: str) -> JSON:
+    """A list of taints."""
+    taint = object_type(
+        required=("key",), key=string(), value=string(), effect=string(), timeAdded=time()
+    )
+    return array_type(taint, description)
+
+
+def requirements(description: str = "") -> JSON:
+    """A list of requirements on labels."""
+    requirement = object_type(
+        required=("key", "operator"), key=string(), operator=string(), values=array_type(string())
+    )
+    return array_type(requirement, description)
+
+
+def reference(description: str) -> JSON:
+    """A reference to another object."""
+    return object_type(
+        description, required=("name",), apiVersion=string(), kind=string(), name=string()
+    )
+
+
+def conditions() -> JSON:
+    """The conditions of a status."""
+    condition = object_type(
+        required=("type", "status"),
+        type=string(),
+        status=string(),
+        severity=string(),
+        reason=string(),
+        message=string(),
+        lastTransitionTime=time(),
+    )
+    return array_type(condition)
+
+
+def kubelet(description: str) -> JSON:
+    """A kubelet configuration."""
+    return object_type(
+        description,
+        clusterDNS=array_type(string()),
+        containerRuntime=string(),
+        maxPods=integer(bits=32, minimum=0),
+        podsPerCore=integer(bits=32, minimum=0),
+        systemReserved=quantities(),
+        kubeReserved=quantities(),
+        evictionHard=map_type(string()),
+        evictionSoft=map_type(string()),
+        evictionSoftGracePeriod=map_type(string()),
+        evictionMaxPodGracePeriod=integer(bits=32),
+        imageGCHighThresholdPercent=integer(bits=32, minimum=0, maximum=100),
+        imageGCLowThresholdPercent=integer(bits=32, minimum=0, maximum=100),
+        cpuCFSQuota=boolean(),
+    )
+
+
+def column(name: str, path: str, *, kind: str = "string", wide: bool = False) -> JSON:
+    """A column of ``kubectl get``; a wide one is shown with ``-o wide``."""
+    result: JSON = {"name": name, "type": kind, "jsonPath": path}
+    return result | ({"priority": 1} if wide else {})
+
+
+def label_path(key: str, section: str = "labels") -> str:
+    """The JSONPath of a label or annotation, with the dots in its key escaped."""
+    escaped = key.replace(".", r"\.")
+    return f".metadata.{section}.{escaped}"
+
+
+def definition(
+    group_version: str,
+    kind: str,
+    *,
+    schema: JSON,
+    columns: list[JSON],
+    short_names: tuple[str, ...] = (),
+) -> JSON:
+    """A cluster-scoped CRD with one version and a status subresource."""
+    group, version = group_version.split("/")
+    plural = f"{kind.lower()}s"
+    version_spec: JSON = {
+        "name": version,
+        "served": True,
+        "storage": True,
+        "schema": {"openAPIV3Schema": schema},
+        "subresources": {"status": {}},
+    }
+    if columns:
+        version_spec["additionalPrinterColumns"] = columns
+    crd_names: JSON = {
+        "kind": kind,
+        "listKind": f"{kind}List",
+        "plural": plural,
+        "singular": kind.lower(),
+        "categories": ["unmoor"],
+    }
+    if short_names:
+        crd_names["shortNames"] = list(short_names)
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": f"{plural}.{group}"},
+        "spec": {
+            "group": group,
+            "scope": "Cluster",
+            "names": crd_names,
+            "versions": [version_spec],
+        },
+    }
+
+
+def schema(description: str, spec: JSON, status: JSON) -> JSON:
+    """The schema of a whole object with spec and status."""
+    return object_type(
+        description,
+        apiVersion=string(),
+        kind=string(),
+        metadata={"type": "object"},
+        spec=spec,
+        status=status,
+    )

@@ -1,0 +1,395 @@
+"""Server-side validation of the CRDs, mirroring each kind's ``validate`` (R28).
+
+Bounds, patterns and enums go into the schema; rules over several fields or map keys use CEL. The
+API server rejects rules whose estimated cost is too high, so every collection that a rule iterates
+has a size limit. :data:`CODE_ONLY_CHECKS` lists what neither can express.
+
+Controllers must still call ``validate``, since an object may be older than the rules.
+"""
+
+from __future__ import annotations
+
+from unmoor.model import names, requirement, validation
+from unmoor.model.core import taint
+from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter import kubelet, node_template
+
+CODE_ONLY_CHECKS = (
+    ("any", "a missing `spec`", "an older object without one could not even be let go any more"),
+    (
+        "Provisioner",
+        "the fields of `spec.provider`",
+        "a rule cannot look into a field without types",
+    ),
+    (
+        "Provisioner",
+        "a quantity beyond what can be counted, a duration beyond 292 years",
+        "a pattern sees the notation, not the sum",
+    ),
+    (
+        "Provisioner",
+        "a key whose part before `/` is longer than 253 characters",
+        "only the whole length has a limit",
+    ),
+    (
+        "Machine",
+        "everything",
+        "people do not write Machines; what makes no sense is reported on them",
+    ),
+)
+"""(kind, what only the controller validates, why)."""
+
+_NUMBER = r"([0-9]+(\.[0-9]*)?|\.[0-9]+)"
+_ZERO = r"(0+(\.0*)?|\.0+)"
+_UNITS = r"([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?"
+_NAME = r"[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
+_MICRO = "\u00b5\u03bc"  # the micro sign and the Greek letter
+_PART = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
+QUALIFIED_NAME = rf"^({_PART}(\.{_PART})*/)?{_NAME}$"
+LABEL_VALUE = rf"^({_NAME})?$"
+_AMOUNT = rf"(\+?{_NUMBER}|-{_ZERO}){_UNITS}"
+AMOUNT = rf"^{_AMOUNT}$"
+THRESHOLD = rf"^({_AMOUNT}|(0*100(\.0*)?|0*[0-9]{{1,2}}(\.[0-9]*)?|\.[0-9]+)%)$"
+DURATION = rf"^\+?(0|({_NUMBER}(ns|[u{_MICRO}]s|ms|s|m|h))+)$"
+
+MAX_KEY_CHARS = names.MAX_PREFIX_CHARS + 1 + names.MAX_NAME_CHARS
+_DOMAIN_REMEDY = "use a label of your own domain, or node-restriction.kubernetes.io"
+
+
+def add_provisioner_rules(spec: JSON) -> JSON:
+    """Add the rules of the Provisioner's ``validate`` to its spec schema."""
+    fields = spec["properties"]
+    _add_label_rules(fields["labels"])
+    for name in ("taints", "startupTaints"):
+        _add_taint_rules(fields[name])
+    _add_requirement_rules(fields["requirements"])
+    _add_kubelet_rules(fields["kubeletConfiguration"])
+    fields["providerRef"]["properties"]["name"]["minLength"] = 1
+    _add_amount_rules(fields["limits"]["properties"]["resources"])
+    return _set_rules(spec, *_PROVISIONER_RULES)
+
+
+def add_node_template_rules(spec: JSON) -> JSON:
+    """Add the rules of the AWSNodeTemplate's ``validate`` to its spec schema."""
+    fields = spec["properties"]
+    spec["required"] = ["subnetSelector"]
+    fields["subnetSelector"]["minProperties"] = 1
+    for name in node_template.ID_FORMATS:
+        _add_selector_rules(fields[name], node_template.ID_FORMATS[name].pattern)
+    fields["amiFamily"]["enum"] = list(node_template.AMI_FAMILIES)
+    options = fields["metadataOptions"]["properties"]
+    options["httpEndpoint"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
+    options["httpProtocolIPv6"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
+    options["httpTokens"]["enum"] = list(node_template.HTTP_TOKENS_STATES)
+    hops = options["httpPutResponseHopLimit"]
+    hops |= {"minimum": node_template.MIN_HOP_LIMIT, "maximum": node_template.MAX_HOP_LIMIT}
+    _add_volume_rules(fields["blockDeviceMappings"])
+    _set_rules(fields["tags"], *_TAG_RULES)
+    return _set_rules(spec, *_TEMPLATE_RULES)
+
+
+def _rule(expression: str, problem: str, remedy: str, *, at: str = "") -> JSON:
+    """Build a CEL rule; ``at`` is the field path that a failure is reported on."""
+    rule: JSON = {"rule": expression, "message": f"{problem}; {remedy}"}
+    return rule | {"fieldPath": at} if at else rule
+
+
+def _set_rules(schema: JSON, *rules: JSON) -> JSON:
+    schema["x-kubernetes-validations"] = [dict(rule) for rule in rules]
+    return schema
+
+
+def _cel_string(value: str) -> str:
+    escaped = value.replace("\\", "\\\\").replace("'", "\\'")
+    return f"'{escaped}'"
+
+
+def _cel_list(values: tuple[str, ...]) -> str:
+    return f"[{', '.join(_cel_string(value) for value in values)}]"
+
+
+def _cel_unrestricted(key: str, *, allowed: tuple[str, ...]) -> str:
+    """Return the CEL equivalent of ``names.check_restricted_label``."""
+    restricted = "|".join(domain.replace(".", r"\.") for domain in names.RESTRICTED_DOMAINS)
+    exempt = "|".join(
+        domain.replace(".", r"\.") for domain in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS)
+    )
+    restricted_re, exempt_re = (
+        _cel_string(rf"^([^/]*\.)?({restricted})/"),
+        _cel_string(f"^({exempt})/"),
+    )
+    return (
+        f"{key} in {_cel_list(allowed)} || !{key}.matches({restricted_re}) || "
+        f"{key}.matches({exempt_re})"
+    )
+
+
+# Provisioner
+
+_SAME_TAINT = "a.key == b.key && (has(a.effect) ? a.effect : '') == (has(b.effect) ? b.effect : '')"
+_PROVISIONER_RULES = (
+    _rule(
+        "!has(self.ttlSecondsAfterEmpty) || !has(self.consolidation)"
+        " || !has(self.consolidation.enabled) || !self.consolidation.enabled",
+        "consolidation.enabled is true as well, and consolidation removes empty nodes",
+        "remove ttlSecondsAfterEmpty, or set consolidation.enabled to false",
+        at=".ttlSecondsAfterEmpty",
+    ),
+    _rule(
+        "!has(self.provider) || !has(self.providerRef)",
+        "expected exactly one of provider and providerRef, got both",
+        "remove spec.provider",
+        at=".provider",
+    ),
+    _rule(
+        "has(self.provider) || has(self.providerRef)",
+        "missing one of provider and providerRef",
+        "name a node template",
+        at=".providerRef",
+    ),
+    *(
+        _rule(
+            f"!has(self.{name}) || self.{name}.all(a, self.{name}.exists_one(b, {_SAME_TAINT}))",
+            "the same key and effect stand there twice",
+            "remove one of them",
+            at=f".{name}",
+        )
+        for name in ("taints", "startupTaints")
+    ),
+    _rule(
+        "!has(self.taints) || !has(self.startupTaints)"
+        f" || self.taints.all(a, !self.startupTaints.exists(b, {_SAME_TAINT}))",
+        "the same key and effect stand in taints",
+        "remove one of them",
+        at=".startupTaints",
+    ),
+)
+
+
+def _add_label_rules(schema: JSON) -> None:
+    schema["maxProperties"] = validation.MAX_LABELS
+    schema["additionalProperties"] |= {
+        "pattern": LABEL_VALUE,
+        "maxLength": names.MAX_NAME_CHARS,
+    }
+    _set_rules(
+        schema,
+        _rule(
+            f"!({_cel_string(names.PROVISIONER_NAME)} in self)",
+            f"{names.PROVISIONER_NAME} is set by the system",
+            "remove it",
+        ),
+        _rule(
+            f"self.all(k, k.matches({_cel_string(QUALIFIED_NAME)}))",
+            "a key is not a qualified name, as in team or example.com/team",
+            "rename the key",
+        ),
+        _rule(
+            "self.all(k, "
+            f"{_cel_unrestricted('k', allowed=tuple(sorted(names.WELL_KNOWN_LABELS)))})",
+            f"a label is in a domain kept for the system ({', '.join(names.RESTRICTED_DOMAINS)})",
+            _DOMAIN_REMEDY,
+        ),
+    )
+
+
+def _add_taint_rules(schema: JSON) -> None:
+    schema["maxItems"] = validation.MAX_TAINTS
+    fields = schema["items"]["properties"]
+    fields["key"] |= {"pattern": QUALIFIED_NAME, "maxLength": MAX_KEY_CHARS}
+    fields["value"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
+    fields["effect"]["enum"] = ["", *taint.EFFECTS]
+
+
+def _add_requirement_rules(schema: JSON) -> None:
+    schema["maxItems"] = validation.MAX_REQUIREMENTS
+    fields = schema["items"]["properties"]
+    fields["key"] |= {"pattern": QUALIFIED_NAME, "maxLength": MAX_KEY_CHARS}
+    fields["operator"]["enum"] = list(requirement.OPERATORS)
+    fields["values"]["items"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
+    allowed = tuple(sorted({*names.WELL_KNOWN_LABELS, *names.LABEL_ALIASES}))
+    _set_rules(
+        schema["items"],
+        _rule(
+            f"self.key != {_cel_string(names.PROVISIONER_NAME)}",
+            "this label is set by the system",
+            "remove it",
+            at=".key",
+        ),
+        _rule(
+            _cel_unrestricted("self.key", allowed=allowed),
+            f"the label is in a domain kept for the system ({', '.join(names.RESTRICTED_DOMAINS)})",
+            _DOMAIN_REMEDY,
+            at=".key",
+        ),
+        _rule(
+            "self.operator != 'In' || has(self.values) && self.values.size() > 0",
+            "In has no values",
+            "name at least one",
+            at=".values",
+        ),
+        _rule(
+            "!(self.operator in ['Gt', 'Lt']) || has(self.values) && self.values.size() == 1"
+            f" && self.values[0].matches('^{validation.BOUND_PATTERN}$')",
+            f"Gt and Lt compare with {validation.BOUND_DESCRIPTION}",
+            "give exactly one, as in [8]",
+            at=".values",
+        ),
+    )
+
+
+def _add_amount_rules(schema: JSON) -> None:
+    schema["additionalProperties"] |= {"pattern": AMOUNT, "minimum": 0}
+
+
+# Kubelet
+
+
+def _add_kubelet_rules(schema: JSON) -> None:
+    fields = schema["properties"]
+    fields["evictionMaxPodGracePeriod"]["minimum"] = 0
+    for name in ("kubeReserved", "systemReserved"):
+        _add_amount_rules(fields[name])
+        _set_rules(
+            fields[name], _allowed_keys_rule(kubelet.RESERVABLE, "a resource cannot be reserved")
+        )
+    for name in ("evictionHard", "evictionSoft", "evictionSoftGracePeriod"):
+        pattern = DURATION if name == "evictionSoftGracePeriod" else THRESHOLD
+        fields[name]["additionalProperties"]["pattern"] = pattern
+        signal_rule = _allowed_keys_rule(
+            kubelet.EVICTION_SIGNALS, "the kubelet does not know a signal"
+        )
+        _set_rules(fields[name], signal_rule)
+    _set_rules(schema, *_KUBELET_RULES)
+
+
+def _allowed_keys_rule(allowed: tuple[str, ...], problem: str) -> JSON:
+    return _rule(
+        f"self.all(k, k in {_cel_list(allowed)})", problem, f"use only {', '.join(allowed)}"
+    )
+
+
+def _subset_rule(name: str, other: str) -> JSON:
+    return _rule(
+        f"!has(self.{name}) || self.{name}.all(k, has(self.{other}) && k in self.{other})",
+        f"{other} lacks a signal",
+        "set both, or remove this",
+        at=f".{name}",
+    )
+
+
+_KUBELET_RULES = (
+    _subset_rule("evictionSoft", "evictionSoftGracePeriod"),
+    _subset_rule("evictionSoftGracePeriod", "evictionSoft"),
+    _rule(
+        "!has(self.imageGCHighThresholdPercent) || !has(self.imageGCLowThresholdPercent)"
+        " || self.imageGCHighThresholdPercent >= self.imageGCLowThresholdPercent",
+        "it is below imageGCLowThresholdPercent",
+        "raise it, or lower that",
+        at=".imageGCHighThresholdPercent",
+    ),
+)
+
+# Node template
+
+_LAUNCH_TEMPLATE_CONFLICTS = {
+    "securityGroupSelector": "self.securityGroupSelector.size() == 0",
+    "metadataOptions": "",
+    "amiFamily": "",
+    "instanceProfile": "",
+    "blockDeviceMappings": "self.blockDeviceMappings.size() == 0",
+    "userData": "",
+    "amiSelector": "self.amiSelector.size() == 0",
+}
+"""Fields that conflict with launchTemplate, each with a CEL condition that exempts it."""
+_TEMPLATE_RULES = (
+    _rule(
+        "has(self.launchTemplate)"
+        " || has(self.securityGroupSelector) && self.securityGroupSelector.size() > 0",
+        "it is missing",
+        "select security groups by tag or id, or name a launchTemplate",
+        at=".securityGroupSelector",
+    ),
+    _rule(
+        f"!has(self.amiFamily) || self.amiFamily != {_cel_string(node_template.CUSTOM_AMI_FAMILY)}"
+        " || has(self.amiSelector) && self.amiSelector.size() > 0",
+        "amiFamily Custom has no image of its own",
+        "select one",
+        at=".amiSelector",
+    ),
+    *(
+        _rule(
+            f"!has(self.launchTemplate) || !has(self.{name})" + (f" || {exempt}" if exempt else ""),
+            "launchTemplate is set, and it decides this",
+            f"remove {name}, or launchTemplate",
+            at=f".{name}",
+        )
+        for name, exempt in _LAUNCH_TEMPLATE_CONFLICTS.items()
+    ),
+)
+_TAG_RULES = (
+    _rule("!('' in self)", "a key is empty", "name the tag"),
+    _rule(
+        f"{_cel_list(tuple(sorted(names.RESTRICTED_TAGS)))}.all(k, !(k in self))"
+        f" && !self.exists(k, k.startsWith({_cel_string(names.RESTRICTED_TAG_PREFIX)}))",
+        "instances are found by a tag that the system sets"
+        f" ({', '.join(sorted(names.RESTRICTED_TAGS))}, {names.RESTRICTED_TAG_PREFIX}...)",
+        "remove it",
+    ),
+)
+
+
+def _add_selector_rules(schema: JSON, id_re: str) -> None:
+    ids = _cel_list(node_template.ID_FILTERS)
+    list_re = rf"^\s*{id_re}\s*(,\s*{id_re}\s*)*$"
+    _set_rules(
+        schema,
+        _rule(
+            "self.all(k, k != '' && self[k] != '')",
+            "a key or a value is empty",
+            "give both; '*' selects any value of a tag",
+        ),
+        _rule(
+            f"self.size() < 2 || {ids}.all(k, !(k in self))",
+            "ids stand beside other keys",
+            "use the ids alone, or none",
+        ),
+        _rule(
+            f"{ids}.all(k, !(k in self) || self[k] == '' || "
+            f"self[k].matches({_cel_string(list_re)}))",
+            "a listed id is none",
+            f"ids begin with {id_re.partition('[')[0]}",
+        ),
+    )
+
+
+def _add_volume_rules(schema: JSON) -> None:
+    schema["maxItems"] = node_template.MAX_BLOCK_DEVICES
+    mapping = schema["items"]
+    mapping["required"] = ["deviceName", "ebs"]
+    mapping["properties"]["deviceName"]["minLength"] = 1
+    volume = mapping["properties"]["ebs"]
+    fields = volume["properties"]
+    fields["volumeType"]["enum"] = list(node_template.VOLUME_TYPES)
+    fields["volumeSize"] |= {"pattern": AMOUNT, "maxLength": 64}
+    min_size, max_size = (
+        f"quantity({_cel_string(size)})"
+        for size in (node_template.MIN_VOLUME_SIZE, node_template.MAX_VOLUME_SIZE)
+    )
+    size = "quantity(string(self.volumeSize))"
+    _set_rules(
+        volume,
+        _rule(
+            "has(self.volumeSize) || has(self.snapshotID) && self.snapshotID != ''",
+            "neither a size nor a snapshotID is given",
+            "give one of them",
+            at=".volumeSize",
+        ),
+        _rule(
+            "!has(self.volumeSize) || !isQuantity(string(self.volumeSize))"
+            f" || {size}.compareTo({min_size}) >= 0 && {size}.compareTo({max_size}) <= 0",
+            "EBS has no such volumes",
+            f"use {node_template.MIN_VOLUME_SIZE} to {node_template.MAX_VOLUME_SIZE}",
+            at=".volumeSize",
+        ),
+    )

@@ -1,0 +1,77 @@
+"""Formats prices, counts and lists of names for messages.
+
+Examples: ``0.192 USD/h (catalogue us-east-1 2026-01)``, ``2 pods``, ``a, b, c and 2 more``. Lists
+are truncated, since an API object may hold a megabyte of names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import floor, log10
+
+MIN_DIGITS = 4
+"""Minimum significant digits and decimals, so that a small price never prints as zero."""
+UNKNOWN = "unknown"
+HOURS_PER_MONTH = 730
+CENTS_BELOW_USD = 10
+
+
+def format_usd(amount: float) -> str:
+    """Format a non-negative amount without its unit: ``0.192``, ``0.00156``, ``12.5``."""
+    decimals = MIN_DIGITS
+    if amount > 0:
+        decimals = max(decimals, MIN_DIGITS - 1 - floor(log10(amount)))
+    return f"{amount:.{decimals}f}".rstrip("0").rstrip(".")
+
+
+def round_usd(amount: float) -> float:
+    """Round an amount to the precision of ``format_usd``."""
+    return float(format_usd(amount))
+
+
+def format_usd_per_h(price: float | None, book: str = "") -> str:
+    """Format an hourly price (None: unknown) with the name of its price book."""
+    text = f"price {UNKNOWN}" if price is None else f"{format_usd(price)} USD/h"
+    return f"{text} ({book})" if book else text
+
+
+def format_dollars(amount: float) -> str:
+    """Format a monthly amount without its unit: whole dollars, with cents if it is small."""
+    return f"{amount:,.{2 if 0 < abs(amount) < CENTS_BELOW_USD else 0}f}"
+
+
+def format_monthly(usd_per_month: float) -> str:
+    """Format a monthly amount: ``1,095 USD a month``, ``3.07 USD a month``."""
+    return f"{format_dollars(usd_per_month)} USD a month"
+
+
+MAX_LISTED_NAMES = 3
+MAX_JOINED_CHARS = 300
+
+
+def pluralize(count: int, noun: str) -> str:
+    """Format a count with its noun, adding "s" for the plural: ``1 pod``, ``2 pods``."""
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+def format_names(names: tuple[str, ...]) -> str:
+    """List the first few names and count the others: ``a, b, c and 2 more``."""
+    omitted = len(names) - MAX_LISTED_NAMES
+    return ", ".join(names[:MAX_LISTED_NAMES]) + (f" and {omitted:,} more" if omitted > 0 else "")
+
+
+def join_limited(items: Iterable[str], separator: str = ", ") -> str:
+    """Join items up to MAX_JOINED_CHARS and count the others: ``a, b and 9,998 more``.
+
+    The first item always appears, truncated if necessary.
+    """
+    parts = list(items)
+    text = ""
+    for index, part in enumerate(parts):
+        longer = f"{text}{separator}{part}" if index else part
+        if len(longer) > MAX_JOINED_CHARS:
+            first = text or f"{part[:MAX_JOINED_CHARS]}..."
+            omitted = len(parts) - max(index, 1)
+            return first + (f" and {omitted:,} more" if omitted else "")
+        text = longer
+    return text

@@ -1,0 +1,1 @@
+"""Karpenter objects: Provisioner, Machine, node template and static hashes."""

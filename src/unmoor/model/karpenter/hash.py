@@ -1,0 +1,197 @@
+"""Hashes the static fields of Provisioners and node templates for drift detection.
+
+Equivalent specs hash the same: order, empty values and explicit provider defaults are ignored, and
+quantities, thresholds and durations are compared by value, so 1Gi equals 1024Mi (R12). 0 and false
+are significant, since the kubelet does not treat them as unset.
+
+Each hash has a version prefix. A hash of another version or program is not comparable.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Any, TypeAlias
+
+import msgspec
+
+from unmoor.model import duration, names, quantity
+from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.kubelet import KubeletConfiguration, is_percentage
+from unmoor.model.karpenter.node_template import (
+    AWSNodeTemplate,
+    BlockDeviceMapping,
+    MetadataOptions,
+)
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.resources import Quantities
+
+VERSION = "unmoor-3-"
+"""Increment whenever the hash of an unchanged spec changes."""
+DIGITS = 16
+"""64 bits, which is enough against accidental collisions."""
+MAX_SHOWN_CHARS = 120
+"""Longer fields are recorded as their digest."""
+REDACTED_FIELDS = frozenset({"userData"})
+METADATA_DEFAULTS = {
+    "httpEndpoint": "enabled",
+    "httpProtocolIPv6": "disabled",
+    "httpPutResponseHopLimit": 2,
+    "httpTokens": "required",
+}
+
+StaticFields: TypeAlias = dict[str, Any]
+"""Normalized values by field name, without empty ones."""
+
+
+def provisioner_hash(provisioner: Provisioner) -> str:
+    """Return the version prefix and 16 hex digits. Works for invalid Provisioners too."""
+    return hash_fields(provisioner_fields(provisioner))
+
+
+def template_hash(template: AWSNodeTemplate) -> str:
+    """Return the hash of a node template's static fields."""
+    return hash_fields(template_fields(template))
+
+
+def hash_fields(fields: StaticFields) -> str:
+    """Return the versioned hash of static fields."""
+    return VERSION + _hex_digest(fields)
+
+
+def is_current(text: str) -> bool:
+    """True for a hash of the current version; others are not comparable."""
+    return text.startswith(VERSION)
+
+
+def provisioner_fields(provisioner: Provisioner) -> StaticFields:
+    """Return a Provisioner's static fields in normalized form."""
+    spec = provisioner.spec
+    static = {
+        "annotations": spec.annotations,
+        "labels": _normalize_labels(spec.labels),
+        "taints": _normalize_taints(spec.taints),
+        "startupTaints": _normalize_taints(spec.startup_taints),
+        "kubeletConfiguration": _normalize_kubelet(spec.kubelet_configuration),
+    }
+    return _without_empty(static)
+
+
+def template_fields(template: AWSNodeTemplate) -> StaticFields:
+    """Return a node template's static fields in normalized form, with defaults applied."""
+    spec = template.spec
+    static = {
+        "instanceProfile": spec.instance_profile,
+        "amiFamily": template.ami_family,
+        "userData": spec.user_data,
+        "context": spec.context,
+        "tags": spec.tags,
+        "metadataOptions": _normalize_metadata_options(spec.metadata_options),
+        "blockDeviceMappings": _normalize_mappings(spec.block_device_mappings),
+        "detailedMonitoring": spec.detailed_monitoring or None,
+    }
+    return _without_empty(static)
+
+
+def serialize_fields(fields: StaticFields) -> dict[str, str]:
+    """Return each static field as text, so that a later change can be described.
+
+    Long fields and user data, which may hold secrets, are stored as digests.
+    """
+    texts = {
+        name: msgspec.json.encode(value, order="sorted").decode() for name, value in fields.items()
+    }
+    return {
+        name: f"#{_hex_digest({name: fields[name]})}"
+        if name in REDACTED_FIELDS or len(text) > MAX_SHOWN_CHARS
+        else text
+        for name, text in texts.items()
+    }
+
+
+def _hex_digest(fields: StaticFields) -> str:
+    text = msgspec.json.encode(fields, order="sorted")
+    return hashlib.sha256(text).hexdigest()[:DIGITS]
+
+
+def _normalize_metadata_options(options: MetadataOptions | None) -> StaticFields:
+    if options is None:
+        return dict(METADATA_DEFAULTS)
+    return _without_empty(msgspec.to_builtins(options))
+
+
+def _normalize_mappings(mappings: Iterable[BlockDeviceMapping]) -> list[StaticFields]:
+    """Compare sizes by value and ignore the order."""
+    normalized = []
+    for mapping in mappings:
+        fields = _without_empty(msgspec.to_builtins(mapping))
+        size = mapping.ebs.volume_size if mapping.ebs is not None else None
+        if size is not None:
+            fields["ebs"] = {**fields["ebs"], **_normalize_amounts({"volumeSize": size})}
+        normalized.append(fields)
+    return sorted(normalized, key=lambda item: msgspec.json.encode(item, order="sorted"))
+
+
+def _normalize_labels(labels: dict[str, str]) -> dict[str, str]:
+    """Replace aliases by the stable key, unless the aliases of one label have different values."""
+    values: dict[str, set[str]] = {}
+    for name, value in labels.items():
+        values.setdefault(names.normalize_label(name), set()).add(value)
+    unambiguous = {key for key, seen in values.items() if len(seen) == 1}
+    return {
+        key if (key := names.normalize_label(name)) in unambiguous else name: value
+        for name, value in labels.items()
+    }
+
+
+def _normalize_taints(taints: Iterable[Taint]) -> list[tuple[str, str, str]]:
+    """Ignore the order and ``time_added``."""
+    return sorted((taint.key, taint.effect, taint.value) for taint in taints)
+
+
+def _normalize_kubelet(kubelet: KubeletConfiguration | None) -> dict[str, Any]:
+    if kubelet is None:
+        return {}
+    raw: dict[str, Any] = msgspec.to_builtins(kubelet)
+    normalized = {
+        "clusterDNS": sorted(kubelet.cluster_dns),
+        "kubeReserved": _normalize_amounts(kubelet.kube_reserved),
+        "systemReserved": _normalize_amounts(kubelet.system_reserved),
+        "evictionHard": _normalize_thresholds(kubelet.eviction_hard),
+        "evictionSoft": _normalize_thresholds(kubelet.eviction_soft),
+        "evictionSoftGracePeriod": _normalize_durations(kubelet.eviction_soft_grace_period),
+    }
+    return _without_empty({**raw, **normalized})
+
+
+def _normalize_amounts(quantities: Quantities) -> dict[str, str]:
+    """Keep invalid quantities as written. Use strings, as an amount may be too large for JSON."""
+    return {
+        name: str(quantity.parse(value) if quantity.is_quantity(value) else value)
+        for name, value in quantities.items()
+    }
+
+
+def _normalize_thresholds(thresholds: dict[str, str]) -> dict[str, str]:
+    percentages = {
+        name: f"{quantity.parse(value.removesuffix('%'))}%"
+        for name, value in thresholds.items()
+        if value.endswith("%") and is_percentage(value)
+    }
+    return _normalize_amounts(thresholds) | percentages
+
+
+def _normalize_durations(durations: dict[str, str]) -> dict[str, str]:
+    """Keep invalid durations as written."""
+    return {name: _normalize_duration(value) for name, value in durations.items()}
+
+
+def _normalize_duration(value: str) -> str:
+    try:
+        return f"{duration.parse(value)}s"
+    except duration.DurationError:
+        return value
+
+
+def _without_empty(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in fields.items() if value not in ({}, [], "", None)}

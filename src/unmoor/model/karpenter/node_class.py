@@ -1,0 +1,171 @@
+"""How the nodes of a pool are built, independent of the API version that described it.
+
+An AWSNodeTemplate with the pool's kubelet configuration converts to a NodeClass. An EC2NodeClass
+first becomes an AWSNodeTemplate plus an ``ImportedNodeClass`` with the remaining fields.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms, template_selectors
+from unmoor.model.karpenter.kubelet import KubeletConfiguration
+from unmoor.model.karpenter.node_template import (
+    CUSTOM_AMI_FAMILY,
+    DEFAULT_AMI_FAMILY,
+    AWSNodeTemplate,
+    AWSNodeTemplateSpec,
+    BlockDeviceMapping,
+    MetadataOptions,
+)
+from unmoor.model.karpenter.provisioner import Provisioner
+
+RAID0 = "RAID0"
+"""The instance store policy that gives pods the local NVMe disks."""
+WINDOWS_BUILDS = {
+    "Windows2019": "10.0.17763",
+    "Windows2022": "10.0.20348",
+    "Windows2025": "10.0.26100",
+}
+
+
+class ImportedNodeClass(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"
+):
+    """Properties of a pool's new nodes that a plan's input adds to its node template.
+
+    Stored as JSON in an annotation of the in-memory Provisioner, so that replays see it too.
+    """
+
+    problem: str = ""
+    """Why the node class launches nothing."""
+    is_trusted: bool = False
+    """The node template is converted or was not read, so it is neither required nor validated."""
+    selection: Selection | None = None
+    """Subnets and images as of the input; they take the place of discovery."""
+    instance_store_policy: str = ""
+    root_device: str = ""
+    disk_bytes: int = 0
+    """Ephemeral storage when no block device mapping has a size; 0: the family's default."""
+    windows_build: str = ""
+    is_auto_mode: bool = False
+    has_pod_eni: bool = False
+    allocatable: dict[str, dict[str, int]] = {}
+    """By instance type, as the pool's own nodes report it."""
+    volume_limits: dict[str, dict[str, int]] = {}
+    """By instance type and driver, from the pool's CSINodes; a replay's new nodes report them."""
+    sizing: str = ""
+    """``NodeClass.sizing`` when ``allocatable`` was measured."""
+
+
+class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything about a new node that does not follow from its instance type.
+
+    ``selectors`` is None for a pool without a node template. ``launch_template`` names a launch
+    template that the user manages.
+    """
+
+    name: str = ""
+    ami_family: str = DEFAULT_AMI_FAMILY
+    selectors: SelectorTerms | None = None
+    kubelet: KubeletConfiguration = KubeletConfiguration()
+    block_device_mappings: tuple[BlockDeviceMapping, ...] = ()
+    instance_store_policy: str = ""
+    user_data: str = ""
+    instance_profile: str = ""
+    tags: dict[str, str] = {}
+    metadata_options: MetadataOptions = MetadataOptions()
+    detailed_monitoring: bool = False
+    context: str = ""
+    launch_template: str = ""
+    is_windows: bool = False
+    imported: ImportedNodeClass = ImportedNodeClass()
+
+    def __repr__(self) -> str:
+        """Show the name only: user data often holds credentials."""
+        return f"NodeClass({self.name!r})"
+
+    @property
+    def sizing(self) -> str:
+        """The settings that decide a node's allocatable resources, as comparable text."""
+        kubelet = self.kubelet
+        settings = (
+            (self.ami_family, self.instance_store_policy, self.block_device_mappings),
+            (kubelet.max_pods, kubelet.pods_per_core),
+            (kubelet.kube_reserved, kubelet.system_reserved),
+            (kubelet.eviction_hard, kubelet.eviction_soft),
+        )
+        return msgspec.json.encode(settings, order="sorted").decode()
+
+
+def from_template(
+    template: AWSNodeTemplate | None, kubelet: KubeletConfiguration | None
+) -> NodeClass:
+    """Convert a node template and the kubelet configuration of a Provisioner or Machine."""
+    kubelet = kubelet or KubeletConfiguration()
+    if template is None:
+        return NodeClass(kubelet=kubelet)
+    spec = template.spec
+    return NodeClass(
+        name=template.name,
+        ami_family=template.ami_family,
+        selectors=template_selectors(template),
+        kubelet=kubelet,
+        block_device_mappings=spec.block_device_mappings,
+        user_data=spec.user_data or "",
+        instance_profile=spec.instance_profile or "",
+        tags=spec.tags,
+        metadata_options=spec.metadata_options or MetadataOptions(),
+        detailed_monitoring=bool(spec.detailed_monitoring),
+        context=spec.context or "",
+        launch_template=spec.launch_template or "",
+        is_windows=template.ami_family in WINDOWS_BUILDS,
+    )
+
+
+def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None) -> NodeClass:
+    """Convert a Provisioner with its referenced or inline node template.
+
+    When the AMI family does not name the operating system, the pool's requirements do.
+    """
+    node_class = from_template(template, provisioner.spec.kubelet_configuration)
+    imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))
+    is_os_unknown = template is None or bool(node_class.launch_template)
+    is_os_unknown = is_os_unknown or node_class.ami_family == CUSTOM_AMI_FAMILY
+    return msgspec.structs.replace(
+        node_class,
+        instance_store_policy=imported.instance_store_policy,
+        is_windows=_requires_windows(provisioner) if is_os_unknown else node_class.is_windows,
+        imported=imported,
+    )
+
+
+def inline_template(provisioner: Provisioner) -> AWSNodeTemplate | None:
+    """Return ``spec.provider`` as a template named after the pool; None if absent or malformed."""
+    if provisioner.spec.provider is None:
+        return None
+    try:
+        spec = msgspec.convert(provisioner.spec.provider, AWSNodeTemplateSpec)
+    except msgspec.ValidationError:
+        return None
+    return AWSNodeTemplate(metadata=ObjectMeta(name=provisioner.name), spec=spec)
+
+
+def _requires_windows(provisioner: Provisioner) -> bool:
+    return provisioner.spec.labels.get(names.OS) == names.WINDOWS or any(
+        (names.normalize_label(req.key), req.operator, req.values)
+        == (names.OS, "In", (names.WINDOWS,))
+        for req in provisioner.spec.requirements
+    )
+
+
+@lru_cache(1_024)
+def _decode_imported(text: str) -> ImportedNodeClass:
+    try:
+        return msgspec.json.decode(text, type=ImportedNodeClass)
+    except (msgspec.MsgspecError, RecursionError):
+        return ImportedNodeClass(problem=f"the annotation {names.NODE_CLASS} is malformed")

@@ -1,0 +1,1 @@
+"""The read-only view of the cluster, and observations of the cloud."""

@@ -1,0 +1,149 @@
+"""Observations: timestamped results of queries to the cloud and the API server.
+
+A step that needs external state returns an effect, and reads the result from the View on its next
+run. Observations are only a cache: losing one costs a repeated query, never correctness.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Generic, TypeVar
+
+import msgspec
+
+from unmoor.model.cloudprovider.types import OfferingName
+from unmoor.model.moment import Moment
+
+T = TypeVar("T")
+
+MAX_RETRY_AFTER_S = 60.0
+"""Caps a server's Retry-After."""
+
+
+class QueryKind(StrEnum):
+    """The kinds of query. Each is documented as subject -> result."""
+
+    INSTANCE = "instance"
+    """Provider ID -> CloudInstance, or a NOT_FOUND problem."""
+    INSTANCES = "instances"
+    """Cluster name -> tuple of CloudInstance."""
+    POWER = "power"
+    """Node UID -> the PowerState that the fencing plug-in reports."""
+    LAUNCH = "launch"
+    """Launch token -> CloudInstance."""
+    TERMINATION = "termination"
+    """Provider ID -> True if the cloud accepted the termination."""
+    EVICTION = "eviction"
+    """Pod UID -> True if the eviction was accepted."""
+    WRITE = "write"
+    """Object UID -> the problem if the last write was rejected, otherwise True. Absent for pods,
+    and until the first rejection.
+    """
+    CREATION = "creation"
+    """Owner UID -> the problem if the last create for it was rejected, otherwise True. Absent until
+    the first rejection.
+    """
+    PODS = "pods"
+    """Node name -> monotonic start time of the live list; the pods are in the View."""
+    NODES = "nodes"
+    """"all" -> monotonic start time of the live list; the nodes are in the View."""
+    INSTANCE_TYPES = "instance-types"
+    """Provider scheme -> tuple of InstanceType."""
+    SELECTION = "selection"
+    """``SelectorTerms.subject`` -> Selection."""
+    UNAVAILABLE_OFFERING = "stock-out"
+    """``str(OfferingName)`` -> its consecutive insufficient-capacity errors. Absent until the
+    first.
+    """
+    CAPACITY = "capacity"
+    """Owner UID -> an INSUFFICIENT_CAPACITY problem if its last launch had one, otherwise True.
+    Absent until the first such error.
+    """
+    REGISTRATION_FAILURES = "no-show"
+    """Provisioner version and ``str(OfferingName)`` -> consecutive Machines that did not come up.
+    Recorded locally.
+    """
+    NOMINATION = "nomination"
+    """``str(Ref)`` of a node or Machine -> keys of the pods nominated to it. Recorded locally."""
+    DESTINATION = "destination"
+    """UID of a pod on a node with a spot warning -> Ref of its planned node or Machine."""
+    ASSUMED_CONDITIONS = "supposed"
+    """Machine UID -> the conditions that it would have. Recorded locally, in observe mode."""
+    MESSAGES = "messages"
+    """Queue name -> number of messages received; each is stored under INTERRUPTION."""
+    SCHEDULED_EVENTS = "scheduled-events"
+    """Cluster name -> number of scheduled events; each is stored under INTERRUPTION."""
+    INTERRUPTION = "interruption"
+    """Notice ID -> Interruption, until it is acknowledged."""
+    OBJECT = "object"
+    """``str(Ref)`` -> True after a live read; the object is in the View."""
+
+
+API_SERVER_QUERIES = frozenset((QueryKind.OBJECT, QueryKind.PODS, QueryKind.NODES))
+"""The queries that go to the API server instead of the cloud."""
+
+
+class ProblemKind(StrEnum):
+    """Why a request failed. The interpreter maps every port error to one of these."""
+
+    NOT_FOUND = "not-found"
+    CONFLICT = "conflict"
+    """A precondition failed because of a concurrent write."""
+    TOO_MANY_REQUESTS = "too-many-requests"
+    """HTTP 429. For an eviction, a PDB blocks it for now."""
+    INSUFFICIENT_CAPACITY = "insufficient-capacity"
+    INVALID = "invalid"
+    """The request will never be accepted as it is."""
+    FORBIDDEN = "forbidden"
+    FAILED = "failed"
+    """Rejected for another reason; nothing was changed."""
+    UNKNOWN = "unknown"
+    """The outcome is unknown: timeout or broken connection."""
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """A failed request, with the server's message and Retry-After.
+
+    ``unavailable_offerings``: those that the cloud reported as out of capacity.
+    """
+
+    kind: ProblemKind
+    message: str = ""
+    code: int = 0
+    retry_after_s: float | None = None
+    unavailable_offerings: tuple[OfferingName, ...] = ()
+    keeps_token: bool = False
+    """A launch failed before the cloud checked its token."""
+
+
+class Observation(msgspec.Struct, Generic[T], frozen=True):
+    """The result of a query. ``result`` is None exactly when there is a ``problem``."""
+
+    at: Moment
+    result: T | None = None
+    problem: Problem | None = None
+    started_at: float | None = None
+    previous: T | None = None
+    """For a SELECTION: the last result before this observation, if there was one."""
+
+    def with_previous(self, earlier: Observation[T] | None) -> Observation[T]:
+        """Return a copy with the last earlier result as ``previous``."""
+        if earlier is None:
+            return self
+        previous = earlier.previous if earlier.result is None else earlier.result
+        return msgspec.structs.replace(self, previous=previous)
+
+    @property
+    def requested_at(self) -> float:
+        """When the query was sent (monotonic); the result may be that old."""
+        return self.at.mono if self.started_at is None else self.started_at
+
+    def retry_at(self, delay_s: float) -> float:
+        """Return when to query again (monotonic): after ``delay_s``, or a longer Retry-After."""
+        retry_after_s = 0.0 if self.problem is None else self.problem.retry_after_s or 0.0
+        return self.at.after(max(delay_s, min(retry_after_s, MAX_RETRY_AFTER_S)))
+
+    @property
+    def is_not_found(self) -> bool:
+        """True if the query failed with NOT_FOUND."""
+        return self.problem is not None and self.problem.kind is ProblemKind.NOT_FOUND

@@ -1,0 +1,429 @@
+"""The View: all objects, their indexes, the settings and the observations at one instant.
+
+Every decision reads a View. The Store is the live one and hands out frozen snapshots; index entries
+are tuples that are replaced, never mutated. ``View.from_objects`` builds one for tests and plans.
+
+Readers must not modify a View. The underscored write methods are for the Store only.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
+from typing import Any, TypeAlias, TypeVar
+
+import msgspec
+
+from unmoor.model.cloudprovider.interruption import instance_id
+from unmoor.model.cloudprovider.types import CloudInstance
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE, Settings
+from unmoor.model.core.label_selector import check_selector
+from unmoor.model.core.meta import Key, Object, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, Resource
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
+
+T = TypeVar("T", bound=Object)
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+AnyTable: TypeAlias = VersionedTable[K, V] | TableSnapshot[K, V]
+"""A table of a live or a frozen View."""
+
+
+class OperatorIdentity(msgspec.Struct, frozen=True):
+    """The cluster name and provider ``scheme`` ("" if none), which determine ownership.
+
+    ``is_observing``: observe mode, which changes nothing. ``namespace`` and ``settings_name``
+    locate the settings ConfigMap.
+    """
+
+    cluster: str = ""
+    scheme: str = ""
+    is_observing: bool = False
+    namespace: str = NAMESPACE
+    settings_name: str = CONFIG_MAP_NAME
+    has_fencing: bool = False
+    has_interruptions: bool = False
+
+
+class DecodeFailure(msgspec.Struct, frozen=True):
+    """The decode error of an object, and its ``spec.nodeName`` if that is readable."""
+
+    problem: str
+    node: str = ""
+
+
+class Index(msgspec.Struct, frozen=True):
+    """An index on one kind; ``index_fn`` returns the index keys of an object."""
+
+    name: str
+    kind: str
+    index_fn: Callable[[Any], Collection[Hashable]]
+
+
+def _non_empty(value: str) -> tuple[str, ...]:
+    return (value,) if value else ()
+
+
+def _index_unbound(pod: Pod) -> tuple[str, ...]:
+    return () if pod.spec.node_name or pod.is_terminal else ("",)
+
+
+def _index_instance_ids(machine: Machine) -> list[str]:
+    return [instance_id(claim) for claim in machine.provider_ids]
+
+
+def _index_unlaunched(machine: Machine) -> tuple[str, ...]:
+    return () if machine.provider_ids or machine.is_deleting else ("",)
+
+
+def _index_pdb_label(pdb: PodDisruptionBudget) -> list[tuple[str, str, str]]:
+    """Index a PDB by one label that all its pods have, or else by its namespace only."""
+    selector = pdb.spec.selector
+    if selector is None:
+        return []  # Selects no pods.
+    # An invalid selector is assumed to select every pod.
+    has_label = bool(selector.match_labels) and not check_selector(selector)
+    label = min(selector.match_labels.items()) if has_label else ("", "")
+    return [(pdb.namespace, *label)]
+
+
+INDEXES: tuple[Index, ...] = (
+    Index("pods_by_node", "Pod", lambda pod: _non_empty(pod.spec.node_name)),
+    Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
+    Index("pods_without_node", "Pod", _index_unbound),
+    Index("pods_by_owner", "Pod", lambda pod: [o.uid for o in pod.metadata.owner_references]),
+    Index("nodes_by_provider_id", "Node", lambda node: _non_empty(node.spec.provider_id)),
+    Index("nodes_by_disruption", "Node", lambda node: _non_empty(node.disruption)),
+    Index("machines_by_provider_id", "Machine", lambda machine: _non_empty(machine.provider_id)),
+    Index("machines_by_claim", "Machine", lambda machine: machine.provider_ids),
+    Index("machines_by_instance_id", "Machine", _index_instance_ids),
+    Index("machines_without_instance", "Machine", _index_unlaunched),
+    Index(
+        "machines_by_provisioner", "Machine", lambda machine: _non_empty(machine.provisioner_name)
+    ),
+    Index("budgets_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
+    Index("budgets_by_label", "PodDisruptionBudget", _index_pdb_label),
+    Index("disruptions_by_left_node", "Disruption", lambda disruption: disruption.cooldown_uids),
+    Index("claims_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
+    Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
+)
+_INDEXES_BY_KIND: dict[str, tuple[Index, ...]] = {
+    kind: tuple(index for index in INDEXES if index.kind == kind) for kind in KINDS
+}
+
+
+_NO_FAILURES: dict[Key, DecodeFailure] = {}
+"""Shared by frozen views for kinds without decode errors. Never modified."""
+
+
+class View:
+    """A read-only view of the cluster. Lookups return None or () for missing objects."""
+
+    def __init__(
+        self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
+    ) -> None:
+        """Start empty."""
+        self.settings = settings
+        self.identity = identity
+        self.version = 0
+        self._objects: dict[str, AnyTable[Key, Any]] = {kind: VersionedTable() for kind in KINDS}
+        self._indexes: dict[str, AnyTable[Hashable, tuple[Key, ...]]] = {
+            index.name: VersionedTable() for index in INDEXES
+        }
+        self._observations: defaultdict[QueryKind, dict[str, Observation[Any]]] = defaultdict(dict)
+        self._undecodable: dict[str, dict[Key, DecodeFailure]] = {kind: {} for kind in KINDS}
+
+    @classmethod
+    def from_objects(
+        cls,
+        *objects: Object,
+        settings: Settings = Settings(),
+        identity: OperatorIdentity = OperatorIdentity(),
+        observations: Mapping[tuple[QueryKind, str], Observation[Any]] | None = None,
+    ) -> View:
+        """Build a view of just these objects."""
+        view = cls(settings, identity)
+        for obj in objects:
+            view._put(obj)
+        for (query_kind, subject), observation in (observations or {}).items():
+            view._observations[query_kind][subject] = observation
+        return view
+
+    def all(self, resource: Resource[T]) -> Mapping[Key, T]:
+        """Every object of a kind by (namespace, name), in no particular order."""
+        return self._objects[resource.kind]
+
+    def sorted(self, resource: Resource[T]) -> list[T]:
+        """Every object of a kind, sorted by (namespace, name), for deterministic iteration."""
+        return [obj for _, obj in sorted(self._objects[resource.kind].items())]
+
+    def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
+        """One object by name."""
+        obj: T | None = self._objects[resource.kind].get((namespace, name))
+        return obj
+
+    def get_by_ref(self, ref: Ref) -> Any | None:
+        """The object with the kind and name of ``ref``, and its UID if it has one."""
+        obj = self._objects[ref.kind].get(ref.key)
+        return obj if obj is not None and ref.uid in {"", obj.uid} else None
+
+    def node(self, name: str) -> Node | None:
+        """One node by name."""
+        obj: Node | None = self._objects["Node"].get(("", name))
+        return obj
+
+    def machine(self, name: str) -> Machine | None:
+        """One machine by name."""
+        obj: Machine | None = self._objects["Machine"].get(("", name))
+        return obj
+
+    def provisioner(self, name: str) -> Provisioner | None:
+        """One provisioner by name."""
+        obj: Provisioner | None = self._objects["Provisioner"].get(("", name))
+        return obj
+
+    def disruption(self, name: str) -> Disruption | None:
+        """One disruption by name."""
+        obj: Disruption | None = self._objects["Disruption"].get(("", name))
+        return obj
+
+    def pods_on(self, node_name: str) -> tuple[Pod, ...]:
+        """The pods bound to a node, ordered by (namespace, name)."""
+        return self._lookup("pods_by_node", "Pod", node_name)
+
+    def pods_by_node(self) -> dict[str, tuple[Pod, ...]]:
+        """:meth:`pods_on` for every node that has pods, several times faster than a loop."""
+        table = self._objects["Pod"]
+        pods = table.to_dict() if isinstance(table, TableSnapshot) else table
+        entries = self._indexes["pods_by_node"].items()
+        return {str(node): tuple([pods[key] for key in keys]) for node, keys in entries}
+
+    def pods_without_node(self) -> tuple[Pod, ...]:
+        """The unbound pods that are not terminal, sorted by (namespace, name)."""
+        return self._lookup("pods_without_node", "Pod", "")
+
+    def pods_nominated_to(self, node_name: str) -> tuple[Pod, ...]:
+        """The pending pods that kube-scheduler has nominated to a node."""
+        return self._lookup("pods_by_nomination", "Pod", node_name)
+
+    def pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
+        """The pods with an owner reference to this UID."""
+        return self._lookup("pods_by_owner", "Pod", owner_uid)
+
+    def nodes_by_provider_id(self, provider_id: str) -> tuple[Node, ...]:
+        """The nodes with this provider ID: normally one."""
+        return self._lookup("nodes_by_provider_id", "Node", provider_id) if provider_id else ()
+
+    def nodes_in(self, disruption: str) -> tuple[Node, ...]:
+        """The nodes annotated with this Disruption's name."""
+        return self._lookup("nodes_by_disruption", "Node", disruption)
+
+    def disruptions_excluding(self, node_uid: str) -> tuple[Disruption, ...]:
+        """The Disruptions that excluded this node for a reason that starts a cooldown."""
+        return self._lookup("disruptions_by_left_node", "Disruption", node_uid)
+
+    def machines_by_provider_id(self, provider_id: str) -> tuple[Machine, ...]:
+        """The Machines with this provider ID: normally one."""
+        return (
+            self._lookup("machines_by_provider_id", "Machine", provider_id) if provider_id else ()
+        )
+
+    def machines_claiming(self, provider_id: str) -> tuple[Machine, ...]:
+        """The Machines that have or are linked to this provider ID: normally one."""
+        return self._lookup("machines_by_claim", "Machine", provider_id) if provider_id else ()
+
+    def machines_with_instance_id(self, instance: str) -> tuple[Machine, ...]:
+        """The machines whose provider id ends with this instance id."""
+        return self._lookup("machines_by_instance_id", "Machine", instance) if instance else ()
+
+    def machines_without_instance(self) -> tuple[Machine, ...]:
+        """The machines that have no provider id yet and are not being deleted."""
+        return self._lookup("machines_without_instance", "Machine", "")
+
+    def is_claimed(self, provider_id: str) -> bool:
+        """True if a Machine has or is linked to this provider ID."""
+        return self._indexes["machines_by_claim"].get(provider_id) is not None
+
+    def machine_for_node(self, node: Node) -> Machine | None:
+        """The machine behind a node, None when there is none or more than one."""
+        machines = self.machines_by_provider_id(node.provider_id)
+        return machines[0] if len(machines) == 1 else None
+
+    def machines_launched_by(self, provisioner: str) -> tuple[Machine, ...]:
+        """The machines of one provisioner."""
+        return self._lookup("machines_by_provisioner", "Machine", provisioner)
+
+    def pdbs_in(self, namespace: str) -> tuple[PodDisruptionBudget, ...]:
+        """The PDBs of a namespace."""
+        return self._lookup("budgets_by_namespace", "PodDisruptionBudget", namespace)
+
+    def candidate_pdbs(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+        """A superset of the PDBs that select a pod, sorted by name."""
+        index, namespace = self._indexes["budgets_by_label"], pod.namespace
+        entries = [(namespace, "", "")]
+        entries += [(namespace, key, value) for key, value in pod.metadata.labels.items()]
+        keys = [key for entry in entries for key in index.get(entry, ())]
+        pdbs = self._objects["PodDisruptionBudget"]
+        return tuple([pdbs[key] for key in sorted(set(keys))])
+
+    def attachments_on(self, node_name: str) -> tuple[VolumeAttachment, ...]:
+        """The volumes attached to a node."""
+        return self._lookup("attachments_by_node", "VolumeAttachment", node_name)
+
+    def claims_by_volume(self, volume: str) -> tuple[PersistentVolumeClaim, ...]:
+        """The claims that name a volume; at most one of them is bound to it."""
+        return self._lookup("claims_by_volume", "PersistentVolumeClaim", volume)
+
+    def observation(self, query_kind: QueryKind, subject: str) -> Observation[Any] | None:
+        """The latest observation for a query, None if there is none."""
+        return self._observations.get(query_kind, {}).get(subject)
+
+    def observations(self, query_kind: QueryKind) -> Iterator[tuple[str, Observation[Any]]]:
+        """All observations of one kind with their subjects, in no particular order."""
+        yield from self._observations.get(query_kind, {}).items()
+
+    def instance(self, provider_id: str) -> Observation[CloudInstance] | None:
+        """The latest observation of an instance."""
+        return self.observation(QueryKind.INSTANCE, provider_id)
+
+    def decode_errors(self, resource: Resource[T]) -> Mapping[Key, str]:
+        """The decode error of each undecodable object of a kind.
+
+        The last decodable version of such an object, if any, stays in the View. Check this before
+        drawing conclusions from an object's absence.
+        """
+        return {key: failure.problem for key, failure in self._undecodable[resource.kind].items()}
+
+    def unreadable_pods_on(self, node_name: str) -> tuple[tuple[Key, str], ...]:
+        """The undecodable pods on a node that ``pods_on`` omits, with their decode errors.
+
+        Nothing else is known about them. A pod that was decodable on this node before is in
+        ``pods_on``.
+        """
+        pods = self._objects["Pod"]
+        errors = (
+            (key, failure.problem)
+            for key, failure in self._undecodable["Pod"].items()
+            if failure.node == node_name and (key not in pods or pods[key].node_name != node_name)
+        )
+        return tuple(sorted(errors))
+
+    def nodes_with_unreadable_pods(self) -> frozenset[str]:
+        """The names of the nodes for which :meth:`unreadable_pods_on` is not empty."""
+        pods = self._objects["Pod"]
+        return frozenset(
+            failure.node
+            for key, failure in self._undecodable["Pod"].items()
+            if failure.node and (key not in pods or pods[key].node_name != failure.node)
+        )
+
+    def freeze(self) -> View:
+        """Return a snapshot that later changes to the live View do not affect."""
+        frozen: View = View.__new__(View)
+        frozen.settings, frozen.identity = self.settings, self.identity
+        frozen.version = self.version
+        frozen._objects = {kind: _as_snapshot(objects) for kind, objects in self._objects.items()}
+        frozen._indexes = {name: _as_snapshot(entries) for name, entries in self._indexes.items()}
+        copied = {
+            query_kind: dict(observations)
+            for query_kind, observations in self._observations.items()
+        }
+        frozen._observations = defaultdict(dict, copied)
+        frozen._undecodable = {
+            kind: dict(failures) if failures else _NO_FAILURES
+            for kind, failures in self._undecodable.items()
+        }
+        return frozen
+
+    def changed_since(self, earlier: View, resource: Resource[T]) -> Collection[Key] | None:
+        """Return the keys of a kind that may have changed since an earlier frozen View.
+
+        None if unknown: the views are of different stores, or ``earlier`` is newer.
+        """
+        snapshot = earlier._objects[resource.kind]
+        if not isinstance(snapshot, TableSnapshot) or earlier.version > self.version:
+            return None
+        return snapshot.changed_keys(self._objects[resource.kind])
+
+    def _lookup(self, index: str, kind: str, entry: Hashable) -> tuple[Any, ...]:
+        keys = self._indexes[index].get(entry)
+        if keys is None:
+            return ()
+        objects = self._objects[kind]
+        return tuple([objects[key] for key in keys])
+
+    def _copy_from(self, other: View) -> None:
+        """Copy everything from another View into this new one."""
+        for kind, objects in other._objects.items():
+            _as_live(self._objects[kind]).update(objects.items())
+        for name, entries in other._indexes.items():
+            _as_live(self._indexes[name]).update(entries.items())
+        self._observations.update(
+            {query_kind: dict(items) for query_kind, items in other._observations.items()}
+        )
+        self._undecodable = {kind: dict(items) for kind, items in other._undecodable.items()}
+
+    def _put(self, obj: Object) -> None:
+        kind, key = KIND_BY_TYPE[type(obj)], obj.key
+        self._set(kind, key, self._objects[kind].get(key), obj)
+
+    def _set(self, kind: str, key: Key, old: Any | None, new: Any) -> None:
+        _as_live(self._objects[kind]).put(key, new)
+        self._reindex(kind, key, old, new)
+
+    def _drop(self, kind: str, key: Key) -> None:
+        old = _as_live(self._objects[kind]).remove(key)
+        if old is not None:
+            self._reindex(kind, key, old, None)
+
+    def _reindex(self, kind: str, key: Key, old: Any | None, new: Any | None) -> None:
+        for index in _INDEXES_BY_KIND[kind]:
+            before = index.index_fn(old) if old is not None else ()
+            after = index.index_fn(new) if new is not None else ()
+            if before == after:  # The common case: most updates change only status or annotations.
+                continue
+            entries = _as_live(self._indexes[index.name])
+            for entry in dict.fromkeys(before):
+                if entry not in after:
+                    remaining = _remove_sorted(entries[entry], key)
+                    if remaining:
+                        entries.put(entry, remaining)
+                    else:
+                        entries.remove(entry)
+            for entry in dict.fromkeys(after):
+                if entry not in before:
+                    entries.put(entry, _insert_sorted(entries.get(entry, ()), key))
+        self.version += 1
+
+
+def _as_live(table: AnyTable[K, V]) -> VersionedTable[K, V]:
+    assert isinstance(table, VersionedTable), "a frozen view does not change"
+    return table
+
+
+def _as_snapshot(table: AnyTable[K, V]) -> TableSnapshot[K, V]:
+    return table.snapshot() if isinstance(table, VersionedTable) else table
+
+
+def _insert_sorted(keys: tuple[Key, ...], key: Key) -> tuple[Key, ...]:
+    """Bisect, since an owner may have thousands of pods."""
+    position = bisect_left(keys, key)
+    return (*keys[:position], key, *keys[position:])
+
+
+def _remove_sorted(keys: tuple[Key, ...], key: Key) -> tuple[Key, ...]:
+    position = bisect_left(keys, key)
+    assert keys[position] == key, key
+    return keys[:position] + keys[position + 1 :]
+
+
+__all__ = ["INDEXES", "Index", "OperatorIdentity", "View"]

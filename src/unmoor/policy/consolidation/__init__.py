@@ -1,0 +1,1 @@
+"""Single-node and multi-node consolidation."""

@@ -1,0 +1,299 @@
+"""The consolidation method: removes or replaces underutilized nodes (R8 to R10).
+
+Three searches run in order: all empty nodes, multi-node, and single-node. The single-node search
+visits every candidate in each pass, least disruptive first. A node is consolidated if its pods fit
+on the other nodes, or on those plus one cheaper replacement. Only provisioners with
+``consolidation.enabled: true`` take part. Each of their remaining nodes gets an
+``Unconsolidatable`` event with the reason.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from unmoor.model import names, resources
+from unmoor.model.disruption import Disruption
+from unmoor.model.formatting import format_usd_per_h, pluralize
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.resources import Resources
+from unmoor.policy.consolidation import multi_node
+from unmoor.policy.disruption import (
+    budget_accounting,
+    budgets,
+    candidates,
+    cost,
+    do_not_disrupt,
+    pdb_deadlock,
+)
+from unmoor.policy.disruption.backoff import check_backoff
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import (
+    Removal,
+    RemovalRejection,
+    evaluate_removal,
+    get_offering_price,
+    get_total_price,
+    reject_unschedulable,
+)
+from unmoor.policy.disruption.types import (
+    MAX_COMMAND_NODES,
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    Proposal,
+    accept_candidate,
+    build_proposal,
+    reject_candidate,
+)
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.provisioning import nomination
+from unmoor.policy.rescheduling import unschedulable_check
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+METHOD = Method.CONSOLIDATION
+UNCONSOLIDATABLE = "Unconsolidatable"
+CAPACITY_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NEEDS_MACHINES, Reason.NOT_CHEAPER})
+"""Reasons that may clear once a starting node is initialized (T022)."""
+UNINITIALIZED_HINT = "its pods would fit onto a node that is not initialized yet"
+
+
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    """Return whether the node is eligible. Savings are evaluated later."""
+    node, provisioner = candidate.node, candidate.provisioner
+    if not provisioner.is_consolidation_enabled:
+        message = f"provisioner {provisioner.name} does not set consolidation.enabled"
+        return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
+    if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
+        message = f'it carries the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow this'
+        return _to_event_verdict(candidate, RemovalRejection(Reason.DO_NOT_CONSOLIDATE, message))
+    if (waiting := do_not_disrupt.check_consolidate_after(candidate, METHOD, moment)) is not None:
+        return waiting
+    message = f"node {node.name} may be consolidated"
+    return accept_candidate(candidate, Method.CONSOLIDATION, Reason.UNDERUTILIZED, message)
+
+
+def propose(ctx: DisruptionContext) -> Proposal:
+    """Return the first command that a search finds, or a verdict for each node."""
+    full_scan = _relabel_pdb_verdicts(
+        candidates.scan_nodes(
+            ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment, ctx.candidate_cache
+        )
+    )
+    order = ctx.view.settings.consolidation_order
+    ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
+    empties = [candidate for candidate in ordered if not candidate.pods]
+    scan, empty = budget_accounting.select_within_budgets(ctx, full_scan, empties, budgets.EMPTY)
+    empty_removal = _try_removal(ctx, empty[:MAX_COMMAND_NODES]) if empty else None
+    if isinstance(empty_removal, Removal) and not empty_removal.is_replacement:
+        return _build_proposal(scan, empty_removal, "empty")
+    # Otherwise, some of the empty nodes are needed for pending pods.
+    others = [candidate for candidate in ordered if candidate.pods]
+    scan, non_empty = budget_accounting.select_within_budgets(
+        ctx, scan, others, budgets.UNDERUTILIZED, empty
+    )
+    if ctx.is_search_throttled:
+        single = _propose_single_node(ctx, full_scan, (*empties, *others))
+        if single.command is None:
+            return single
+    get_pdbs = ctx.candidate_cache.get_pdbs
+    combinable = pdb_deadlock.filter_deadlock_free(
+        pdb_deadlock.filter_safe_from_returning_pods((*empty, *non_empty), get_pdbs), get_pdbs
+    )
+    removal = multi_node.find_best_removal(
+        ctx, combinable, lambda option: _check_blocked(ctx, option) is None
+    )
+    if removal is not None:
+        return _build_proposal(scan, removal, _describe_removal(removal))
+    return _propose_single_node(ctx, full_scan, (*empties, *others))
+
+
+def _propose_single_node(
+    ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+) -> Proposal:
+    """Try each node alone until one can be removed. Budgets are applied per node."""
+    scan, eligible = budget_accounting.filter_individually_allowed(
+        ctx, scan, ordered, get_budget_reason
+    )
+    rejections = _find_unremovable(ctx, eligible)
+    for candidate in eligible:
+        if candidate.node.uid in rejections:
+            continue
+        single = _try_removal(ctx, [candidate])
+        if isinstance(single, Removal):
+            return _build_proposal(scan, single, _describe_removal(single))
+        rejections[candidate.node.uid] = single
+    return build_proposal(_apply_rejections(ctx, scan, rejections), (), "")
+
+
+def _try_removal(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal | RemovalRejection:
+    removal = evaluate_removal(ctx, nodes)
+    if isinstance(removal, RemovalRejection):
+        return removal
+    return _check_blocked(ctx, removal) or removal
+
+
+def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    # A drain that never ends blocks every later command, which no saving justifies (R3).
+    tolerating = (
+        pod for candidate in removal.nodes for pod in candidate.pods if tolerates_cordon(pod)
+    )
+    for pdb_key, needed in pdb_deadlock.find_too_strict_pdbs(
+        tolerating, ctx.candidate_cache.get_pdbs
+    ).items():
+        message = (
+            f"the drain might never end: {pdb_deadlock.describe_returning_pods(pdb_key, needed)}"
+        )
+        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
+    return check_backoff(ctx, removal, METHOD) or unschedulable_check.check_reschedulable(
+        ctx, removal, is_cost_driven=True
+    )
+
+
+def get_budget_reason(candidate: Candidate) -> str:
+    """Return the disruption budget reason for consolidating this node."""
+    return budgets.UNDERUTILIZED if candidate.pods else budgets.EMPTY
+
+
+def _find_unremovable(
+    ctx: DisruptionContext, eligible: Sequence[Candidate]
+) -> dict[str, RemovalRejection]:
+    """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
+    if not eligible or ctx.simulation is None:
+        return {}
+    reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in eligible])
+    return {
+        candidate.node.uid: reject_unschedulable(reasons[candidate.node.name])
+        for candidate in eligible
+        if candidate.node.name in reasons
+    }
+
+
+def validate(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return why a command is no longer valid, or None if it is."""
+    if ctx.simulation is None:
+        return None
+    removal = evaluate_removal(ctx, nodes)
+    if not isinstance(removal, Removal):
+        return _to_event_verdict(nodes[0], removal)
+    cheaper_types = {name for machine in removal.plan.machines for name in machine.instance_types}
+    for name in (name for machine in command.spec.replacements for name in machine.instance_types):
+        if name not in cheaper_types:
+            message = f"a machine of type {name} may come for it, which is not cheaper any more"
+            return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
+    return None
+
+
+def validate_savings(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return a verdict if the replacements cost more than the nodes left in the command."""
+    simulation = ctx.simulation
+    if simulation is None:
+        return None
+    price = get_total_price(nodes, simulation)
+    machines = (ctx.view.machine(machine.name) for machine in command.spec.replacements)
+    prices = [
+        get_offering_price(machine.metadata.labels, simulation)
+        for machine in machines
+        if machine is not None
+    ]
+    costs = sum(amount or 0.0 for amount in prices)
+    if price is not None and all(prices) and price > costs:
+        return None
+    message = (
+        f"of its {pluralize(len(command.spec.nodes), 'node')} only {len(nodes)} would go, which "
+        f"cost {format_usd_per_h(price)}; what came for them costs "
+        f"{format_usd_per_h(costs if all(prices) else None)}"
+    )
+    return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
+
+
+def _build_proposal(scan: CandidateScan, removal: Removal, reason: str) -> Proposal:
+    return build_proposal(scan, removal.nodes, reason, removal.plan, removal.saving_usd_per_h)
+
+
+def _describe_removal(removal: Removal) -> str:
+    count = len(removal.plan.placements)
+    moved = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
+    saved = (
+        f", saves {format_usd_per_h(removal.saving_usd_per_h)}" if removal.saving_usd_per_h else ""
+    )
+    return f"{moved} with one cheaper machine{saved}" if removal.is_replacement else moved + saved
+
+
+def _apply_rejections(
+    ctx: DisruptionContext, scan: CandidateScan, rejections: dict[str, RemovalRejection]
+) -> CandidateScan:
+    """Replace the result of each rejected candidate with its reason."""
+    upcoming = _get_upcoming_capacity(ctx, scan) if rejections else []
+
+    def build_verdict(candidate: Candidate) -> Verdict:
+        rejection, simulation = rejections[candidate.node.uid], ctx.simulation
+        if upcoming and simulation is not None and rejection.reason in CAPACITY_REASONS:
+            used = simulation.get_load(candidate.node.name).used
+            if any(resources.fits(used, free) for free in upcoming):
+                rejection = RemovalRejection(
+                    rejection.reason, f"{rejection.message}; {UNINITIALIZED_HINT}"
+                )
+        return _to_event_verdict(candidate, rejection)
+
+    results = tuple(
+        result
+        if result.candidate is None or result.candidate.node.uid not in rejections
+        else CandidateResult(build_verdict(result.candidate))
+        for result in scan.results
+    )
+    return CandidateScan(scan.method, results)
+
+
+def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[Resources]:
+    """Return the free capacity of each uninitialized node without nominated pods."""
+    if ctx.simulation is None:
+        return []
+    node_names = (
+        result.verdict.subject.name
+        for result in scan.results
+        if result.verdict.reason is Reason.NOT_INITIALIZED
+    )
+    nodes = (ctx.view.node(name) for name in node_names)
+    return [
+        ctx.simulation.get_load(node.name).free
+        for node in nodes
+        if node is not None and nomination.find_nominated_pod(ctx.view, node, ctx.moment) is None
+    ]
+
+
+def _relabel_pdb_verdicts(scan: CandidateScan) -> CandidateScan:
+    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason (R10)."""
+    return CandidateScan(scan.method, tuple(map(_relabel_result, scan.results)))
+
+
+def _relabel_result(result: CandidateResult) -> CandidateResult:
+    if all(verdict.reason is not Reason.PDB_BLOCKED for verdict in result.verdicts):
+        return result
+    first, *more = map(_relabel_verdict, result.verdicts)
+    return CandidateResult(first, result.candidate, tuple(more))
+
+
+def _relabel_verdict(verdict: Verdict) -> Verdict:
+    if verdict.reason is not Reason.PDB_BLOCKED:
+        return verdict
+    message = f"pdb {verdict.evidence['budget']} prevents pod evictions"
+    return msgspec.structs.replace(verdict, message=message, event=UNCONSOLIDATABLE)
+
+
+def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
+    verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
+    if rejection.reason is Reason.TYPES_UNKNOWN:
+        return verdict  # happens briefly after startup and is not specific to this node
+    return msgspec.structs.replace(
+        verdict,
+        event=UNCONSOLIDATABLE,
+        also_on=(object_ref(candidate.machine),),
+        evidence={"machine": candidate.machine.name, **rejection.evidence},
+    )

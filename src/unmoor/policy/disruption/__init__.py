@@ -1,0 +1,1 @@
+"""Logic shared by all disruption methods: candidates, budgets, simulation and backoff."""

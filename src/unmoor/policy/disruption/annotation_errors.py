@@ -1,0 +1,64 @@
+"""Validates unmoor's annotations on a Provisioner.
+
+| annotation | effect of an invalid value |
+|---|---|
+| ``unmoor.dev/budgets`` | no node is disrupted |
+| ``unmoor.dev/observe`` | treated as ``true`` |
+| ``unmoor.dev/paused`` | paused indefinitely |
+| a misspelled key | none |
+
+Errors are reported on the Provisioner. They never block provisioning.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.model import names
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.validation import FieldError, truncate_text
+from unmoor.policy import pause
+from unmoor.policy.disruption import budgets
+
+_ANNOTATION_PREFIX = "unmoor.dev/"
+KNOWN_ANNOTATIONS = (names.BUDGETS, names.OBSERVE, names.PAUSED)
+
+
+def validate_annotations(provisioner: Provisioner) -> tuple[FieldError, ...]:
+    """Return the errors in these annotations, in the order of the table."""
+    errors = budgets.parse_budgets(provisioner)[1]
+    problems = (
+        *_check_observe(provisioner),
+        *_check_pause(provisioner),
+        *_check_misspelled(provisioner),
+    )
+    subject = f"provisioner/{provisioner.name}"
+    return errors + tuple(
+        FieldError(subject, f"metadata.annotations[{key}]", truncate_text(value), problem, remedy)
+        for key, value, problem, remedy in problems
+    )
+
+
+def _check_observe(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
+    value = provisioner.metadata.annotations.get(names.OBSERVE, "")
+    if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
+        remedy = f"write {names.TRUE}, or {names.FALSE} to have its nodes go"
+        yield names.OBSERVE, value, f"it is taken for {names.TRUE}", remedy
+
+
+def _check_pause(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
+    value = provisioner.metadata.annotations.get(names.PAUSED, "")
+    parsed = pause.parse_pause(value)
+    if parsed is not None and parsed.parse_error:
+        problem, _, remedy = parsed.parse_error.partition("; ")
+        yield names.PAUSED, value, problem, remedy
+
+
+def _check_misspelled(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
+    for key, value in sorted(provisioner.metadata.annotations.items()):
+        if (
+            key.startswith(_ANNOTATION_PREFIX)
+            and key not in KNOWN_ANNOTATIONS
+            and (suggestion := names.closest_match(key, KNOWN_ANNOTATIONS))
+        ):
+            yield key, value, "there is no such annotation", f"did you mean {suggestion}?"

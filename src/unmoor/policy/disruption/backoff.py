@@ -1,0 +1,122 @@
+"""Exponential backoff for commands that failed validation or whose replacements failed.
+
+Failures are read from the Disruption history, so they survive a restart. Old failures expire.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from itertools import takewhile
+
+from unmoor.model.config.timing import Timing
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal, RemovalRejection
+from unmoor.policy.verdict import Method, Reason
+
+
+def is_recent_failure(finished_at: datetime | None, timing: Timing, moment: Moment) -> bool:
+    """Return whether a failure is recent enough to count towards the backoff."""
+    return moment.is_recent(finished_at, 2 * timing.replacement_backoff_most_s)
+
+
+def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment) -> datetime | None:
+    """Return when to retry after these failures, or None if a retry is allowed now."""
+    times = sorted(failures)
+    if not times:
+        return None
+    max_delay_s = timing.replacement_backoff_most_s
+    delay_s = exponential_delay_s(timing.replacement_backoff_s, len(times) - 1, max_delay_s)
+    return add_seconds(times[-1], delay_s) if moment.is_recent(times[-1], delay_s) else None
+
+
+MIN_LAUNCH_FAILURES = 2
+"""Consecutive commands with failed replacements before a provisioner backs off."""
+
+
+def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """Reject a removal whose provisioner's recent replacements all failed (R59).
+
+    This applies to all nodes and methods: an image that does not boot fails for every node, and
+    retrying each one would block all other commands.
+    """
+    timing = ctx.view.settings.cadence
+    for provisioner in sorted({machine.provisioner for machine in removal.plan.machines}):
+        failed = _list_consecutive_failures(ctx, provisioner)
+        # A single failure may be specific to its node.
+        ends = [command.status.finished_at for command in failed[MIN_LAUNCH_FAILURES - 1 :]]
+        retry_at = get_retry_time((end for end in ends if end is not None), timing, ctx.moment)
+        if retry_at is not None:
+            last = failed[-1]
+            message = (
+                f"machines of provisioner {provisioner} did not come up for {len(failed)} "
+                f"commands, one after the other, at last for {last.name}: {last.status.message}; "
+                f"it is asked for one again at {rfc3339(retry_at)}"
+            )
+            return RemovalRejection(Reason.REPLACEMENT_FAILED, message)
+    return None
+
+
+def _list_consecutive_failures(ctx: DisruptionContext, provisioner: str) -> Sequence[Disruption]:
+    """Return the provisioner's failed replacement commands since its last success."""
+    timing = ctx.view.settings.cadence
+    commands = [
+        command
+        for command in ctx.view.sorted(DISRUPTIONS)
+        if any(machine.provisioner == provisioner for machine in command.spec.replacements)
+        and (command.has_failed or command.phase is DisruptionPhase.SUCCEEDED)
+        and is_recent_failure(command.status.finished_at, timing, ctx.moment)
+    ]
+    commands.sort(key=lambda command: command.sort_key)
+    return tuple(takewhile(lambda command: command.has_failed, reversed(commands)))[::-1]
+
+
+def check_backoff(
+    ctx: DisruptionContext, removal: Removal, method: Method
+) -> RemovalRejection | None:
+    """Reject a removal that is in launch backoff or validation backoff."""
+    return check_launch_backoff(ctx, removal) or check_validation_backoff(ctx, removal, method)
+
+
+def check_validation_backoff(
+    ctx: DisruptionContext, removal: Removal, method: Method
+) -> RemovalRejection | None:
+    """Reject a removal that recently failed validation.
+
+    A command can pass the search and then fail validation after its nodes are cordoned. Without a
+    backoff, the next pass would propose it again and the nodes would flap between cordoned and
+    schedulable. The key is (method, node UIDs, delete or replace); the delay starts at one minute.
+    """
+    timing = ctx.view.settings.cadence
+    failures = _list_validation_failures(ctx, removal, method)
+    retry_at = get_retry_time((finished_at for finished_at, _ in failures), timing, ctx.moment)
+    if retry_at is None:
+        return None
+    last = max(failures, key=lambda failure: (failure[0], failure[1].name))[1]
+    message = (
+        f"the same was withdrawn {pluralize(len(failures), 'time')} lately, at last in "
+        f"{last.name}: {last.status.message}; it is tried again at {rfc3339(retry_at)}"
+    )
+    return RemovalRejection(Reason.VALIDATION_BACKOFF, message)
+
+
+def _list_validation_failures(
+    ctx: DisruptionContext, removal: Removal, method: Method
+) -> Sequence[tuple[datetime, Disruption]]:
+    nodes = {candidate.node.uid for candidate in removal.nodes}
+    timing = ctx.view.settings.cadence
+    return [
+        (finished_at, command)
+        for command in ctx.view.sorted(DISRUPTIONS)
+        if command.failed_validation
+        and command.spec.is_observed is ctx.is_observing
+        and command.spec.method == method
+        and bool(command.spec.replacements) is removal.is_replacement
+        and {node.uid for node in command.nodes} == nodes
+        and (finished_at := command.status.finished_at) is not None
+        and is_recent_failure(finished_at, timing, ctx.moment)
+    ]

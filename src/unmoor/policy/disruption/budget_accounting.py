@@ -1,0 +1,278 @@
+"""Applies disruption budgets and concurrency limits to candidates.
+
+A pass covers either the nodes that are acted on or the observed ones, never both.
+
+A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
+NotReady consume them, whatever the cause. The limits in the settings count only the command's nodes
+and those already deleted or in a command.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+import msgspec
+
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import NODES
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode
+from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption.budgets import AllowedDisruptions
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    reject_candidate,
+)
+from unmoor.policy.ownership import is_managed_node
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+CLUSTER_LIMIT_KEY = "unmoor.nodesGoingMost"
+PROVISIONER_LIMIT_KEY = "unmoor.nodesGoingMostPerProvisioner"
+
+
+class _NodeCounts(msgspec.Struct):
+    """Per provisioner: initialized nodes, those that consume budgets, and those being removed."""
+
+    nodes: Counter[str]
+    unavailable: Counter[str]
+    disrupting: Counter[str]
+
+
+def select_within_budgets(
+    ctx: DisruptionContext,
+    scan: CandidateScan,
+    ordered: Sequence[Candidate],
+    reason: str,
+    already_selected: Iterable[Candidate] = (),
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    """Select, in order, the nodes that budgets allow together. The others get a verdict.
+
+    ``reason`` is the budget reason. ``already_selected`` may join the same command.
+    """
+    scan, eligible = _filter_by_mode(ctx, scan, ordered)
+    if not _is_limited(ctx, eligible):
+        return scan, eligible
+    tracker = _BudgetTracker(ctx, already_selected)
+    selected, blocked = [], {}
+    for candidate in eligible:
+        if failure := tracker.check(candidate, reason):
+            blocked[candidate.node.uid] = _build_verdict(candidate, scan, *failure)
+        else:
+            tracker.consume(candidate)
+            selected.append(candidate)
+    return _apply_verdicts(scan, blocked), tuple(selected)
+
+
+def filter_individually_allowed(
+    ctx: DisruptionContext,
+    scan: CandidateScan,
+    ordered: Sequence[Candidate],
+    get_reason: Callable[[Candidate], str],
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    """Return the nodes that budgets allow individually. The others get a verdict.
+
+    No budget is consumed, so a node that cannot be removed does not block another.
+    """
+    scan, eligible = _filter_by_mode(ctx, scan, ordered)
+    if not _is_limited(ctx, eligible):
+        return scan, eligible
+    tracker = _BudgetTracker(ctx)
+    blocked = {
+        candidate.node.uid: _build_verdict(candidate, scan, *failure)
+        for candidate in eligible
+        if (failure := tracker.check(candidate, get_reason(candidate))) is not None
+    }
+    return _apply_verdicts(scan, blocked), tuple(
+        candidate for candidate in eligible if candidate.node.uid not in blocked
+    )
+
+
+def find_over_budget(
+    ctx: DisruptionContext,
+    command: Disruption,
+    nodes: Sequence[Candidate],
+    method: Method,
+    get_reason: Callable[[Candidate], str],
+) -> tuple[Verdict, ...]:
+    """Return a verdict for each node of a command that budgets no longer allow."""
+    if not _is_limited(ctx, nodes):
+        return ()
+    tracker, blocked = _BudgetTracker(ctx, running=command.name), []
+    for candidate in nodes:
+        if failure := tracker.check(candidate, get_reason(candidate)):
+            blocked.append(reject_candidate(candidate, method, *failure))
+        else:
+            tracker.consume(candidate)
+    return tuple(blocked)
+
+
+def get_allowed_disruptions(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], get_reason: Callable[[Candidate], str]
+) -> dict[str, int]:
+    """Return the allowed disruptions for each of these nodes' provisioners with a budget."""
+    if not _is_limited(ctx, nodes):
+        return {}
+    tracker, allowed = _BudgetTracker(ctx), dict[str, int]()
+    for candidate in nodes:
+        if (
+            remaining := tracker.get_remaining(candidate.provisioner, get_reason(candidate))
+        ) is not None:
+            allowed[candidate.provisioner.name] = max(
+                remaining, allowed.get(candidate.provisioner.name, 0)
+            )
+    return allowed
+
+
+def get_budget_counts(ctx: DisruptionContext, provisioner: str) -> tuple[int, int]:
+    """Return a provisioner's node count and how many of them consume its budgets."""
+    totals = _count_nodes(ctx)
+    return totals.nodes[provisioner], totals.unavailable[provisioner]
+
+
+class _BudgetTracker:
+    """Tracks the remaining budget as candidates are selected."""
+
+    def __init__(
+        self,
+        ctx: DisruptionContext,
+        already_selected: Iterable[Candidate] = (),
+        *,
+        running: str = "",
+    ) -> None:
+        self._ctx = ctx
+        self._counts = _count_nodes(ctx, running)
+        self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
+        for candidate in already_selected:
+            self.consume(candidate)
+
+    def check(self, candidate: Candidate, reason: str) -> tuple[Reason, str] | None:
+        """Return why the node exceeds a budget or limit, or None if it does not."""
+        settings, name = self._ctx.view.settings, candidate.provisioner.name
+        counts = self._counts
+        allowed = self._get_allowed(candidate.provisioner, reason)
+        if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
+            if not allowed.max_nodes:
+                return Reason.BUDGET_EXHAUSTED, allowed.message
+            message = (
+                f"{allowed.message}, and {counts.unavailable[name]} are; others of it come first"
+            )
+            return Reason.BUDGET_EXHAUSTED, message
+        limits = (
+            (
+                settings.nodes_going_most_of_one,
+                counts.disrupting[name],
+                f" of {name}",
+                PROVISIONER_LIMIT_KEY,
+            ),
+            (settings.nodes_going_most, counts.disrupting.total(), "", CLUSTER_LIMIT_KEY),
+        )
+        for limit, disrupting, scope, key in limits:
+            if limit is not None and disrupting >= limit:
+                message = f"{key} lets {pluralize(limit, 'node')}{scope} go at once"
+                if not limit:
+                    return Reason.AT_LIMIT, message
+                return Reason.AT_LIMIT, f"{message}, and {disrupting} go; others come first"
+        return None
+
+    def get_remaining(self, provisioner: Provisioner, reason: str) -> int | None:
+        """Return the remaining budget, or None if it is unlimited."""
+        limit = self._get_allowed(provisioner, reason).max_nodes
+        return None if limit is None else limit - self._counts.unavailable[provisioner.name]
+
+    def consume(self, candidate: Candidate) -> None:
+        """Count the node as being disrupted."""
+        self._counts.unavailable[candidate.provisioner.name] += 1
+        self._counts.disrupting[candidate.provisioner.name] += 1
+
+    def _get_allowed(self, provisioner: Provisioner, reason: str) -> AllowedDisruptions:
+        key = (provisioner.name, reason)
+        if key not in self._allowed_cache:
+            nodes, now = self._counts.nodes[provisioner.name], self._ctx.moment.wall
+            self._allowed_cache[key] = budgets.get_allowed(provisioner, reason, nodes, now)
+        return self._allowed_cache[key]
+
+
+def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
+    settings = ctx.view.settings
+    if (settings.nodes_going_most, settings.nodes_going_most_of_one) != (None, None):
+        return True
+    return any(budgets.has_budgets(candidate.provisioner) for candidate in ordered)
+
+
+def _build_verdict(
+    candidate: Candidate, scan: CandidateScan, reason: Reason, message: str
+) -> Verdict:
+    return reject_candidate(candidate, scan.method, reason, message)
+
+
+def _filter_by_mode(
+    ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    excluded = {
+        candidate.node.uid: verdict
+        for candidate in ordered
+        if (verdict := _check_mode(ctx, scan, candidate)) is not None
+    }
+    eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
+    return _apply_verdicts(scan, excluded) if excluded else scan, eligible
+
+
+def _check_mode(
+    ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
+) -> Verdict | None:
+    """Return a verdict if the node is outside this pass's observe mode."""
+    if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
+        message = f"node {candidate.node.name} would be gone by now: that is recorded already"
+        return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
+    observe_reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.provisioner)
+    if bool(observe_reason) is ctx.is_observing:
+        return None
+    message = (
+        f"node {candidate.node.name} is only observed: {observe_reason}"
+        if observe_reason
+        else "it is not observed"
+    )
+    return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
+
+
+def _apply_verdicts(scan: CandidateScan, blocked: Mapping[str, Verdict]) -> CandidateScan:
+    """Return the scan with these verdicts, keyed by node UID, replacing the results."""
+    results = tuple(
+        CandidateResult(blocked[result.candidate.node.uid])
+        if result.candidate is not None and result.candidate.node.uid in blocked
+        else result
+        for result in scan.results
+    )
+    return CandidateScan(scan.method, results)
+
+
+def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
+    """Count nodes, ignoring disruptions by the command named ``running``."""
+    view, totals = ctx.view, _NodeCounts(Counter(), Counter(), Counter())
+    for node in _list_managed_nodes(view):
+        provisioner = node.provisioner_name
+        totals.nodes[provisioner] += 1
+        machine = view.machine_for_node(node)
+        is_disrupting = node.is_deleting or (machine is not None and machine.is_deleting)
+        is_disrupting = is_disrupting or node.name in ctx.assumed_removed or bool(node.disruption)
+        is_in_command = bool(running) and node.disruption == running
+        if is_disrupting and not is_in_command:
+            totals.disrupting[provisioner] += 1
+        if (is_disrupting or not node.is_ready) and not is_in_command:
+            totals.unavailable[provisioner] += 1
+    return totals
+
+
+def _list_managed_nodes(view: View) -> Iterable[Node]:
+    return (
+        node
+        for node in view.all(NODES).values()
+        if node.is_initialized and is_managed_node(view, node)
+    )

@@ -1,0 +1,240 @@
+"""Parses and evaluates a Provisioner's disruption budgets.
+
+The annotation ``unmoor.dev/budgets`` holds a JSON list in the format of Karpenter's NodePool
+budgets: a node count or percentage, optionally limited to some reasons and to scheduled windows in
+UTC. The most restrictive active budget applies. An invalid budget allows no disruptions.
+
+Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but consume them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from math import ceil
+from types import MappingProxyType
+
+import msgspec
+from cronsim import CronSim, CronSimError
+
+from unmoor.model import duration, names
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.moment import add_seconds
+from unmoor.model.validation import FieldError, truncate_text
+
+EMPTY = "Empty"
+DRIFTED = "Drifted"
+UNDERUTILIZED = "Underutilized"
+EXPIRED = "Expired"
+REASONS = (UNDERUTILIZED, EMPTY, DRIFTED, EXPIRED)
+"""Karpenter's reasons plus Expired. In Karpenter, expiration ignores budgets."""
+MAX_BUDGETS = 50
+MAX_WINDOWS = 1_000
+MAX_PERCENT = 100
+CRON_FIELDS = 5
+"""Minute, hour, day of the month, month and day of the week."""
+MACROS: Mapping[str, str] = MappingProxyType(
+    {
+        "@yearly": "0 0 1 1 *",
+        "@annually": "0 0 1 1 *",
+        "@monthly": "0 0 1 * *",
+        "@weekly": "0 0 * * 0",
+        "@daily": "0 0 * * *",
+        "@midnight": "0 0 * * *",
+        "@hourly": "0 * * * *",
+    }
+)
+_COUNT = re.compile(r"[0-9]{1,9}")
+_PERCENT = re.compile(r"([0-9]{1,3})%")
+_WHOLE_MINUTES = re.compile(r"(?=[0-9])(?:[0-9]{1,9}h)?(?:[0-9]{1,9}m)?(?:0s)?")
+
+
+class Budget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One budget. ``nodes`` is a count or a percentage such as ``10%``.
+
+    ``schedule`` (cron, UTC) opens a window of ``duration``; set both or neither. Without
+    ``reasons`` it applies to all.
+    """
+
+    nodes: str | int = "10%"
+    schedule: str | None = None
+    duration: str | None = None
+    reasons: tuple[str, ...] | None = None
+
+
+class AllowedDisruptions(msgspec.Struct, frozen=True):
+    """How many nodes may be disrupted at once. ``max_nodes`` is None if unlimited."""
+
+    max_nodes: int | None = None
+    message: str = ""
+
+
+def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
+    """Return the provisioner's budgets and their validation errors."""
+    text = provisioner.metadata.annotations.get(names.BUDGETS)
+    if text is None:
+        return (), ()
+    try:
+        parsed = msgspec.json.decode(text, type=tuple[Budget, ...])
+    except msgspec.MsgspecError as error:
+        remedy = f'write a JSON list, as in [{{"nodes": "10%"}}]: {error}'
+        return (), (_build_error(provisioner, "", text, "it cannot be read", remedy),)
+    if len(parsed) > MAX_BUDGETS:
+        remedy = f"use at most {MAX_BUDGETS} budgets"
+        return (), (_build_error(provisioner, "", str(len(parsed)), "there are too many", remedy),)
+    errors = [
+        _build_error(provisioner, f"[{index}].{field}", str(value), problem, remedy)
+        for index, budget in enumerate(parsed)
+        for field, value, problem, remedy in _validate_budget(budget)
+    ]
+    return parsed, tuple(errors)
+
+
+def has_budgets(provisioner: Provisioner) -> bool:
+    """Return whether the provisioner has the budgets annotation."""
+    return names.BUDGETS in provisioner.metadata.annotations
+
+
+def get_allowed(
+    provisioner: Provisioner, reason: str, nodes: int, now: datetime
+) -> AllowedDisruptions:
+    """Return how many of the provisioner's ``nodes`` may be disrupted for this reason."""
+    parsed, errors = parse_budgets(provisioner)
+    if errors:
+        return AllowedDisruptions(0, f"nothing goes until a budget is mended: {errors[0]}")
+    return get_most_restrictive(parsed, reason, nodes, now)
+
+
+def get_most_restrictive(
+    budgets: Iterable[Budget], reason: str, nodes: int, now: datetime
+) -> AllowedDisruptions:
+    """Return what the most restrictive active budget allows. All must be valid."""
+    active = [budget for budget in budgets if applies_to(budget, reason) and is_active(budget, now)]
+    if not active:
+        return AllowedDisruptions()
+    tightest = min(active, key=lambda budget: get_node_limit(budget, nodes))
+    window = f" within the window of {tightest.schedule}" if tightest.schedule else ""
+    return AllowedDisruptions(
+        get_node_limit(tightest, nodes),
+        f"a budget allows {tightest.nodes} of {nodes} nodes to be going{window}",
+    )
+
+
+def get_next_allowed_time(
+    provisioner: Provisioner, reason: str, nodes: int, disrupting: int, now: datetime
+) -> datetime | None:
+    """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed.
+
+    Return None if that never happens, or not within ``MAX_WINDOWS`` windows.
+    """
+    parsed, errors = parse_budgets(provisioner)
+    if errors:
+        return None
+    exhausted = [
+        budget
+        for budget in parsed
+        if applies_to(budget, reason) and get_node_limit(budget, nodes) <= disrupting
+    ]
+    at = now
+    for _ in range(MAX_WINDOWS):
+        active = next((budget for budget in exhausted if is_active(budget, at)), None)
+        if active is None:
+            return at
+        if active.schedule is None or active.duration is None:
+            break
+        hits = CronSim(
+            _expand_macro(active.schedule), add_seconds(at.astimezone(UTC), 1), reverse=True
+        )
+        at = add_seconds(
+            next(hits, at), duration.parse(active.duration) + 1
+        )  # the end is inclusive
+    return None
+
+
+def applies_to(budget: Budget, reason: str) -> bool:
+    """Return whether the budget applies to this reason."""
+    return budget.reasons is None or reason in budget.reasons
+
+
+def is_active(budget: Budget, now: datetime) -> bool:
+    """True when it has no schedule, or its window is open (a hit at or after now - duration)."""
+    if budget.schedule is None or budget.duration is None:
+        return True
+    earliest_start = add_seconds(now.astimezone(UTC), -duration.parse(budget.duration))
+    for hit in CronSim(_expand_macro(budget.schedule), add_seconds(earliest_start, -1)):
+        if hit >= earliest_start:
+            return hit <= now
+    return False
+
+
+def get_node_limit(budget: Budget, nodes: int) -> int:
+    """Return the number of nodes that the budget allows, rounding a percentage up."""
+    text = str(budget.nodes)
+    match = _PERCENT.fullmatch(text)
+    return int(text) if match is None else ceil(int(match[1]) * nodes / MAX_PERCENT)
+
+
+def _expand_macro(schedule: str) -> str:
+    return MACROS.get(schedule, schedule)
+
+
+def _validate_budget(budget: Budget) -> Iterable[tuple[str, object, str, str]]:
+    """Yield the field, value, problem and remedy of each error (V407)."""
+    text = str(budget.nodes)
+    percent = _PERCENT.fullmatch(text)
+    is_percent = percent is not None and int(percent[1]) <= MAX_PERCENT
+    if not is_percent and not _COUNT.fullmatch(text):
+        yield "nodes", text, "it is no number of nodes", 'write 0 or more, or a share as in "10%"'
+    if (budget.schedule is None) != (budget.duration is None):
+        missing = "duration" if budget.duration is None else "schedule"
+        yield missing, "", "schedule and duration go together", "write both, or neither"
+    if budget.schedule is not None and (problem := _check_schedule(budget.schedule)):
+        remedy = (
+            'write five fields of cron, as in "0 9 * * mon-fri", or @daily; what goes past the end '
+            'of a week, a day or a year is a list, as in "0 0 * * sat,sun"'
+        )
+        yield "schedule", truncate_text(budget.schedule), problem, remedy
+    if budget.duration is not None and (problem := _check_duration(budget.duration)):
+        yield "duration", truncate_text(budget.duration), problem, 'write hours or minutes: "8h"'
+    elif budget.duration is not None and not duration.parse(budget.duration):
+        remedy = 'write how long the window is open; all day is "24h" from "@daily" on'
+        yield "duration", budget.duration, "the window is never open", remedy
+    for reason in budget.reasons or ():
+        if reason not in REASONS:
+            yield (
+                "reasons",
+                truncate_text(reason),
+                "there is no such reason",
+                f"use {', '.join(REASONS)}",
+            )
+
+
+def _check_duration(text: str) -> str:
+    if not _WHOLE_MINUTES.fullmatch(text):
+        return "it is no duration"
+    try:
+        duration.parse(text)
+    except duration.DurationError:
+        return "it is longer than anybody waits"
+    return ""
+
+
+def _check_schedule(schedule: str) -> str:
+    fields = _expand_macro(schedule)
+    if len(fields.split()) != CRON_FIELDS:
+        return "it is no schedule"
+    try:
+        CronSim(fields, datetime(2000, 1, 1))  # noqa: DTZ001 - any day will do
+    except CronSimError as error:
+        return f"it is no schedule ({error})"
+    return ""
+
+
+def _build_error(
+    provisioner: Provisioner, path: str, value: str, problem: str, remedy: str
+) -> FieldError:
+    field = f"metadata.annotations[{names.BUDGETS}]{path}"
+    return FieldError(
+        f"provisioner/{provisioner.name}", field, truncate_text(value), problem, remedy
+    )

@@ -1,0 +1,152 @@
+"""Per-node data that all disruption methods share within one pass.
+
+An entry is reused in the next pass if the node has the same pod objects, none of them is
+terminating or has timed protection, and no PDB changed in their namespaces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from functools import cached_property
+from operator import is_
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.kinds import NODES, PDBS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import FieldError
+from unmoor.policy import observe_mode, ownership, pods
+from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Method, Verdict
+
+_Key: TypeAlias = tuple[Method, str, str, str]
+"""The method, node UID, machine UID and machine name."""
+
+
+class _Entry(msgspec.Struct, frozen=True, gc=False):
+    """Cached data for one node."""
+
+    pods: tuple[Pod, ...]
+    counted: tuple[Pod, ...]
+    is_time_independent: bool
+    namespaces: frozenset[str]
+    blocking: dict[_Key, tuple[Verdict, ...]]
+
+    def is_valid_for(self, node_pods: tuple[Pod, ...]) -> bool:
+        """Return whether the entry can be reused for these pods at any later time."""
+        is_same = len(self.pods) == len(node_pods) and all(map(is_, self.pods, node_pods))
+        return is_same and self.is_time_independent
+
+
+class CandidateCache:
+    """Method-independent node data for one view and moment."""
+
+    def __init__(
+        self,
+        view: View,
+        moment: Moment,
+        previous: CandidateCache | None = None,
+        *,
+        index_pods: bool = False,
+    ) -> None:
+        """``previous`` is the last pass's cache. Set ``index_pods`` if most nodes are queried."""
+        self.view = view
+        self.moment = moment
+        self._timeouts = pods.get_stuck_timeouts(view)
+        self._pods = view.pods_by_node() if index_pods else None
+        self._unreadable = view.nodes_with_unreadable_pods()
+        self._machines: dict[str, Machine | None] = {}
+        self._errors: dict[int, tuple[FieldError, ...]] = {}
+        self.entries: dict[str, _Entry] = {}
+        """The entries computed so far, by node name. Later passes never modify them."""
+        changed = None if previous is None else view.changed_since(previous.view, PDBS)
+        self._stale_namespaces = frozenset(namespace for namespace, _ in changed or ())
+        self._previous_entries = {} if previous is None or changed is None else previous.entries
+        self._pdbs: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
+        self.candidates: dict[str, Candidate] = {}
+        """Candidates built so far, by node name, reused by later methods."""
+
+    @cached_property
+    def nodes(self) -> list[Node]:
+        """The nodes that the methods evaluate, sorted by name."""
+        return self.view.sorted(NODES)
+
+    def restrict(self, predicate: Callable[[Node], bool]) -> None:
+        """Evaluate only the matching nodes. The others can still receive pods."""
+        self.nodes = [*filter(predicate, self.nodes)]
+
+    def get_pdbs(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+        """Return the PDBs that select a pod, cached by its shared labels object."""
+        key = (pod.metadata.namespace, id(pod.metadata.labels))
+        if key not in self._pdbs:
+            self._pdbs[key] = drain.get_pdbs(self.view, pod)
+        return self._pdbs[key]
+
+    def get_machine(self, node: Node) -> Machine | None:
+        """Return the node's Machine, or None if it has none or is not managed."""
+        if node.name not in self._machines:
+            machine = self.view.machine_for_node(node)
+            is_managed = machine is not None and ownership.is_managed_node(self.view, node)
+            managed = (
+                observe_mode.with_observed_conditions(self.view, machine)
+                if machine and is_managed
+                else None
+            )
+            self._machines[node.name] = managed
+        return self._machines[node.name]
+
+    def get_errors(self, provisioner: Provisioner) -> tuple[FieldError, ...]:
+        """Return the provisioner's validation errors."""
+        errors = self._errors.get(id(provisioner))
+        if errors is None:
+            errors = self._errors[id(provisioner)] = validate(provisioner)
+        return errors
+
+    def get_counted_pods(self, node: str) -> tuple[Pod, ...]:
+        """Return the pods that make a node non-empty."""
+        return self._get_entry(node).counted
+
+    def get_pod_verdicts(
+        self, candidate: Candidate, method: Method, compute: Callable[[], Iterable[Verdict]]
+    ) -> tuple[Verdict, ...]:
+        """Return the blocking verdicts from the node's pods, calling ``compute`` on a miss."""
+        node, machine = candidate.node, candidate.machine
+        if node.name in self._unreadable:
+            return tuple(compute())
+        cached = self._get_entry(node.name).blocking
+        key = (method, node.uid, machine.uid, machine.name)
+        if key not in cached:
+            cached[key] = tuple(compute())
+        return cached[key]
+
+    def _get_entry(self, node: str) -> _Entry:
+        entry = self.entries.get(node)
+        if entry is None:
+            entry = self.entries[node] = self._build_entry(node)
+        return entry
+
+    def _build_entry(self, node: str) -> _Entry:
+        node_pods = self.view.pods_on(node) if self._pods is None else self._pods.get(node, ())
+        previous = self._previous_entries.get(node)
+        if previous is not None and previous.is_valid_for(node_pods):
+            if previous.namespaces.isdisjoint(self._stale_namespaces):
+                return previous
+            return msgspec.structs.replace(previous, blocking={})
+        return _Entry(
+            pods=node_pods,
+            counted=pods.filter_counted(node_pods, self.moment, self._timeouts),
+            is_time_independent=not any(
+                pod.is_deleting or do_not_disrupt.has_timed_protection(pod) for pod in node_pods
+            ),
+            namespaces=frozenset(pod.namespace for pod in node_pods),
+            blocking={},
+        )

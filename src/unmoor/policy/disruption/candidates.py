@@ -1,0 +1,333 @@
+"""Decides which nodes are disruption candidates for a method.
+
+Ineligible nodes are filtered first; only ``explain`` shows those verdicts. Then the method's
+``should_disrupt`` runs. Everything that blocks a node which the method would disrupt is published
+as a ``DeprovisioningBlocked`` event on the Node and Machine, so that no reason hides another. PDBs
+and the do-not-evict annotation are checked here so that no method can skip them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership, pause, pods
+from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock
+from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
+from unmoor.policy.provisioning import nomination
+from unmoor.policy.shutdown import status
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+BLOCKED_EVENT = "DeprovisioningBlocked"
+REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
+
+ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
+"""A method's eligibility test. Its verdict is not a refusal if the node should be disrupted."""
+MAX_VERDICTS_PER_REASON = 3
+"""Caps the pods reported per node for the same reason."""
+
+
+def scan_nodes(
+    view: View,
+    method: Method,
+    should_disrupt: ShouldDisrupt,
+    moment: Moment,
+    cache: CandidateCache | None = None,
+) -> CandidateScan:
+    """Evaluate every node for one method. ``cache`` must be for this view and moment."""
+    node_cache = cache or CandidateCache(view, moment, index_pods=True)
+    results = (_evaluate(node_cache, node, method, should_disrupt) for node in node_cache.nodes)
+    return CandidateScan(method, tuple(results))
+
+
+def evaluate_node(
+    view: View,
+    node: Node,
+    method: Method,
+    should_disrupt: ShouldDisrupt,
+    moment: Moment,
+    *,
+    running: str = "",
+) -> CandidateResult:
+    """Return the node as a candidate, or the verdicts that block it.
+
+    ``running`` names the command that is validating its own node. A node in any other command is
+    rejected.
+    """
+    return _evaluate(CandidateCache(view, moment), node, method, should_disrupt, running)
+
+
+def _evaluate(
+    cache: CandidateCache,
+    node: Node,
+    method: Method,
+    should_disrupt: ShouldDisrupt,
+    running: str = "",
+) -> CandidateResult:
+    if (cached := cache.candidates.get(node.name)) is not None:
+        return _evaluate_candidate(cache, cached, method, should_disrupt)
+    view, machine = cache.view, cache.get_machine(node)
+    if machine is None:
+        return CandidateResult(_explain_unmanaged(view, node, method))
+    ineligible = _check_eligibility(view, node, machine, method, running)
+    if ineligible is not None:
+        return CandidateResult(ineligible)
+    provisioner = view.provisioner(node.provisioner_name)
+    if provisioner is None:
+        # Without a provisioner the method cannot evaluate the node, so this is always published.
+        message = f'its provisioner "{node.provisioner_name}" does not exist'
+        missing = _blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
+        return _blocked_result(*_check_node_metadata(node, machine, method), missing)
+    candidate = Candidate(node, machine, provisioner, cache.get_counted_pods(node.name))
+    cache.candidates[node.name] = candidate
+    return _evaluate_candidate(cache, candidate, method, should_disrupt)
+
+
+def _evaluate_candidate(
+    cache: CandidateCache, candidate: Candidate, method: Method, should_disrupt: ShouldDisrupt
+) -> CandidateResult:
+    node, machine = candidate.node, candidate.machine
+    verdict = should_disrupt(candidate, cache.moment)
+    if verdict.is_refusal and not verdict.event:
+        return CandidateResult(verdict)
+    blocked = (
+        *_check_node_metadata(node, machine, method),
+        *_check_node_state(cache, candidate, method),
+        *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
+    )
+    if verdict.is_refusal:
+        return _blocked_result(verdict, *blocked)
+    return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)
+
+
+def _blocked_result(first: Verdict, *more: Verdict) -> CandidateResult:
+    return CandidateResult(first, other_verdicts=more)
+
+
+# Checks that make a node ineligible for every method.
+
+
+def _explain_unmanaged(view: View, node: Node, method: Method) -> Verdict:
+    machine = view.machine_for_node(node)
+    if not ownership.is_managed_node(view, node):
+        message = ownership.explain_unmanaged_node(view, node)
+        return _ineligible_verdict(node, machine, method, Reason.NOT_MANAGED, message)
+    message = f"node {node.name} has no machine, or more than one"
+    return _ineligible_verdict(node, machine, method, Reason.NO_MACHINE, message)
+
+
+def _check_eligibility(
+    view: View, node: Node, machine: Machine, method: Method, running: str
+) -> Verdict | None:
+    if node.is_deleting or machine.is_deleting:
+        message = f"node {node.name} is being deleted"
+        return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
+    if node.disruption not in {"", running}:
+        message = f"node {node.name} is part of disruption {node.disruption}"
+        return _ineligible_verdict(node, machine, method, Reason.IN_DISRUPTION, message)
+    if not node.is_initialized:
+        message = f"node {node.name} is not initialized"
+        return _ineligible_verdict(node, machine, method, Reason.NOT_INITIALIZED, message)
+    if not node.provisioner_name:
+        message = f'node {node.name} has no label "{names.PROVISIONER_NAME}"'
+        return _ineligible_verdict(node, machine, method, Reason.LABEL_MISSING, message)
+    provisioner = view.provisioner(node.provisioner_name)
+    if provisioner is not None and provisioner.is_deleting:
+        # Cascading deletion removes its nodes, so no method selects them (T07).
+        message = f"provisioner {provisioner.name} is being deleted, and its nodes with it"
+        return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
+    return None
+
+
+# Checks that block a node which a method would disrupt.
+
+
+def _check_node_metadata(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
+    if annotation := do_not_disrupt.get_node_protection(node, machine):
+        message = f'it carries the annotation "{annotation}"; remove it to allow this'
+        yield _blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
+    for label in REQUIRED_LABELS:
+        if label not in node.metadata.labels and not machine.converted_from:
+            message = f'the required label "{label}" is absent'
+            yield _blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
+
+
+def _check_node_state(
+    cache: CandidateCache, candidate: Candidate, method: Method
+) -> Iterator[Verdict]:
+    view, moment = cache.view, cache.moment
+    node, machine = candidate.node, candidate.machine
+    if paused := pause.explain_pause(view, node, candidate.provisioner, moment):
+        yield _blocked_verdict(node, machine, method, Reason.PAUSED, paused)
+    errors = cache.get_errors(candidate.provisioner)
+    if errors:
+        message = f"its provisioner is not valid: {errors[0]}"
+        yield _blocked_verdict(node, machine, method, Reason.PROVISIONER_INVALID, message)
+    if blocker := _check_shutdown(view, node, moment):
+        yield _blocked_verdict(node, machine, method, Reason.SHUTTING_DOWN, blocker)
+    nominated = nomination.find_nominated_pod(view, node, moment)
+    if nominated is not None:
+        message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
+        yield _blocked_verdict(node, machine, method, Reason.NOMINATED, message)
+    if blocker := _check_replacement_backoff(view, candidate, method, moment):
+        yield _blocked_verdict(node, machine, method, Reason.REPLACEMENT_FAILED, blocker)
+    if (cooldown := _check_exclusion_cooldown(view, candidate, method, moment)) is not None:
+        yield cooldown
+
+
+def _check_shutdown(view: View, node: Node, moment: Moment) -> str:
+    """Skip a rebooting node, but only for a limited time, since it may stay off."""
+    if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
+        return "it is shutting down"
+    ready = find_condition(node.status.conditions, "Ready") if node.has_shutdown_taint else None
+    since = ready.last_transition_time if ready else None
+    limit_s = view.settings.cadence.reboot_limit_s
+    if since is None or not moment.is_recent(since, limit_s):
+        return ""
+    return f"it may be rebooting; it is left alone until {rfc3339(add_seconds(since, limit_s))}"
+
+
+def _check_exclusion_cooldown(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> Verdict | None:
+    """Block a node that a recent command had to exclude, using the latest such command."""
+    node, machine = candidate.node, candidate.machine
+    cooldown_s = view.settings.cadence.uncordon_respect_s
+    for command in view.disruptions_excluding(node.uid):
+        since = command.status.finished_at
+        is_expired = since is None or not moment.is_recent(since, cooldown_s)
+        if since is None or is_expired or node.uid in command.unreplaced_uids:
+            continue
+        until = add_seconds(since, cooldown_s)
+        if node.uid in command.uncordoned_uids:
+            message = (
+                f"a person took it back from disruption {command.name}; "
+                f"it is left alone until {rfc3339(until)}"
+            )
+            return _blocked_verdict(node, machine, method, Reason.MANUALLY_UNCORDONED, message)
+        cause = command.status.excluded[node.name].message
+        message = (
+            f"disruption {command.name} went on without it: {cause}; "
+            f"it is left alone until {rfc3339(until)}"
+        )
+        return _blocked_verdict(node, machine, method, Reason.WRITE_REFUSED, message)
+    return None
+
+
+def _check_replacement_backoff(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> str:
+    """Back off after a failed replacement of this node.
+
+    Empty nodes need no replacement, and other methods may choose a different one.
+    """
+    timing, uid = view.settings.cadence, candidate.node.uid
+    failed = [
+        (command.status.finished_at, command.name)
+        for command in view.disruptions_excluding(uid)
+        if uid in command.unreplaced_uids
+        and command.spec.method == method
+        and command.status.finished_at is not None
+        and backoff.is_recent_failure(command.status.finished_at, timing, moment)
+    ]
+    until = backoff.get_retry_time((finished_at for finished_at, _ in failed), timing, moment)
+    if until is None or not candidate.pods:
+        return ""
+    _, name = max(failed)
+    return f"its replacement in disruption {name} failed; it is left alone until {rfc3339(until)}"
+
+
+def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> Iterator[Verdict]:
+    """Check PDBs, then annotations, reporting a few verdicts per reason.
+
+    A pod that cannot be decoded blocks the node, since it could be protected.
+    """
+    view, node, machine = cache.view, candidate.node, candidate.machine
+    for unreadable in view.unreadable_pods_on(node.name)[:MAX_VERDICTS_PER_REASON]:
+        message = pods.describe_unreadable(*unreadable)
+        yield _blocked_verdict(node, machine, method, Reason.UNREADABLE_POD, message)
+    blocking = pods.filter_blocking(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
+    yield from islice(_check_pdbs(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+    for protected in islice(
+        do_not_disrupt.find_protected_pods(view, candidate, blocking, cache.moment),
+        MAX_VERDICTS_PER_REASON,
+    ):
+        message = (
+            f"pod {protected.pod.namespace}/{protected.pod.name} carries the annotation "
+            f'"{protected.annotation}"; {protected.remedy}'
+        )
+        yield _blocked_verdict(node, machine, method, Reason.DO_NOT_EVICT, message)
+
+
+def _check_pdbs(
+    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
+) -> Iterator[Verdict]:
+    """Report each PDB once, however many of its pods are on the node."""
+    node, machine = candidate.node, candidate.machine
+    reported: set[tuple[str, ...]] = set()
+    for pod in blocking:
+        pdbs = cache.get_pdbs(pod)
+        if not pdbs:
+            continue
+        pdb_names = tuple(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
+        has_multiple = len(pdbs) > 1
+        if pdb_names in reported or not drain.is_blocked_by_pdbs(pod, pdbs):
+            continue
+        reported.add(pdb_names)
+        message = drain.describe_pdb_block(pod, pdbs)
+        if has_multiple:
+            yield _blocked_verdict(node, machine, method, Reason.MULTIPLE_PDBS, message)
+        else:
+            yield _pdb_verdict(candidate, method, pdb_names[0], message)
+    for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
+        yield _pdb_verdict(
+            candidate, method, "/".join(pdb.key), pdb_deadlock.describe_deadlock(pdb)
+        )
+
+
+def _pdb_verdict(candidate: Candidate, method: Method, pdb_name: str, message: str) -> Verdict:
+    verdict = _blocked_verdict(
+        candidate.node, candidate.machine, method, Reason.PDB_BLOCKED, message
+    )
+    return msgspec.structs.replace(verdict, evidence={**verdict.evidence, "budget": pdb_name})
+
+
+def _ineligible_verdict(
+    node: Node, machine: Machine | None, method: Method, reason: Reason, message: str
+) -> Verdict:
+    return Verdict(
+        subject=object_ref(node),
+        method=method,
+        reason=reason,
+        message=message,
+        evidence={"machine": machine.name if machine is not None else ""},
+    )
+
+
+def _blocked_verdict(
+    node: Node, machine: Machine, method: Method, reason: Reason, message: str
+) -> Verdict:
+    """Return a verdict that is published as an event on the Node and the Machine."""
+    return Verdict(
+        subject=object_ref(node),
+        method=method,
+        reason=reason,
+        message=f"{method} is blocked: {message}",
+        evidence={"machine": machine.name},
+        event=BLOCKED_EVENT,
+        also_on=(object_ref(machine),),
+    )

@@ -1,0 +1,116 @@
+"""Circuit breakers: cluster-wide conditions that stop voluntary disruption.
+
+| condition | rationale |
+|---|---|
+| many nodes are NotReady | fewer nodes do not help (``unmoor.notReadyShareMost``) |
+| moved pods are unschedulable | the last simulation was wrong, so the next may be too |
+| consecutive commands failed | an operator should check (``unmoor.failedCommandsMost``) |
+| the controller just started | its view may be incomplete (``unmoor.quietAfterStart``) |
+
+A running command continues, since its nodes are already cordoned. Manual deletions and cloud
+interruptions are not affected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.kinds import DISRUPTIONS, NODES
+from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import workload_recovery
+
+TOLERATED_NOT_READY = 3
+"""This many NotReady nodes never open the breaker, however small the cluster."""
+
+
+def list_open_breakers(view: View, started_at: float, moment: Moment) -> tuple[str, ...]:
+    """Return the message of each open circuit breaker."""
+    return tuple(filter(None, evaluate_breakers(view, started_at, moment).values()))
+
+
+def evaluate_breakers(view: View, started_at: float, moment: Moment) -> dict[str, str]:
+    """Return each circuit breaker's message by name, or "" if it is closed.
+
+    ``started_at`` is the monotonic time of the controller's first pass.
+    """
+    breakers = {
+        "quiet-after-start": _check_startup_delay(view, started_at, moment),
+        "nodes-not-ready": _check_not_ready(view),
+        "moved-pods-pending": _check_unschedulable_pods(view, moment),
+        "failed-commands": _check_failed_commands(view),
+    }
+    return {name: next(messages, "") for name, messages in breakers.items()}
+
+
+def check_apply_only(view: View) -> tuple[str, ...]:
+    """Return a message if the controller only runs commands from ``unmoor apply``."""
+    is_enabled = view.settings.apply_only and not view.identity.is_observing
+    return ("unmoor waits for `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()
+
+
+def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[str]:
+    delay_s = view.settings.quiet_after_start_s
+    if moment.mono < started_at + delay_s:  # a constant message, so that it is one event
+        delay = format_duration(delay_s)
+        yield f"unmoor has just started, and looks on for {delay} first (unmoor.quietAfterStart)"
+
+
+def _check_not_ready(view: View) -> Iterator[str]:
+    """Nodes that are deleted or not yet initialized do not count."""
+    initialized = [
+        node for node in view.sorted(NODES) if not node.is_deleting and node.is_initialized
+    ]
+    not_ready = tuple(node.name for node in initialized if not node.is_ready)
+    max_ratio = view.settings.not_ready_share_most
+    if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
+        yield (
+            f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are not ready "
+            f"({format_names(not_ready)}), more than unmoor.notReadyShareMost ({max_ratio:g}) "
+            "allows"
+        )
+
+
+def _check_failed_commands(view: View) -> Iterator[str]:
+    """Stay open until a user deletes one of the failed Disruptions, or a command succeeds.
+
+    A command cancelled by a resource limit neither extends nor ends a series of failures.
+    """
+    max_failures = view.settings.failed_commands_most
+    executed = [command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed]
+    finished = [
+        command
+        for command in executed
+        if command.status.finished_at and not command.exceeded_limits
+    ]
+    finished.sort(key=lambda command: command.sort_key)
+    last = finished[-max_failures:] if max_failures else []
+    if max_failures and len(last) == max_failures and all(command.has_failed for command in last):
+        yield (
+            f"the last {pluralize(max_failures, 'command')} failed, at last {last[-1].name}: "
+            f"{last[-1].status.message}; once that is mended, kubectl delete disruption "
+            f"{last[-1].name} (unmoor.failedCommandsMost)"
+        )
+
+
+def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[str]:
+    """Unschedulable moved pods count for the recovery timeout after their command ends (R3)."""
+    limit_s = view.settings.cadence.moved_pods_limit_s
+    for command in view.sorted(DISRUPTIONS):
+        finished_at = command.status.finished_at
+        if finished_at is None or not moment.is_recent(finished_at, limit_s):
+            continue
+        if not workload_recovery.has_moved_pods(view, command):
+            continue
+        for workload in workload_recovery.find_unrecovered(
+            view, command.moved, command.metadata.creation_timestamp
+        ):
+            if workload.unschedulable_pod:
+                yield (
+                    f"pod {workload.unschedulable_pod}, moved by {command.name}, has no place: "
+                    f"make room for it, or wait until {format_duration(limit_s)} after that "
+                    f"command (until {rfc3339(add_seconds(finished_at, limit_s))})"
+                )
+                return

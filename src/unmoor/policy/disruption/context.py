@@ -1,0 +1,120 @@
+"""The context of one disruption pass: a frozen view, a moment and a scheduling simulation.
+
+The simulation is built on first use. It is None until the instance types are known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from unmoor.engine.cluster_state import Exclusions
+from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.simulation import (
+    SchedulingOutcome,
+    SchedulingSimulation,
+    SimulationCache,
+    compute_throttle,
+)
+from unmoor.policy.provisioning import offerings, pending_pods
+
+if TYPE_CHECKING:
+    from unmoor.policy.disruption.types import WorkloadCooldown
+
+MAX_DIAGNOSED_NODES_PER_PASS = 2_000
+"""Caps the work spent on explaining unschedulable pods. One diagnosis filters every node, at about
+0.5 ms per node.
+"""
+MAX_SCORES_PER_PASS = 100_000
+"""After scoring this many (pod, node) pairs, a pass starts no further drain simulation."""
+
+
+class DisruptionContext:
+    """The state that all disruption methods share during one pass."""
+
+    def __init__(
+        self,
+        view: View,
+        moment: Moment,
+        simulator: SimulationCache | None = None,
+        exclusions: Exclusions = Exclusions(),
+        *,
+        is_observing: bool = False,
+        assumed_removed: Collection[str] = (),
+    ) -> None:
+        """``simulator`` holds caches from earlier passes. ``exclusions`` are not scheduled to.
+
+        With ``is_observing``, the pass covers only observed nodes, and ``assumed_removed`` are the
+        nodes that observed commands would have removed.
+        """
+        self.view = view
+        self.moment = moment
+        self._simulator = simulator or SimulationCache()
+        self._exclusions = exclusions
+        self.is_observing = is_observing
+        self.assumed_removed = frozenset(assumed_removed)
+        self.is_simulated = False
+        """Whether a method has used the simulation."""
+        self._diagnosed_nodes = 0
+        self.scores_left = MAX_SCORES_PER_PASS
+        """The remaining budget for drain simulations. After that, only bin packing is used."""
+        self.balance_totals: Mapping[str, tuple[float, float]] | None = None
+        """Cached total price and eviction cost per provisioner, for balanced consolidation."""
+        self.cooldowns: tuple[WorkloadCooldown, ...] | None = None
+        """Cached workload cooldowns."""
+
+    def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
+        """Explain why pods are unschedulable.
+
+        A diagnosis is much slower than the simulation, so in a large cluster only the first few
+        calls per pass get one. Later calls only name the pods.
+        """
+        node_count = len(self.view.all(NODES))
+        if (
+            self._diagnosed_nodes
+            and self._diagnosed_nodes + node_count > MAX_DIAGNOSED_NODES_PER_PASS
+        ):
+            return outcome.unschedulable_summary
+        self._diagnosed_nodes += node_count
+        return outcome.diagnosis
+
+    @property
+    def is_search_throttled(self) -> bool:
+        """Whether a multi-node search that found nothing need not be repeated yet."""
+        throttle = self._simulator.throttles.get(self.is_observing)
+        return throttle is not None and throttle.is_active(self.view, self.moment)
+
+    def throttle_search(self, placements: int) -> None:
+        """Record the pod placements of an unsuccessful search, or 0 after a successful one."""
+        self._simulator.throttles[self.is_observing] = compute_throttle(
+            placements, self.view, self.moment
+        )
+
+    @cached_property
+    def usage(self) -> SchedulerPodCache:
+        """The pod cache shared by this pass's drain simulations."""
+        return SchedulerPodCache()
+
+    @cached_property
+    def candidate_cache(self) -> CandidateCache:
+        """Per-node data shared by all methods."""
+        return self._simulator.get_candidate_cache(self.view, self.moment)
+
+    @cached_property
+    def simulation(self) -> SchedulingSimulation | None:
+        """The scheduling simulation, or None until the instance types are known."""
+        self.is_simulated = True
+        observed_types = offerings.get_observed_types(self.view)
+        if observed_types is None or observed_types.result is None:
+            return None
+        types = offerings.mark_unavailable(
+            observed_types.result, offerings.get_unavailable_offerings(self.view, self.moment)
+        )
+        pending = pending_pods.get_pending_pods(self.view, self.moment)
+        simulation = self._simulator.get_simulation(self.view, types, pending, self._exclusions)
+        return simulation.with_removed(self.assumed_removed) if self.assumed_removed else simulation

@@ -1,0 +1,119 @@
+"""Cooldowns that keep consolidation from moving a workload twice or undoing a replacement.
+
+A recently moved workload is not moved again by a replacement or, if configured, by a deletion.
+Deletions are also blocked if one of its pods was unschedulable after the move, since a machine was
+launched for it and the cycle would repeat. A replacement node is not replaced by an instance type
+that it replaced.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from unmoor.model import names
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import add_seconds, rfc3339
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate, WorkloadCooldown
+
+
+def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
+    """Return the candidates that a replacement command may include."""
+    cooling_down = {cooldown.owner.uid for cooldown in get_workload_cooldowns(ctx)}
+    return [
+        candidate
+        for candidate in nodes
+        if (ctx.view.settings.spot_to_spot or not is_spot(candidate))
+        and cooling_down.isdisjoint(_get_owner_uids(candidate))
+    ]
+
+
+def filter_deletable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
+    """Return the candidates that a delete-only command may include."""
+    cooling_down = {
+        cooldown.owner.uid for cooldown in get_workload_cooldowns(ctx) if cooldown.blocks_deletions
+    }
+    return [candidate for candidate in nodes if cooling_down.isdisjoint(_get_owner_uids(candidate))]
+
+
+def is_spot(candidate: Candidate) -> bool:
+    """Return whether the node is a spot instance."""
+    return candidate.node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT
+
+
+def check_workload_cooldown(
+    ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
+) -> str:
+    """Return a message if one of the nodes' workloads is in cooldown, else ""."""
+    if not get_workload_cooldowns(ctx):
+        return ""
+    owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
+    for cooldown in get_workload_cooldowns(ctx):
+        if cooldown.owner.uid in owners and (cooldown.blocks_deletions or not is_deletion):
+            detail = (
+                f", and pod {cooldown.unschedulable_pod} of it found no place"
+                if cooldown.unschedulable_pod
+                else ""
+            )
+            return (
+                f"{cooldown.owner.kind} {cooldown.owner.namespace}/{cooldown.owner.name} was moved "
+                f"by {cooldown.command_name}{detail}: "
+                f"{'nothing' if cooldown.blocks_deletions else 'no replacement'} moves it again "
+                f"until {rfc3339(cooldown.until)} (unmoor.movedWorkloadRespect)"
+            )
+    return ""
+
+
+def get_instance_type_cooldowns(
+    ctx: DisruptionContext, nodes: Iterable[Candidate]
+) -> Mapping[str, str]:
+    """Return the instance types that these nodes recently replaced, each with a message."""
+    cooldown_s = ctx.view.settings.replaced_type_respect_s
+    messages: dict[str, str] = {}
+    for candidate in nodes:
+        created_at = candidate.machine.metadata.creation_timestamp
+        if created_at is None or not ctx.moment.is_recent(created_at, cooldown_s):
+            continue
+        until = rfc3339(add_seconds(created_at, cooldown_s))
+        for name in candidate.machine.replaced_types:
+            messages.setdefault(
+                name,
+                f"node {candidate.node.name} came in place of one of type {name}, and that does "
+                f"not come again in its place until {until} (unmoor.replacedTypeRespect)",
+            )
+    return messages
+
+
+def _get_owner_uids(candidate: Candidate) -> Iterator[str]:
+    controllers = (pod.metadata.controller for pod in candidate.pods)
+    return (owner.uid for owner in controllers if owner is not None)
+
+
+def get_workload_cooldowns(ctx: DisruptionContext) -> tuple[WorkloadCooldown, ...]:
+    """Return the active cooldowns, cached per pass since every node set needs them."""
+    if ctx.cooldowns is None:
+        ctx.cooldowns = tuple(_find_cooldowns(ctx))
+    return ctx.cooldowns
+
+
+def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
+    settings = ctx.view.settings
+    cooldown_s, blocks_deletions = (
+        settings.moved_workload_respect_s,
+        settings.moved_workload_respect_deletions,
+    )
+    for command in ctx.view.sorted(DISRUPTIONS):
+        finished_at = command.status.finished_at
+        if finished_at is None or not ctx.moment.is_recent(finished_at, cooldown_s):
+            continue
+        if workload_recovery.has_moved_pods(ctx.view, command):
+            until, unschedulable = (
+                add_seconds(finished_at, cooldown_s),
+                command.status.unschedulable,
+            )
+            for owner in command.moved:
+                pod = unschedulable.get(owner.uid, "")
+                yield WorkloadCooldown(
+                    owner, command.name, until, blocks_deletions or bool(pod), pod
+                )

@@ -1,0 +1,113 @@
+"""Disruption cost, candidate ordering and node lifetime.
+
+The default order is fewest pods, then soonest expiry, then lowest pod priority (R8). Karpenter's
+combined disruption cost is available as an option.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from datetime import datetime
+from math import isfinite
+from types import MappingProxyType
+from typing import TypeAlias
+
+from unmoor.model import duration, names
+from unmoor.model.config.settings import FEWEST_PODS, LEAST_COST
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.types import Candidate
+
+
+def get_ttl_s(machine: Machine, provisioner: Provisioner) -> int | None:
+    """Return the machine's lifetime in seconds, None when it never expires."""
+    override = machine.metadata.annotations.get(names.EXPIRE_AFTER)
+    if override is None:
+        return provisioner.spec.ttl_seconds_until_expired
+    try:
+        return round(duration.parse(override))
+    except duration.DurationError:
+        return None
+
+
+def get_creation_time(view: View, machine: Machine) -> datetime | None:
+    """Return the earlier creation time of the Machine and its Node, if it has exactly one."""
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    objects = (machine, *nodes) if len(nodes) == 1 else (machine,)
+    times = [obj.metadata.creation_timestamp for obj in objects]
+    return min((time for time in times if time is not None), default=None)
+
+
+SortKey: TypeAlias = tuple[float, float, float]
+
+DELETION_COST_UNIT = 2.0**27
+PRIORITY_UNIT = 2.0**25
+MAX_EVICTION_COST = 10.0
+"""A pod's eviction cost is clamped to plus or minus this value."""
+
+
+def get_eviction_cost(pod: Pod) -> float:
+    """Return the cost of evicting a pod, which is 1 for an ordinary pod."""
+    cost = (
+        1.0
+        + _get_deletion_cost(pod) / DELETION_COST_UNIT
+        + (pod.spec.priority or 0) / PRIORITY_UNIT
+    )
+    return min(max(cost, -MAX_EVICTION_COST), MAX_EVICTION_COST)
+
+
+def get_lifetime_remaining(candidate: Candidate, moment: Moment) -> float:
+    """Return the fraction of a node's lifetime that remains, or 1 if it never expires."""
+    ttl_s = get_ttl_s(candidate.machine, candidate.provisioner)
+    if ttl_s is None:
+        return 1.0
+    if ttl_s <= 0:
+        return 0.0
+    age_s = moment.since_s(candidate.node.metadata.creation_timestamp)
+    return min(max((ttl_s - age_s) / ttl_s, 0.0), 1.0)
+
+
+def get_disruption_cost(candidate: Candidate, moment: Moment) -> float:
+    """Return a node's disruption cost, which is 0 for an empty node."""
+    pods = sum(get_eviction_cost(pod) for pod in candidate.pods)
+    return pods * get_lifetime_remaining(candidate, moment)
+
+
+def sort_candidates(candidates: Iterable[Candidate], order: str, moment: Moment) -> list[Candidate]:
+    """Sort candidates, least disruptive first. ``order`` is a key of ``ORDERS``."""
+    key = ORDERS[order]
+    return sorted(
+        candidates,
+        key=lambda candidate: (
+            key(candidate, moment),
+            candidate.machine.replacement_since,
+            candidate.node.name,
+        ),
+    )
+
+
+def _by_pods(candidate: Candidate, moment: Moment) -> SortKey:
+    priority = max((pod.spec.priority or 0 for pod in candidate.pods), default=0)
+    return (len(candidate.pods), get_lifetime_remaining(candidate, moment), priority)
+
+
+def _by_cost(candidate: Candidate, moment: Moment) -> SortKey:
+    return (get_disruption_cost(candidate, moment), 0.0, 0.0)
+
+
+ORDERS: Mapping[str, Callable[[Candidate, Moment], SortKey]] = MappingProxyType(
+    {FEWEST_PODS: _by_pods, LEAST_COST: _by_cost}
+)
+"""The sort key for each value of ``unmoor.consolidationOrder``."""
+
+
+def _get_deletion_cost(pod: Pod) -> float:
+    """An invalid annotation counts as 0."""
+    try:
+        cost = float(pod.metadata.annotations.get(names.POD_DELETION_COST, "0"))
+    except ValueError:
+        return 0.0
+    return cost if isfinite(cost) else 0.0

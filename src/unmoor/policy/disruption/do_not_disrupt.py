@@ -1,0 +1,127 @@
+"""Annotations that protect a node from voluntary disruption.
+
+| on | annotation | applies to |
+|---|---|---|
+| pod | ``karpenter.sh/do-not-evict: "true"`` | every node |
+| pod | ``karpenter.sh/do-not-disrupt``: "true", or a duration from its start | every node |
+| DaemonSet or static pod | the same | nodes of a NodePool |
+| pod | cluster-autoscaler's ``safe-to-evict``: "false", "on-completion" | node groups |
+| node | ``karpenter.sh/do-not-disrupt``: any value; in a NodePool "true" | every node |
+| node | cluster-autoscaler's ``scale-down-disabled: "true"`` | node groups |
+
+A NodePool's ``consolidateAfter`` also protects a node for a time after each pod event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from datetime import datetime
+
+import msgspec
+
+from unmoor.model import duration, names
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import MACHINE_INITIALIZED, Machine
+from unmoor.model.moment import Moment, add_seconds, rfc3339, to_utc
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.types import Candidate, reject_candidate
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+POD_ANNOTATIONS = (names.DO_NOT_EVICT, names.DO_NOT_DISRUPT, names.SAFE_TO_EVICT)
+
+
+class ProtectedPod(msgspec.Struct, frozen=True):
+    """A pod, the annotation that protects it, and when the protection expires, if ever."""
+
+    pod: Pod
+    annotation: str
+    until: datetime | None = None
+
+    @property
+    def remedy(self) -> str:
+        """How to end the protection."""
+        expiry = f", or wait until {rfc3339(self.until)}" if self.until else ""
+        return f"remove it to allow this{expiry}"
+
+
+def get_node_protection(node: Node, machine: Machine) -> str:
+    """Return the annotation that protects a node, "" when none does."""
+    annotations, origin = node.metadata.annotations, machine.converted_from
+    value = annotations.get(names.DO_NOT_DISRUPT)
+    if value == names.TRUE or (value is not None and origin != names.FROM_NODE_POOL):
+        return names.DO_NOT_DISRUPT
+    is_disabled = annotations.get(names.SCALE_DOWN_DISABLED) == names.TRUE
+    return names.SCALE_DOWN_DISABLED if is_disabled and origin == names.FROM_NODE_GROUP else ""
+
+
+def get_pod_protection(pod: Pod, moment: Moment, converted_from: str = "") -> ProtectedPod | None:
+    """Return a workload pod's active protection. ``converted_from`` is its Provisioner's."""
+    if pod.is_do_not_evict:
+        return ProtectedPod(pod, names.DO_NOT_EVICT)
+    safe = pod.metadata.annotations.get(names.SAFE_TO_EVICT)
+    if converted_from == names.FROM_NODE_GROUP and safe in {names.FALSE, "on-completion"}:
+        return ProtectedPod(pod, names.SAFE_TO_EVICT)
+    return _check_do_not_disrupt(pod, moment)
+
+
+def find_protected_pods(
+    view: View, candidate: Candidate, blocking: Iterable[Pod], moment: Moment
+) -> Iterator[ProtectedPod]:
+    """Yield a node's protected pods. ``blocking`` are its pods that may block disruption."""
+    origin = candidate.provisioner.converted_from
+    annotated = (pod for pod in blocking if pod.metadata.annotations)
+    yield from filter(None, (get_pod_protection(pod, moment, origin) for pod in annotated))
+    if origin == names.FROM_NODE_POOL:
+        for pod in view.pods_on(candidate.node.name):
+            protected = _check_do_not_disrupt(pod, moment)
+            if protected and pod.is_of_its_node and not (pod.is_terminal or pod.is_deleting):
+                yield protected
+
+
+def has_timed_protection(pod: Pod) -> bool:
+    """True when the pod's protection may depend on the time."""
+    return pod.metadata.annotations.get(names.DO_NOT_DISRUPT, names.TRUE) != names.TRUE
+
+
+def _check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
+    """As in Karpenter v1, a value other than "true" or a positive duration is ignored."""
+    value = pod.metadata.annotations.get(names.DO_NOT_DISRUPT)
+    if value is None or (value != names.TRUE and _parse_seconds(value) <= 0):
+        return None
+    if value == names.TRUE or pod.status.start_time is None:
+        return ProtectedPod(pod, names.DO_NOT_DISRUPT)
+    until = add_seconds(pod.status.start_time, _parse_seconds(value))
+    return ProtectedPod(pod, names.DO_NOT_DISRUPT, until) if moment.wall < until else None
+
+
+def get_last_pod_event(machine: Machine, pods: Iterable[Pod] = ()) -> datetime | None:
+    """Return the latest of the recorded pod event, the initialization and these pods' starts."""
+    times = [machine.since(MACHINE_INITIALIZED), *(pod.status.start_time for pod in pods)]
+    with suppress(KeyError, ValueError):
+        times.append(
+            to_utc(datetime.fromisoformat(machine.metadata.annotations[names.LAST_POD_EVENT]))
+        )
+    return max(filter(None, times), default=None)
+
+
+def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment) -> Verdict | None:
+    """Return a blocking verdict until the node's ``consolidateAfter`` has elapsed."""
+    after = candidate.provisioner.metadata.annotations.get(names.CONSOLIDATE_AFTER, "")
+    since = get_last_pod_event(candidate.machine, candidate.pods) if after else None
+    if since is None or moment.wall >= (until := add_seconds(since, _parse_seconds(after))):
+        return None
+    message = (
+        f"the pods of node {candidate.node.name} changed less than consolidateAfter ({after}) "
+        f"ago; it is left alone until {rfc3339(until)}"
+    )
+    left_s = (until - moment.wall).total_seconds()
+    return reject_candidate(candidate, method, Reason.TTL_RUNNING, message, left_s=left_s)
+
+
+def _parse_seconds(text: str) -> float:
+    try:
+        return duration.parse(text)
+    except duration.DurationError:
+        return 0.0

@@ -1,0 +1,99 @@
+"""Detects drains that would deadlock on a PDB which currently allows evictions.
+
+A PDB recovers from an eviction when the replacement pod is ready, and a bare pod has no replacement
+(R69). Pods that tolerate the cordon may keep returning to the node, and can then only leave all at
+once (R1).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from typing import TypeAlias
+
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.pods import tolerates_cordon
+
+PdbLookup: TypeAlias = Callable[[Pod], Sequence[PodDisruptionBudget]]
+
+
+def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[PodDisruptionBudget]:
+    """Return the PDBs that would block one of these pods forever in some eviction order."""
+    consumed = [pdb for pod in evicted if _is_ready_bare_pod(pod) for pdb in get_pdbs(pod)]
+    if not consumed:
+        return []
+    needed = Counter(pdb.key for pdb in consumed)
+    needed.update(
+        {pdb.key for pod in evicted if not _is_ready_bare_pod(pod) for pdb in get_pdbs(pod)}
+    )
+    pdbs = {pdb.key: pdb for pdb in consumed}.values()
+    return [pdb for pdb in pdbs if 0 < pdb.status.disruptions_allowed < needed[pdb.key]]
+
+
+def filter_deadlock_free(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:
+    """Select, in order, the nodes that can be drained in one command."""
+    at_risk = _get_pdb_keys(
+        (pod for candidate in ordered for pod in candidate.pods if _is_ready_bare_pod(pod)),
+        get_pdbs,
+    )
+    selected, evicted = [], list[Pod]()
+    for candidate in ordered:
+        added = [
+            pod for pod in candidate.pods if at_risk and at_risk & _get_pdb_keys([pod], get_pdbs)
+        ]
+        if not (added and find_deadlocked_pdbs([*evicted, *added], get_pdbs)):
+            selected.append(candidate)
+            evicted += added
+    return selected
+
+
+def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, int]:
+    """Return the PDBs that block evicting these pods at once, and what each must allow."""
+    pdbs = [pdb for pod in pods if pod.is_ready and not pod.is_deleting for pdb in get_pdbs(pod)]
+    needed = Counter(pdb.key for pdb in pdbs)
+    return {
+        pdb.key: needed[pdb.key] for pdb in pdbs if pdb.status.disruptions_allowed < needed[pdb.key]
+    }
+
+
+def filter_safe_from_returning_pods(
+    ordered: Sequence[Candidate], get_pdbs: PdbLookup
+) -> list[Candidate]:
+    """Select the nodes whose drain ends even if all tolerating pods gather on one of them."""
+    selected, tolerating = [], list[Pod]()
+    for candidate in ordered:
+        added = [pod for pod in candidate.pods if get_pdbs(pod) and tolerates_cordon(pod)]
+        if not (added and find_too_strict_pdbs([*tolerating, *added], get_pdbs)):
+            selected.append(candidate)
+            tolerating += added
+    return selected
+
+
+def describe_returning_pods(pdb_key: Key, needed: int) -> str:
+    """Describe a result of :func:`find_too_strict_pdbs`, with the remedy."""
+    return (
+        "pods that return to a cordoned node can only leave it together, and disruption budget "
+        f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}; widen it, or "
+        "remove their toleration of node.kubernetes.io/unschedulable"
+    )
+
+
+def describe_deadlock(pdb: PodDisruptionBudget) -> str:
+    """Describe a deadlocked PDB, with the remedy."""
+    return (
+        f"the drain would stall: disruption budget {'/'.join(pdb.key)} allows "
+        f"{pdb.status.disruptions_allowed}, and pods without an owner use that up for good; "
+        "widen it, or delete them"
+    )
+
+
+def _is_ready_bare_pod(pod: Pod) -> bool:
+    return pod.is_unmanaged and pod.is_ready and not pod.is_deleting
+
+
+def _get_pdb_keys(pods: Iterable[Pod], get_pdbs: PdbLookup) -> set[Key]:
+    return {pdb.key for pod in pods for pdb in get_pdbs(pod)}

@@ -1,0 +1,117 @@
+"""Checks commands against ``minValues``, ``limits.nodes`` and a node group's minimum size.
+
+Only Provisioners converted for a plan have these (docs/input.md). As for other limits, nodes are
+counted after the command.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from unmoor.engine import node_classes
+from unmoor.engine.results import NewMachine
+from unmoor.engine.scheduling.nodes import OFFERING_KEYS, label_values
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.formatting import pluralize
+from unmoor.model.requirement import parse_int
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
+
+
+class PoolLimitViolation(NamedTuple):
+    """A violated limit: its pool, the annotation that defines it, and a message."""
+
+    pool: str
+    annotation: str
+    message: str
+
+    @property
+    def evidence(self) -> dict[str, str]:
+        """The pool and the limit, as verdict evidence."""
+        return {"pool": self.pool, "bound": self.annotation}
+
+
+def get_label_values(types: Iterable[InstanceType], key: str) -> set[str]:
+    """Return the values that a label has among the available offerings of these types."""
+    if key == names.INSTANCE_TYPE:
+        return {instance_type.name for instance_type in types}
+    if key not in OFFERING_KEYS:
+        return {instance_type.labels[key] for instance_type in types if key in instance_type.labels}
+    offerings = (
+        offering
+        for instance_type in types
+        for offering in instance_type.offerings
+        if offering.is_available
+    )
+    return set(label_values(key, offerings))
+
+
+def check_launch_limits(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> PoolLimitViolation | None:
+    """Return the limit that replacing these nodes with these machines violates, if any."""
+    for machine in machines:
+        pool = machine.provisioner
+        max_nodes = parse_int(_get_annotation(ctx, pool, names.MAX_NODES))
+        if (
+            max_nodes is not None
+            and (size := _get_size_after(ctx, pool, nodes, machines)) > max_nodes
+        ):
+            message = (
+                f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
+            )
+            return PoolLimitViolation(pool, names.MAX_NODES, message)
+        for pair in _get_annotation(ctx, pool, names.MIN_VALUES).split(","):
+            key, _, text = pair.partition("=")
+            if min_values := parse_int(text):
+                resolved = node_classes.resolve_for_pool(ctx.view, pool)
+                types = [resolved[name] for name in machine.instance_types]
+                if (count := len(get_label_values(types, key))) < min_values:
+                    message = (
+                        f"a replacement would have {pluralize(count, 'value')} of {key} to choose "
+                        f"from; minValues of NodePool {pool} is {min_values}"
+                    )
+                    return PoolLimitViolation(pool, names.MIN_VALUES, message)
+    return None
+
+
+def check_min_size(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> PoolLimitViolation | None:
+    """Return a violation if a node group would shrink below its minimum size."""
+    removed = Counter(candidate.provisioner.name for candidate in nodes)
+    for pool in removed - Counter(machine.provisioner for machine in machines):
+        min_nodes = parse_int(_get_annotation(ctx, pool, names.MIN_NODES))
+        if min_nodes and (size := _get_size_after(ctx, pool, nodes, machines)) < min_nodes:
+            message = (
+                f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
+                f"{min_nodes}"
+            )
+            return PoolLimitViolation(pool, names.MIN_NODES, message)
+    return None
+
+
+def _get_annotation(ctx: DisruptionContext, pool: str, key: str) -> str:
+    provisioner = ctx.view.provisioner(pool)
+    return (
+        provisioner.metadata.annotations.get(key, "")
+        if provisioner and provisioner.converted_from
+        else ""
+    )
+
+
+def _get_size_after(
+    ctx: DisruptionContext, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> int:
+    removed = {*ctx.assumed_removed, *(candidate.node.name for candidate in nodes)}
+    size = sum(replacement.provisioner == pool for replacement in machines)
+    for machine in ctx.view.machines_launched_by(pool):
+        machine_nodes = ctx.view.nodes_by_provider_id(machine.provider_id)
+        is_disrupting = any(
+            node.is_deleting or node.disruption or node.name in removed for node in machine_nodes
+        )
+        size += not (machine.is_deleting or is_disrupting)
+    return size

@@ -1,0 +1,238 @@
+"""Evaluates the removal of a set of nodes: what it requires and what it saves.
+
+The nodes can be deleted if their pods fit elsewhere. They can be replaced if one new machine
+suffices and is cheaper than they are together, whichever offering the cloud picks. An unknown or
+zero price prevents a replacement but not a deletion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from math import inf
+
+import msgspec
+
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.scheduling.nodes import available_offerings
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.policy.disruption import balanced, cooldown, pool_limits
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.verdict import Reason
+
+MIN_SPOT_TO_SPOT_TYPES = 15
+"""Cheaper instance types required for spot-to-spot consolidation (R9)."""
+
+
+class Removal(msgspec.Struct, frozen=True):
+    """Nodes that can be removed, and the plan for their pods.
+
+    ``price_usd_per_h`` and ``saving_usd_per_h`` are None if a node's price is unknown. The saving
+    assumes the most expensive offering of the replacement's type.
+    """
+
+    nodes: tuple[Candidate, ...]
+    plan: SchedulingResult
+    price_usd_per_h: float | None
+    saving_usd_per_h: float | None
+
+    @property
+    def is_replacement(self) -> bool:
+        """Whether the removal launches a replacement."""
+        return bool(self.plan.machines)
+
+
+class RemovalRejection(msgspec.Struct, frozen=True):
+    """Why nodes cannot be removed: the reason, message and evidence for a verdict."""
+
+    reason: Reason
+    message: str
+    evidence: dict[str, str] = {}
+
+
+def reject_unschedulable(details: str) -> RemovalRejection:
+    """Return the rejection for a removal that leaves pods unschedulable."""
+    return RemovalRejection(Reason.PODS_UNSCHEDULABLE, f"not all pods would schedule: {details}")
+
+
+def evaluate_removal(
+    ctx: DisruptionContext, nodes: Collection[Candidate]
+) -> Removal | RemovalRejection:
+    """Simulate removing these nodes. Return the removal, or why it is rejected."""
+    simulation = ctx.simulation
+    if simulation is None:
+        return RemovalRejection(Reason.TYPES_UNKNOWN, "the cloud has not said yet what it sells")
+    outcome = simulation.simulate_removal([candidate.node.name for candidate in nodes])
+    return evaluate_outcome(ctx, simulation, tuple(nodes), outcome)
+
+
+def try_removal(ctx: DisruptionContext, nodes: Collection[Candidate]) -> Removal | None:
+    """Return the removal of these nodes, or None if it is rejected.
+
+    This skips the diagnosis of unschedulable pods, which is slower than the simulation.
+    """
+    simulation = ctx.simulation
+    if simulation is None:
+        return None
+    outcome = simulation.simulate_removal([candidate.node.name for candidate in nodes])
+    if not outcome.is_feasible:
+        return None
+    removal = evaluate_outcome(ctx, simulation, tuple(nodes), outcome)
+    return removal if isinstance(removal, Removal) else None
+
+
+def evaluate_outcome(
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    outcome: SchedulingOutcome,
+) -> Removal | RemovalRejection:
+    """Turn a simulation outcome into a removal or a rejection."""
+    if not outcome.is_feasible:
+        return reject_unschedulable(ctx.explain_unschedulable(outcome))
+    price = get_total_price(nodes, simulation)
+    if not outcome.machines:
+        if cooldown_message := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
+            return RemovalRejection(Reason.NOT_WORTH_IT, cooldown_message)
+        return _check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
+    if len(outcome.machines) > 1:
+        message = f"can't remove without creating {len(outcome.machines)} nodes"
+        return RemovalRejection(Reason.NEEDS_MACHINES, message)
+    if price is None:
+        message = "the price of what it is is not known, so nothing can be called cheaper"
+        return RemovalRejection(Reason.PRICE_UNKNOWN, message)
+    cheaper = _filter_cheaper_types(simulation, nodes, outcome.machines[0], price, ctx)
+    if isinstance(cheaper, RemovalRejection):
+        return cheaper
+    plan = msgspec.structs.replace(outcome.plan, machines=(cheaper,))
+    saving = price - _get_replacement_price(simulation, cheaper)
+    min_saving = ctx.view.settings.least_saving * price
+    if saving < min_saving:
+        message = (
+            f"a replacement would save {format_usd_per_h(saving)} of {format_usd_per_h(price)}, "
+            f"less than unmoor.leastSaving ({ctx.view.settings.least_saving:g})"
+        )
+        return RemovalRejection(Reason.NOT_WORTH_IT, message)
+    # Checked last: its message has a time, which users read as when the node is removed.
+    if cooldown_message := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
+        return RemovalRejection(Reason.NOT_WORTH_IT, cooldown_message)
+    return _check_limits_and_balance(ctx, Removal(nodes, plan, price, saving))
+
+
+def _check_limits_and_balance(
+    ctx: DisruptionContext, removal: Removal
+) -> Removal | RemovalRejection:
+    for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):
+        if violation := check(ctx, removal.nodes, removal.plan.machines):
+            return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
+    message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)
+    return RemovalRejection(Reason.NOT_WORTH_IT, message) if message else removal
+
+
+def get_total_price(nodes: Iterable[Candidate], simulation: SchedulingSimulation) -> float | None:
+    """Return what these nodes cost together, in USD per hour; None when one's price is unknown."""
+    prices = [_get_node_price(candidate, simulation) for candidate in nodes]
+    known_prices = [price for price in prices if price]  # zero means unknown (R34)
+    return sum(known_prices) if len(known_prices) == len(prices) else None
+
+
+def _get_node_price(candidate: Candidate, simulation: SchedulingSimulation) -> float | None:
+    return get_offering_price(candidate.node.metadata.labels, simulation)
+
+
+def get_offering_price(labels: Mapping[str, str], simulation: SchedulingSimulation) -> float | None:
+    """Return the price of the offering that these labels name, even if it is unavailable."""
+    return simulation.get_price(labels)
+
+
+def get_worst_launch_price(instance_type: InstanceType, requirements: Requirements) -> float:
+    """Return the highest price at which this type may launch, or infinity if unknown."""
+    offerings = available_offerings(instance_type, requirements)
+    spot = [offering for offering in offerings if offering.capacity_type == names.SPOT]
+    prices = [offering.price_usd_per_h for offering in spot or offerings]
+    return max((price or inf for price in prices), default=inf)
+
+
+def _filter_cheaper_types(
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    planned: NewMachine,
+    price: float,
+    ctx: DisruptionContext,
+) -> NewMachine | RemovalRejection:
+    """Restrict the planned machine to instance types that are cheaper than the nodes."""
+    requirements, types = planned.requirements, simulation.get_instance_types(planned.provisioner)
+    prices = {
+        name: get_worst_launch_price(types[name], requirements) for name in planned.instance_types
+    }
+    type_names = [name for name in planned.instance_types if prices[name] < price]
+    if not type_names:
+        return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
+    if any(map(cooldown.is_spot, nodes)) and (rejection := _check_spot_to_spot(type_names, ctx)):
+        return rejection
+    # Require spot: failing to launch is better than a more expensive on-demand fallback.
+    only_spot = Requirements.all_of([Requirement.parse(names.CAPACITY_TYPE, IN, [names.SPOT])])
+    narrowed = requirements.intersection(only_spot)
+    if spot := [name for name in type_names if available_offerings(types[name], narrowed)]:
+        type_names, requirements = spot, narrowed
+    type_names = _filter_out_same_type(simulation, nodes, type_names, prices)
+    if not type_names:
+        message = "can't replace with a cheaper node: it would be one of those that go"
+        return RemovalRejection(Reason.NOT_CHEAPER, message)
+    cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
+    if not (others := [name for name in type_names if name not in cooling_down]):
+        return RemovalRejection(Reason.NOT_WORTH_IT, cooling_down[type_names[0]])
+    type_names = others
+    return msgspec.structs.replace(
+        planned,
+        requirements=requirements,
+        instance_types=tuple(type_names),
+        price_usd_per_h=min(prices[name] for name in type_names),
+    )
+
+
+def _check_spot_to_spot(type_names: list[str], ctx: DisruptionContext) -> RemovalRejection | None:
+    """Return why a spot node cannot be replaced by one of these types (R9)."""
+    message = "a spot node is never replaced, only deleted"
+    if not ctx.view.settings.spot_to_spot:
+        return RemovalRejection(Reason.SPOT_TO_SPOT, f"{message} (unmoor.spotToSpot is off)")
+    if len(type_names) >= MIN_SPOT_TO_SPOT_TYPES:
+        return None
+    message = (
+        f"a spot node is replaced only where {MIN_SPOT_TO_SPOT_TYPES} cheaper types would do, or "
+        f"it would soon be interrupted; here {len(type_names)} would"
+    )
+    return RemovalRejection(Reason.SPOT_TO_SPOT, message)
+
+
+def _filter_out_same_type(
+    simulation: SchedulingSimulation,
+    nodes: tuple[Candidate, ...],
+    type_names: list[str],
+    prices: dict[str, float],
+) -> list[str]:
+    """Keep only types cheaper than every removed node whose own type is among the options.
+
+    If the replacement would equal a removed node, that node should stay and the others be deleted.
+    """
+    removed_prices: dict[str, float] = {}
+    for candidate in nodes:
+        name = candidate.node.metadata.labels.get(names.INSTANCE_TYPE, "")
+        price = _get_node_price(candidate, simulation) or 0.0
+        removed_prices[name] = min(price, removed_prices.get(name, inf))
+    max_price = min(
+        (removed_prices[name] for name in type_names if name in removed_prices), default=inf
+    )
+    return [name for name in type_names if prices[name] < max_price]
+
+
+def _get_replacement_price(simulation: SchedulingSimulation, machine: NewMachine) -> float:
+    """Return the lowest worst-case launch price among the machine's instance types."""
+    types = simulation.get_instance_types(machine.provisioner)
+    return min(
+        get_worst_launch_price(types[name], machine.requirements) for name in machine.instance_types
+    )

@@ -1,0 +1,102 @@
+"""Node prices and command savings for reports and the history.
+
+A node costs the current price of its offering, else the launch price recorded on its Machine.
+Amounts are in USD per hour, or None if unknown. No disruption decision uses them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from math import inf, isfinite
+
+from unmoor.engine import node_classes
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import price_for_labels
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import ActualCosts, Disruption, PricedNode
+from unmoor.model.formatting import format_usd
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.removal import get_worst_launch_price
+from unmoor.policy.disruption.simulation import is_reschedulable
+from unmoor.policy.disruption.types import Command
+from unmoor.policy.provisioning import offerings
+
+
+def parse_usd(text: str) -> float | None:
+    """Parse an amount stored in an object. Return None unless it is a finite number."""
+    try:
+        amount = float(text)
+    except ValueError:
+        return None
+    return amount if isfinite(amount) else None
+
+
+def sum_usd(amounts: Iterable[float | None]) -> float | None:
+    """Return the sum, None when a part is unknown."""
+    values = list(amounts)
+    return None if None in values else sum(filter(None, values), 0.0)
+
+
+class NodePricer:
+    """Looks up node prices in one view."""
+
+    def __init__(self, view: View) -> None:
+        """Use the most recently fetched instance types."""
+        self._view = view
+        self._types = offerings.get_types_by_name(view)
+
+    def get_price(self, node: Node) -> float | None:
+        """Return what a node costs."""
+        return self._lookup(node.metadata.labels, self._view.machine_for_node(node))
+
+    def get_total_price(self, nodes: Iterable[Node]) -> float | None:
+        """Return what these nodes cost together."""
+        return sum_usd(map(self.get_price, nodes))
+
+    def record_actual(self, command: Disruption) -> ActualCosts:
+        """Return the actual prices and pod counts of a command that is about to delete nodes."""
+        view, nodes, replacements = self._view, [], []
+        for ref in command.nodes:
+            if (node := view.node(ref.name)) is not None and node.uid == ref.uid:
+                pods = sum(map(is_reschedulable, view.pods_on(ref.name)))
+                nodes.append(_build_price_record(ref.name, self.get_price(node), pods))
+        for replacement in command.spec.replacements:
+            machine = view.machine(replacement.name)
+            price = self._lookup(machine.metadata.labels, machine) if machine else None
+            replacements.append(_build_price_record(replacement.name, price))
+        return ActualCosts(nodes=tuple(nodes), replacements=tuple(replacements))
+
+    def _lookup(self, labels: Mapping[str, str], machine: Machine | None) -> float | None:
+        at_launch = machine.metadata.annotations.get(names.PRICE, "") if machine else ""
+        return price_for_labels(self._types, labels) or parse_usd(at_launch) or None
+
+
+def _build_price_record(name: str, price: float | None, pods: int = 0) -> PricedNode:
+    return PricedNode(
+        name=name, price_usd_per_hour="" if price is None else format_usd(price), pods=pods
+    )
+
+
+def compute_saving_usd_per_h(view: View, command: Command) -> float | None:
+    """Return the price of the nodes minus that of the replacements, or None if unknown.
+
+    The result is negative if the replacements cost more. As in consolidation, each replacement is
+    priced as its cheapest type at that type's most expensive offering.
+    """
+    pools = {machine.provisioner for machine in command.replacements}
+    types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
+    before = NodePricer(view).get_total_price(
+        filter(None, (view.node(ref.name) for ref in command.nodes))
+    )
+    after = sum(
+        min(
+            (
+                get_worst_launch_price(types[machine.provisioner][name], machine.requirements)
+                for name in machine.instance_types
+            ),
+            default=inf,
+        )
+        for machine in command.replacements
+    )
+    return before - after if before is not None and isfinite(after) else None

@@ -1,0 +1,492 @@
+"""Scheduling simulations for the disruption methods.
+
+Pending pods and pods on deleted nodes are placed first, and their capacity is not available to
+others. Pods are never moved to nodes that are uninitialized, NotReady or cordoned, nor to in-flight
+machines.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from operator import is_
+from types import MappingProxyType
+from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
+
+from unmoor.engine.cluster_state import (
+    ClusterState,
+    Exclusions,
+    MachineTemplate,
+    StateNode,
+    is_same_state,
+)
+from unmoor.engine.reasons import FilterFailure
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.engine.snapshot.builder import ClusterStateBuilder
+from unmoor.model import resources
+from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
+from unmoor.model.moment import Moment
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.provisioning import nomination
+from unmoor.policy.provisioning.pending_pods import PendingPods
+
+if TYPE_CHECKING:
+    from unmoor.engine.removal.simulator import RemovalSimulator
+
+UNTHROTTLED_PLACEMENTS = 2_000
+"""A multi-node search with at most this many pod placements is not throttled."""
+PLACEMENTS_PER_THROTTLE_S = 100
+"""Each further batch of this many placements adds one second of delay."""
+MAX_THROTTLE_S = 300.0
+
+
+class SearchThrottle(msgspec.Struct, frozen=True):
+    """Delays a multi-node search that found nothing, until a monotonic time.
+
+    A result for hundreds of nodes depends on the whole cluster and cannot be cached, so the search
+    is delayed in proportion to its work. Small clusters are searched in every pass. Single-node
+    consolidation still runs; if it finds a node, the multi-node search runs first anyway. Losing
+    the throttle only makes the search run sooner.
+    """
+
+    until: float
+    fingerprint: tuple[object, ...]
+
+    def is_active(self, view: View, moment: Moment) -> bool:
+        """Return False after the delay, or once settings, provisioners or commands change."""
+        return moment.mono < self.until and self.fingerprint == _get_fingerprint(view)
+
+
+def compute_throttle(placements: int, view: View, moment: Moment) -> SearchThrottle:
+    """Return the throttle after an unsuccessful search with this many pod placements."""
+    delay_s = min((placements - UNTHROTTLED_PLACEMENTS) / PLACEMENTS_PER_THROTTLE_S, MAX_THROTTLE_S)
+    return SearchThrottle(moment.mono + delay_s, _get_fingerprint(view))
+
+
+def _get_fingerprint(view: View) -> tuple[object, ...]:
+    return (
+        view.settings,
+        [
+            (provisioner.spec, provisioner.metadata.annotations)
+            for provisioner in view.sorted(PROVISIONERS)
+        ],
+        [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
+    )
+
+
+MAX_VIEW_LAG = 200_000
+"""Caches for a view this many changes behind are dropped to free memory."""
+MAX_LISTED_FAILURES = 5
+"""Number of unschedulable pods named in a message."""
+
+
+class SchedulingOutcome(msgspec.Struct, frozen=True):
+    """The result of rescheduling the pods of some nodes."""
+
+    plan: SchedulingResult
+
+    @property
+    def is_feasible(self) -> bool:
+        """Whether every pod is schedulable."""
+        return not self.plan.unschedulable
+
+    @property
+    def unschedulable(self) -> tuple[Key, ...]:
+        """The unschedulable pods."""
+        return tuple(self.plan.unschedulable)
+
+    @property
+    def diagnosis(self) -> str:
+        """Why pods are unschedulable, or "". Expensive; use it only for messages."""
+        return _diagnose(self.plan)
+
+    @property
+    def unschedulable_summary(self) -> str:
+        """The first unschedulable pod and the number of others."""
+        first, *others = self.unschedulable
+        more = f" and {pluralize(len(others), 'other')}" if others else ""
+        return f"pod {'/'.join(first)}{more}; why is said on the nodes that are looked at first"
+
+    @property
+    def machines(self) -> tuple[NewMachine, ...]:
+        """The new machines that the pods need."""
+        return self.plan.machines
+
+
+class NodeLoad(NamedTuple):
+    """The requests of a node's reschedulable pods, and its free capacity. CPU in millicores."""
+
+    used: Resources
+    free: Resources
+    is_schedulable: bool = True
+
+
+class _CachedLoad(NamedTuple):
+    """A node's load, valid as long as the StateNode object is the same."""
+
+    state_node: StateNode
+    load: NodeLoad
+
+
+class SchedulingSimulation:
+    """Answers repeated removal queries for one view. Not thread-safe."""
+
+    def __init__(
+        self,
+        what_if: RemovalSimulator,
+        types: Mapping[str, InstanceType],
+        removed: Collection[str] = (),
+        cached_loads: Mapping[str, _CachedLoad] = MappingProxyType({}),
+    ) -> None:
+        """Wrap ``what_if``. ``types`` includes unavailable instance types.
+
+        ``removed`` nodes are absent in every query. ``cached_loads`` come from an earlier
+        simulation.
+        """
+        self.types = types
+        self._removed = frozenset(removed)
+        self._what_if = what_if
+        self._usage_cache = what_if.usage_cache
+        self._state_nodes = {state_node.name: state_node for state_node in what_if.state.nodes}
+        self.cached_loads = {
+            name: cached
+            for name, cached in cached_loads.items()
+            if cached.state_node is self._state_nodes.get(name)
+        }
+        """The loads computed so far, by node name."""
+
+    @property
+    def simulation_count(self) -> int:
+        """The number of queries so far that missed every cache."""
+        return self._what_if.simulation_count
+
+    @property
+    def state(self) -> ClusterState:
+        """The simulated cluster state, with the pending pods already placed."""
+        return self._what_if.state
+
+    @property
+    def nominated_pods(self) -> dict[Key, str]:
+        """The node on which capacity is reserved for each pending pod."""
+        nodes = (state_node for state_node in self._state_nodes.values() if state_node.is_node)
+        return {
+            pod.key: node.name for node in nodes for pod in node.pods if pod.node_name != node.name
+        }
+
+    def with_removed(self, removed: Collection[str]) -> SchedulingSimulation:
+        """Return a simulation in which these nodes are removed and their pods rescheduled."""
+        return SchedulingSimulation(self._what_if, self.types, removed, self.cached_loads)
+
+    def with_cordoned(self, nodes: Collection[str]) -> SchedulingSimulation:
+        """Return a simulation with these nodes cordoned. Expensive: it is rebuilt."""
+        return self.with_nodes(
+            msgspec.structs.replace(state_node, is_cordoned=True)
+            if state_node.name in nodes
+            else state_node
+            for state_node in self.state.nodes
+        )
+
+    def with_nodes(self, state_nodes: Iterable[StateNode]) -> SchedulingSimulation:
+        """Return a simulation with these nodes instead. Expensive: it is rebuilt."""
+        state = msgspec.structs.replace(self.state, nodes=tuple(state_nodes))
+        return SchedulingSimulation(
+            _create_or_update(None, state, self._usage_cache), self.types, self._removed
+        )
+
+    def with_nominations(self, nominations: Mapping[Key, str]) -> SchedulingSimulation:
+        """Return a simulation in which pods try these nodes first. Expensive: it is rebuilt."""
+        state = msgspec.structs.replace(self.state, nominations=nominations)
+        return SchedulingSimulation(
+            _create_or_update(None, state, self._usage_cache), self.types, self._removed
+        )
+
+    def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+        """Simulate removing these nodes and rescheduling their pods by bin packing."""
+        if not self._removed:
+            return SchedulingOutcome(self._what_if.simulate_removal(nodes))
+        plan = self._what_if.simulate_removal([*nodes, *sorted(self._removed.difference(nodes))])
+        by_name = self._state_nodes
+        already_moved = {
+            pod.key for name in self._removed if name in by_name for pod in by_name[name].pods
+        }
+        placements = {
+            pod: target for pod, target in plan.placements.items() if pod not in already_moved
+        }
+        base = self._what_if.simulate_removal(sorted(self._removed))
+        machines = _get_extra_machines(plan, base, already_moved)
+        return SchedulingOutcome(
+            msgspec.structs.replace(plan, placements=placements, machines=machines)
+        )
+
+    def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+        """Simulate the removal with each pod, largest first, placed on the emptiest node."""
+        return SchedulingOutcome(
+            self._what_if.simulate_removal_with_scoring([*nodes, *self._removed.difference(nodes)])
+        )
+
+    def get_template(self, provisioner: str) -> MachineTemplate | None:
+        """Return the template of a provisioner's next machine."""
+        return next(
+            (pool for pool in self.state.templates if pool.provisioner == provisioner), None
+        )
+
+    def get_instance_types(self, provisioner: str) -> Mapping[str, InstanceType]:
+        """Return the instance types by name, as resolved by this provisioner's node class."""
+        template = self.get_template(provisioner)
+        return template.resolved if template is not None and template.resolved else self.types
+
+    def get_price(self, labels: Mapping[str, str]) -> float | None:
+        """Return the price of the offering that these labels name, even if it is unavailable."""
+        return price_for_labels(self.types, labels)
+
+    def get_displaced_pods(self, node: str) -> list[Pod]:
+        """Return the pods that need another node if this one is removed, nominated ones too."""
+        return self._what_if.pods_to_reschedule((node,))
+
+    def get_load(self, node: str) -> NodeLoad:
+        """Return the requests of a node's reschedulable pods, and its free capacity."""
+        if node not in self.cached_loads:
+            if node not in self._state_nodes:
+                return NodeLoad({}, {})
+            self.cached_loads[node] = _CachedLoad(
+                self._state_nodes[node], self._compute_load(self._state_nodes[node])
+            )
+        return self.cached_loads[node].load
+
+    def get_utilization(self, node: str) -> float:
+        """Return the larger of the CPU and memory fractions used by reschedulable pods."""
+        load = self.get_load(node)
+        shares = [
+            load.used.get(name, 0) / capacity
+            for name in (resources.CPU, resources.MEMORY)
+            if (capacity := load.used.get(name, 0) + load.free.get(name, 0)) > 0
+        ]
+        return max(shares, default=0.0)
+
+    def get_requests(self, pod: Pod) -> Resources:
+        """Return a pod's effective requests, with CPU in millicores."""
+        return self._usage_cache.for_pod(pod).used
+
+    def get_total_free(
+        self, resource_names: Iterable[str] = (resources.CPU, resources.MEMORY)
+    ) -> dict[str, int]:
+        """Return the total free amount of each resource on all schedulable nodes."""
+        total = dict.fromkeys(resource_names, 0)
+        for state_node in self._what_if.state.nodes:
+            if state_node.is_schedulable and state_node.name not in self._removed:
+                for name in total:
+                    total[name] += max(self.get_load(state_node.name).free.get(name, 0), 0)
+        return total
+
+    def _compute_load(self, state_node: StateNode) -> NodeLoad:
+        used = resources.total(
+            self._usage_cache.for_pod(pod).used for pod in state_node.pods if is_reschedulable(pod)
+        )
+        return NodeLoad(
+            used,
+            self._usage_cache.for_node(state_node).free,
+            is_schedulable=state_node.is_schedulable,
+        )
+
+    def find_unremovable(self, nodes: Iterable[str]) -> dict[str, str]:
+        """Return nodes that certainly cannot be removed alone, with reasons. Not exhaustive."""
+        proofs = self._what_if.find_unremovable(nodes)
+        return {name: _describe_failure(proof.pod, proof.failure) for name, proof in proofs.items()}
+
+
+class SimulationCache:
+    """Keeps simulation state between passes. Dropping it only costs time."""
+
+    def __init__(
+        self, builder: ClusterStateBuilder | None = None, usage_cache: PodUsageCache | None = None
+    ) -> None:
+        """``builder`` and ``usage_cache`` may be shared with other users in the same thread."""
+        self._builder = builder or ClusterStateBuilder()
+        self._usage_cache = usage_cache
+        self._pending_what_if: RemovalSimulator | None = None
+        self._last: _CachedSimulation | None = None
+        self._first_pass_at: float | None = None
+        self._candidate_cache: CandidateCache | None = None
+        self.throttles: dict[bool, SearchThrottle] = {}
+        """Multi-node search throttles, keyed by whether the pass is observing."""
+
+    def get_first_pass_time(self, moment: Moment) -> float:
+        """Return the monotonic time of the first call."""
+        if self._first_pass_at is None:
+            self._first_pass_at = moment.mono
+        return self._first_pass_at
+
+    def drop_stale_views(self, view: View) -> None:
+        """Drop caches of old views, since a frozen view retains every object replaced since."""
+        oldest = view.version - MAX_VIEW_LAG
+        if self._candidate_cache is not None and self._candidate_cache.view.version < oldest:
+            self._candidate_cache = None
+        if self._last is not None and self._last.what_if.state.view.version < oldest:
+            self._builder, self._pending_what_if, self._last = ClusterStateBuilder(), None, None
+
+    def get_candidate_cache(self, view: View, moment: Moment) -> CandidateCache:
+        """Return the candidate cache for this view, reusing entries of the previous one."""
+        self._candidate_cache = CandidateCache(view, moment, self._candidate_cache, index_pods=True)
+        return self._candidate_cache
+
+    def get_simulation(
+        self,
+        view: View,
+        instance_types: tuple[InstanceType, ...],
+        pending: PendingPods = PendingPods(),
+        exclusions: Exclusions = Exclusions(),
+    ) -> SchedulingSimulation:
+        """Return the simulation for this view, with the ``pending`` pods placed first.
+
+        Unavailable offerings in ``instance_types`` must already be marked.
+        """
+        displaced = [pod.key for pod in pending.displaced]
+        state = self._builder.build(
+            view, instance_types, rescheduling=displaced, exclusions=exclusions
+        )
+        if pending.pods:
+            nominations = nomination.get_nominations(view, state, pending.pods)
+            state = msgspec.structs.replace(state, nominations=nominations)
+        last, self._last = self._last, None  # If this fails midway, the state is not reused.
+        if last is None or not last.matches(state, pending.pods):
+            cached_loads = {} if last is None else last.simulation.cached_loads
+            what_if = self._update_with_pending(
+                state, pending, None if last is None else last.what_if
+            )
+            simulation = SchedulingSimulation(
+                what_if,
+                {instance_type.name: instance_type for instance_type in instance_types},
+                cached_loads=cached_loads,
+            )
+        else:
+            what_if, simulation = last.what_if, last.simulation
+        self._last = _CachedSimulation(state, pending.pods, what_if, simulation)
+        return simulation
+
+    def _update_with_pending(
+        self, state: ClusterState, pending: PendingPods, previous: RemovalSimulator | None
+    ) -> RemovalSimulator:
+        """Return the what-if solver for this state, after placing the pending pods."""
+        pending_what_if, self._pending_what_if = self._pending_what_if, None
+        if pending.pods:
+            pending_what_if = _create_or_update(
+                pending_what_if, state, previous.usage_cache if previous else self._usage_cache
+            )
+            state = _with_nominated_pods(
+                state, pending.pods, pending_what_if.place_pending(pending.pods)
+            )
+            self._pending_what_if = pending_what_if
+        return _create_or_update(
+            previous,
+            _exclude_unready(state),
+            pending_what_if.usage_cache if pending_what_if else self._usage_cache,
+        )
+
+
+class _CachedSimulation(NamedTuple):
+    """The inputs and the simulation of the last pass."""
+
+    state: ClusterState
+    pods: tuple[Pod, ...]
+    what_if: RemovalSimulator
+    simulation: SchedulingSimulation
+
+    def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
+        """Return whether the inputs are unchanged."""
+        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
+        return has_same_pods and is_same_state(state, self.state)
+
+
+def _create_or_update(
+    previous: RemovalSimulator | None, state: ClusterState, usage_cache: PodUsageCache | None
+) -> RemovalSimulator:
+    from unmoor.engine.removal.simulator import RemovalSimulator  # noqa: PLC0415 - numpy takes a tenth of a second
+
+    if previous is None:
+        return RemovalSimulator(state, is_reschedulable, usage_cache=usage_cache)
+    previous.update(state)
+    return previous
+
+
+def is_reschedulable(pod: Pod) -> bool:
+    """Return whether eviction creates a replacement pod. Bare pods get none (R7)."""
+    return not (pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_unmanaged)
+
+
+def _with_nominated_pods(
+    state: ClusterState, pods: Iterable[Pod], placements: Mapping[Key, str]
+) -> ClusterState:
+    """Return the state with these pods on their planned nodes, ignoring new machines."""
+    nominated: dict[str, list[Pod]] = {}
+    for pod in pods:
+        if pod.key in placements:
+            nominated.setdefault(placements[pod.key], []).append(pod)
+    state_nodes = tuple(
+        msgspec.structs.replace(state_node, pods=(*state_node.pods, *nominated[state_node.name]))
+        if state_node.name in nominated
+        else state_node
+        for state_node in state.nodes
+    )
+    return msgspec.structs.replace(state, nodes=state_nodes)
+
+
+def _exclude_unready(state: ClusterState) -> ClusterState:
+    """Exclude nodes that cannot run a pod immediately, whatever the pod tolerates."""
+    state_nodes = tuple(
+        state_node
+        if state_node.is_up
+        else msgspec.structs.replace(state_node, is_marked_for_deletion=True)
+        for state_node in state.nodes
+    )
+    return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), nominations={})
+
+
+def _get_extra_machines(
+    plan: SchedulingResult, base: SchedulingResult, already_moved: Collection[Key]
+) -> tuple[NewMachine, ...]:
+    """Return the machines that ``plan`` needs beyond ``base``, those with most new pods.
+
+    Capacity needed by nodes that are already assumed removed is not charged to this removal.
+    """
+    if _has_no_extra_cost(plan, base):
+        return ()
+    new_pod_counts = {
+        machine.name: sum(pod not in already_moved for pod in machine.pods)
+        for machine in plan.machines
+    }
+    ranked = sorted(new_pod_counts, key=lambda name: (-new_pod_counts[name], name))
+    chosen = frozenset(ranked[: max(len(plan.machines) - len(base.machines), 1)])
+    return tuple(machine for machine in plan.machines if machine.name in chosen)
+
+
+def _has_no_extra_cost(plan: SchedulingResult, other: SchedulingResult) -> bool:
+    """Return whether ``plan`` needs no more machines than ``other``, at the same price."""
+    prices = (plan.price_usd_per_h, other.price_usd_per_h)
+    if None in prices or len(plan.machines) > len(other.machines):
+        return False
+    return prices[0] == prices[1]
+
+
+def _diagnose(plan: SchedulingResult) -> str:
+    unschedulable = list(plan.unschedulable)
+    if not unschedulable:
+        return ""
+    messages = [
+        _describe_failure(pod, *plan.unschedulable[pod][:1])
+        for pod in unschedulable[:MAX_LISTED_FAILURES]
+    ]
+    more = len(unschedulable) - len(messages)
+    suffix = f" and {pluralize(more, 'other')}" if more else ""
+    return f"{'; '.join(messages)}{suffix}"
+
+
+def _describe_failure(pod: Key, *failures: FilterFailure) -> str:
+    return ": ".join([f"pod {'/'.join(pod)}", *map(str, failures)])

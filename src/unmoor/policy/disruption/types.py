@@ -1,0 +1,185 @@
+"""Candidates, commands and proposals: the types that all disruption methods share.
+
+One command runs at a time. A candidate that is not part of it gets a verdict that it must wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+from itertools import chain
+
+import msgspec
+
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import DisruptedNode, MovedOwner
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import object_ref
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+MAX_COMMAND_NODES = 1_000
+"""Caps the nodes per command, since one Disruption object must list them all."""
+MAX_SUMMARY_NODES = 2
+"""Number of nodes named in a command's summary. The others are counted."""
+
+
+class Candidate(msgspec.Struct, frozen=True, gc=False):
+    """A node that may be disrupted. ``pods`` are those that make it non-empty."""
+
+    node: Node
+    machine: Machine
+    provisioner: Provisioner
+    pods: tuple[Pod, ...] = ()
+
+    @property
+    def identity(self) -> DisruptedNode:
+        """The node and machine by name and UID, as a command refers to them."""
+        return DisruptedNode(
+            name=self.node.name,
+            uid=self.node.uid,
+            machine=self.machine.name,
+            machine_uid=self.machine.uid,
+        )
+
+
+class CandidateResult(msgspec.Struct, frozen=True, gc=False):
+    """One method's result for one node. If ``candidate`` is None, the verdicts say why.
+
+    ``other_verdicts`` lists further blockers, so that no reason hides another.
+    """
+
+    verdict: Verdict
+    candidate: Candidate | None = None
+    other_verdicts: tuple[Verdict, ...] = ()
+
+    @property
+    def verdicts(self) -> tuple[Verdict, ...]:
+        """All verdicts, the primary one first."""
+        return (self.verdict, *self.other_verdicts)
+
+
+class CandidateScan(msgspec.Struct, frozen=True):
+    """One method's results for all nodes, sorted by node name."""
+
+    method: Method
+    results: tuple[CandidateResult, ...]
+
+    @property
+    def candidates(self) -> tuple[Candidate, ...]:
+        """The nodes that the method should disrupt and that nothing blocks."""
+        return tuple(result.candidate for result in self.results if result.candidate is not None)
+
+
+class Command(msgspec.Struct, frozen=True, kw_only=True):
+    """Nodes to disrupt together.
+
+    ``plan`` holds the pod placements and the replacements. ``saving_usd_per_h`` is None if a price
+    is unknown or the saving was not computed.
+    """
+
+    method: Method
+    reason: str
+    nodes: tuple[DisruptedNode, ...]
+    plan: SchedulingResult = SchedulingResult()
+    saving_usd_per_h: float | None = None
+
+    @property
+    def action(self) -> str:
+        """``<method>/delete`` or ``<method>/replace``, as used in metrics and reasons."""
+        return f"{self.method}/{'replace' if self.replacements else 'delete'}"
+
+    @property
+    def replacements(self) -> tuple[NewMachine, ...]:
+        """The machines that must be ready before any node is deleted."""
+        return self.plan.machines
+
+    @property
+    def summary(self) -> str:
+        """The nodes as one table cell, since ``kubectl`` shows only a list's first item."""
+        named = ", ".join(node.name for node in self.nodes[:MAX_SUMMARY_NODES])
+        more = len(self.nodes) - MAX_SUMMARY_NODES
+        return f"{named} and {more} more" if more > 0 else named
+
+
+class Proposal(msgspec.Struct, frozen=True):
+    """The methods' result. ``command`` is None if there is nothing to do.
+
+    ``eligible`` is the number of candidates for each method that ran.
+    """
+
+    command: Command | None = None
+    verdicts: tuple[Verdict, ...] = ()
+    eligible: dict[Method, int] = {}
+
+
+def build_proposal(
+    scan: CandidateScan,
+    chosen: Iterable[Candidate],
+    reason: str,
+    plan: SchedulingResult = SchedulingResult(),
+    saving_usd_per_h: float | None = None,
+) -> Proposal:
+    """Propose a command for the ``chosen`` candidates, with verdicts for all nodes."""
+    nodes = tuple(candidate.identity for candidate in chosen)[:MAX_COMMAND_NODES]
+    eligible = {scan.method: len(scan.candidates)}
+    if not nodes:
+        all_verdicts = tuple(chain.from_iterable(result.verdicts for result in scan.results))
+        return Proposal(verdicts=all_verdicts, eligible=eligible)
+    command = Command(
+        method=scan.method,
+        reason=reason,
+        nodes=nodes,
+        plan=plan,
+        saving_usd_per_h=saving_usd_per_h,
+    )
+    chosen_uids = {node.uid for node in nodes}
+    verdicts = (
+        result.verdicts
+        if result.candidate is None or result.candidate.node.uid in chosen_uids
+        else (_next_command_verdict(result.candidate, command),)
+        for result in scan.results
+    )
+    return Proposal(command, tuple(chain.from_iterable(verdicts)), eligible)
+
+
+def reject_candidate(
+    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: float
+) -> Verdict:
+    """Return a verdict that the method does not disrupt this node."""
+    return Verdict(
+        subject=object_ref(candidate.node),
+        method=method,
+        reason=reason,
+        message=message,
+        evidence={**evidence},
+    )
+
+
+def accept_candidate(
+    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: float
+) -> Verdict:
+    """Return a verdict that the method should disrupt this node."""
+    verdict = reject_candidate(candidate, method, reason, message, **evidence)
+    return msgspec.structs.replace(verdict, is_refusal=False)
+
+
+def _next_command_verdict(candidate: Candidate, command: Command) -> Verdict:
+    name = candidate.node.name
+    message = f"node {name} waits until the command that takes {command.summary} is over"
+    return reject_candidate(candidate, command.method, Reason.NEXT_COMMAND, message)
+
+
+class WorkloadCooldown(msgspec.Struct, frozen=True):
+    """A recently moved workload, the command that moved it, and when the cooldown ends.
+
+    ``unschedulable_pod`` names a pod that was unschedulable after the move, if any.
+    """
+
+    owner: MovedOwner
+    command_name: str
+    until: datetime
+    blocks_deletions: bool
+    unschedulable_pod: str

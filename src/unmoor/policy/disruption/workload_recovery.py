@@ -1,0 +1,132 @@
+"""Tracks whether the workloads that a command moved have recovered (R3).
+
+Before a command, the ready pod count of each affected owner is recorded. The next command waits
+until each owner reaches that count again. Pods that were not ready, bare pods and finished Jobs do
+not count. An owner that was scaled down needs only its new replica count.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+import msgspec
+
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.workload import Job
+from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
+from unmoor.model.kinds import KINDS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import pods
+
+
+class UnrecoveredWorkload(msgspec.Struct, frozen=True):
+    """An owner with fewer ready pods than before, and an unschedulable pod of it, if any."""
+
+    owner: MovedOwner
+    ready: int
+    desired: int
+    unschedulable_pod: str = ""
+
+    def __str__(self) -> str:
+        """``ReplicaSet shop/web has 1 of 2 pods ready``."""
+        name = f"{self.owner.kind} {self.owner.namespace}/{self.owner.name}"
+        detail = f"; pod {self.unschedulable_pod} fits nowhere" if self.unschedulable_pod else ""
+        return f"{name} has {self.ready} of {self.desired} pods ready{detail}"
+
+
+def record_baseline(
+    view: View, nodes: Iterable[DisruptedNode], moment: Moment
+) -> tuple[MovedOwner, ...]:
+    """Return the owners of the pods to be evicted from these nodes, with ready counts."""
+    timeouts = pods.get_stuck_timeouts(view)
+    node_pods = [pod for node in nodes for pod in view.pods_on(node.name)]
+    owners: dict[str, MovedOwner] = {}
+    for pod in pods.filter_evictable(node_pods, moment, timeouts):
+        owner = pod.metadata.controller
+        if owner is None or owner.uid in owners:
+            continue
+        moved = MovedOwner(
+            kind=owner.kind,
+            namespace=pod.namespace,
+            name=owner.name,
+            uid=owner.uid,
+            ready=_count_ready(view, owner.uid),
+        )
+        # Pods on a lost node may only appear unready. They are moved but not waited for.
+        is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
+        if (moved.ready or is_lost) and not _is_finished(view, moved):
+            owners[owner.uid] = moved
+    return tuple(
+        sorted(owners.values(), key=lambda entry: (entry.namespace, entry.kind, entry.name))
+    )
+
+
+def find_new_owners(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
+    """Return the owners of pods that arrived on the command's nodes after its creation."""
+    recorded = {owner.uid for owner in command.moved}
+    return tuple(
+        owner for owner in record_baseline(view, command.nodes, moment) if owner.uid not in recorded
+    )
+
+
+def has_moved_pods(view: View, command: Disruption) -> bool:
+    """Return False only if the command was cancelled before any node was deleted."""
+    if command.phase is not DisruptionPhase.CANCELLED:
+        return True
+    nodes = ((view.node(ref.name), ref.uid) for ref in command.nodes)
+    return any(node is None or node.uid != uid or node.is_deleting for node, uid in nodes)
+
+
+def find_unrecovered(
+    view: View, moved: Iterable[MovedOwner], since: datetime | None = None
+) -> tuple[UnrecoveredWorkload, ...]:
+    """Return the owners that have fewer ready pods than before the command.
+
+    Unschedulable pods created before ``since``, the start of the command, are ignored.
+    """
+    unrecovered = []
+    for owner in moved:
+        ready, desired = _count_ready(view, owner.uid), get_desired_ready(view, owner)
+        if ready < desired:
+            unrecovered.append(
+                UnrecoveredWorkload(
+                    owner, ready, desired, _find_unschedulable_pod(view, owner, since)
+                )
+            )
+    return tuple(unrecovered)
+
+
+def _count_ready(view: View, uid: str) -> int:
+    return sum(pod.is_ready and not pod.is_deleting for pod in view.pods_owned_by(uid))
+
+
+def get_desired_ready(view: View, owner: MovedOwner) -> int:
+    """Return the recorded ready count, capped by the owner's replicas; 0 if it is gone."""
+    if owner.kind not in KINDS:
+        return min(owner.ready, len(view.pods_owned_by(owner.uid)))
+    controller = view.get(KINDS[owner.kind], owner.name, owner.namespace)
+    if controller is None or controller.uid != owner.uid or _is_finished(view, owner):
+        return 0
+    replicas = getattr(controller.spec, "replicas", None)
+    return owner.ready if replicas is None else min(owner.ready, replicas)
+
+
+def _is_finished(view: View, owner: MovedOwner) -> bool:
+    if owner.kind != "Job":
+        return False
+    job = view.get(KINDS["Job"], owner.name, owner.namespace)
+    return isinstance(job, Job) and job.is_finished
+
+
+def _find_unschedulable_pod(view: View, owner: MovedOwner, since: datetime | None) -> str:
+    for pod in view.pods_owned_by(owner.uid):
+        scheduled = find_condition(pod.status.conditions, "PodScheduled")
+        if pod.node_name or scheduled is None or pod.is_deleting:
+            continue
+        if since and (pod.metadata.creation_timestamp or since) < since:
+            continue
+        if scheduled.status == "False" and scheduled.reason == "Unschedulable":
+            return f"{pod.namespace}/{pod.name}"
+    return ""

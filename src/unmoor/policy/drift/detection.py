@@ -1,0 +1,258 @@
+"""Detects whether a machine has drifted, and how (R11).
+
+Static fields are compared first, then requirements, then the instance's image, security groups and
+subnet, then the static fields of the node template. All differences are reported, and the first
+sets the reason. A check that cannot be made (the cloud does not respond, a selector matches
+nothing, the node template is missing) is unknown, not drift, and an existing condition with that
+reason is kept.
+
+Cloud list calls are eventually consistent. A selector difference therefore counts only if two
+consecutive results show it and the second is newer than the launch. After a restart or an edit, the
+template's status serves as the first result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import CloudInstance
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.discovery import (
+    Selection,
+    SelectorTerms,
+    selection_from_status,
+    template_selectors,
+)
+from unmoor.model.karpenter.drift_fields import DriftReason
+from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.requirement import Requirements
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drift.static import (
+    diff_provisioner,
+    diff_template,
+    get_node_template,
+    get_template_name,
+)
+
+CLOUD_REASONS = (DriftReason.IMAGE, DriftReason.SECURITY_GROUPS, DriftReason.SUBNET)
+TEMPLATE_REASONS = (*CLOUD_REASONS, DriftReason.NODE_TEMPLATE)
+"""Drift reasons that depend on the node template, including those that need the cloud."""
+UNCONFIRMED = "the next refresh of the node template must confirm the difference"
+
+
+class DriftDifference(msgspec.Struct, frozen=True):
+    """One drifted property. ``description`` gives the old and the new value."""
+
+    reason: DriftReason
+    description: str
+
+
+class DriftResult(msgspec.Struct, frozen=True):
+    """All differences in reason order, and why other reasons could not be checked."""
+
+    differences: tuple[DriftDifference, ...] = ()
+    unknown: Mapping[DriftReason, str] = {}
+
+    @property
+    def message(self) -> str:
+        """The differences as one message."""
+        return "; ".join(difference.description for difference in self.differences)
+
+    @property
+    def awaits_confirmation(self) -> bool:
+        """True when a difference was seen that does not count yet."""
+        return UNCONFIRMED in self.unknown.values()
+
+    def is_undetermined(self, reason: str) -> bool:
+        """Return whether an earlier drift with this reason can be neither confirmed nor cleared."""
+        return reason in self.unknown or (bool(self.unknown) and reason not in set(DriftReason))
+
+
+def detect_drift(view: View, machine: Machine, provisioner: Provisioner) -> DriftResult:
+    """Compare a machine with what its provisioner would launch now."""
+    differences = [
+        DriftDifference(DriftReason.PROVISIONER, change)
+        for change in diff_provisioner(machine, provisioner)
+    ]
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    differences += _compare_requirements(
+        machine, nodes[0] if len(nodes) == 1 else None, provisioner
+    )
+    name, template = (
+        get_template_name(provisioner),
+        get_node_template(view, provisioner),
+    )
+    if template is None:
+        message = f"there is no node template {name}"
+        return DriftResult(
+            tuple(differences), dict.fromkeys(TEMPLATE_REASONS, message) if name else {}
+        )
+    if validate(template):
+        message = f"node template {template.name} is not in order"
+        return DriftResult(tuple(differences), dict.fromkeys(TEMPLATE_REASONS, message))
+    dynamic, unknown = _detect_cloud_drift(view, machine, template)
+    differences += dynamic
+    static = diff_template(machine, template)
+    differences += [DriftDifference(DriftReason.NODE_TEMPLATE, change) for change in static]
+    return DriftResult(tuple(differences), unknown)
+
+
+def needs_instance_lookup(view: View, machine: Machine, provisioner: Provisioner) -> bool:
+    """Return whether drift detection needs the machine's cloud instance."""
+    return bool(machine.provider_id) and get_node_template(view, provisioner) is not None
+
+
+def is_selection_pending(view: View, provisioner: Provisioner) -> bool:
+    """Return whether the node template's selectors have not been resolved yet."""
+    template = get_node_template(view, provisioner)
+    if template is None:
+        return False
+    return view.observation(QueryKind.SELECTION, template_selectors(template).subject) is None
+
+
+# Requirements.
+
+
+def _compare_requirements(
+    machine: Machine, node: Node | None, provisioner: Provisioner
+) -> Iterator[DriftDifference]:
+    """Check the labels of both Machine and Node (R11). Implicit defaults never drift (R6)."""
+    sources = [(f"machine {machine.name}", machine.metadata.labels)]
+    if node is not None and node.is_initialized:
+        sources.append((f"node {node.name}", node.metadata.labels))
+    for requirement in Requirements.from_api(provisioner.spec.requirements):
+        for subject, labels in sources:
+            value = _get_label(labels, requirement.key)
+            if requirement.allows(value):
+                continue
+            actual = "does not have it" if value is None else f"has {value}"
+            yield DriftDifference(
+                DriftReason.REQUIREMENTS, f"{requirement}, and {subject} {actual}"
+            )
+            break
+
+
+def _get_label(labels: dict[str, str], key: str) -> str | None:
+    """Look up a label by its name or a deprecated alias."""
+    if key in labels:
+        return labels[key]
+    aliased = (
+        value for name, value in sorted(labels.items()) if names.normalize_label(name) == key
+    )
+    return next(aliased, None)
+
+
+# Drift that only the cloud can reveal.
+
+
+def _detect_cloud_drift(
+    view: View, machine: Machine, template: AWSNodeTemplate
+) -> tuple[list[DriftDifference], dict[DriftReason, str]]:
+    selectors = template_selectors(template)
+    resolved = view.observation(QueryKind.SELECTION, selectors.subject)
+    observation = view.instance(machine.provider_id)
+    instance = None if observation is None else observation.result
+    if instance is None:
+        return [], dict.fromkeys(CLOUD_REASONS, "the cloud has not said how its instance is")
+    if resolved is None or resolved.result is None:
+        message = f"the cloud has not said what node template {template.name} selects"
+        return [], dict.fromkeys(CLOUD_REASONS, message)
+    results = _compare(machine, instance, selectors, resolved.result)
+    differing = [
+        reason for reason, result in results.items() if isinstance(result, DriftDifference)
+    ]
+    if differing:
+        before = _compare(
+            machine,
+            instance,
+            selectors,
+            resolved.previous or selection_from_status(template) or resolved.result,
+        )
+        launched = machine.condition(MACHINE_LAUNCHED)
+        launched_at = None if launched is None else launched.last_transition_time
+        predates_launch = launched_at is not None and resolved.at.wall < launched_at
+        for reason in differing:
+            if predates_launch or not isinstance(before[reason], DriftDifference):
+                results[reason] = UNCONFIRMED
+    differences = [result for result in results.values() if isinstance(result, DriftDifference)]
+    return differences, {
+        reason: message for reason, message in results.items() if isinstance(message, str)
+    }
+
+
+def _compare(
+    machine: Machine, instance: CloudInstance, selectors: SelectorTerms, selection: Selection
+) -> dict[DriftReason, DriftDifference | str | None]:
+    """Return, by reason, the difference, or why it is unknown, or None for a match."""
+    if selectors.is_launch_template:
+        return {DriftReason.SUBNET: _compare_subnet(instance, selection)}
+    return {
+        DriftReason.IMAGE: _compare_image(machine, instance, selection),
+        DriftReason.SECURITY_GROUPS: _compare_security_groups(instance, selection),
+        DriftReason.SUBNET: _compare_subnet(instance, selection),
+    }
+
+
+def _compare_image(
+    machine: Machine, instance: CloudInstance, selection: Selection
+) -> DriftDifference | str | None:
+    """Compare with the image that a launch would use: the first whose requirements match.
+
+    A launch sees the instance type's labels, which differ slightly from the Machine's. If that
+    could change the choice, the current image is accepted, since a replacement would get it again.
+    """
+    labels = machine.metadata.labels | instance.labels
+    newest: dict[str, tuple[str, Requirements]] = {}
+    for image in selection.images:
+        requirements = Requirements.from_api(image.requirements)
+        newest.setdefault(str(requirements), (image.id, requirements))
+    for image_id, requirements in newest.values():
+        unmet = [term.key for term in requirements if not term.allows(labels.get(term.key))]
+        if image_id == instance.image and unmet and not labels.keys() & unmet:
+            return f"the machine lacks the label {unmet[0]}, which its image requires"
+    ids = []
+    for image_id, requirements in newest.values():
+        if requirements.allows(labels):
+            ids.append(image_id)
+            if all(_is_type_label(term.key) for term in requirements):
+                break
+    if not ids:
+        return "no image that suits it is found"
+    if not instance.image or instance.image in ids:
+        return None
+    return DriftDifference(DriftReason.IMAGE, f"image {instance.image} -> {' or '.join(ids)}")
+
+
+def _is_type_label(key: str) -> bool:
+    return key in {names.ARCH, names.INSTANCE_TYPE} or key.startswith(names.INSTANCE_LABEL_PREFIX)
+
+
+def _compare_security_groups(
+    instance: CloudInstance, selection: Selection
+) -> DriftDifference | str | None:
+    ids = sorted(group.id for group in selection.security_groups)
+    if not ids:
+        return "no security group is found"
+    actual = sorted(instance.security_groups)
+    if not actual or actual == ids:
+        return None
+    return DriftDifference(
+        DriftReason.SECURITY_GROUPS, f"security groups {', '.join(actual)} -> {', '.join(ids)}"
+    )
+
+
+def _compare_subnet(instance: CloudInstance, selection: Selection) -> DriftDifference | str | None:
+    ids = sorted(subnet.id for subnet in selection.subnets)
+    if not ids:
+        return "no subnet is found"
+    if not instance.subnet or instance.subnet in ids:
+        return None
+    return DriftDifference(
+        DriftReason.SUBNET, f"subnet {instance.subnet} -> one of {', '.join(ids)}"
+    )

@@ -1,0 +1,161 @@
+"""Static drift: compares a machine's recorded hashes with its provisioner and template.
+
+A machine is annotated with the hashes of the static fields of both, and with the field values so
+that changes can be named. The annotations are written at creation. Missing or incompatible ones are
+backfilled, which is not drift (R15). Changes to nodes or instances are irrelevant here.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.drift_fields import DriftReason
+from unmoor.model.karpenter.hash import (
+    VERSION,
+    StaticFields,
+    hash_fields,
+    is_current,
+    provisioner_fields,
+    serialize_fields,
+    template_fields,
+)
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, Machine
+from unmoor.model.karpenter.node_template import AWSNodeTemplate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import NODE_TEMPLATES
+from unmoor.model.state.snapshot import View
+
+UNSET_VALUE = "nothing"
+TEMPLATE_KIND = "AWSNodeTemplate"
+REASON_BY_HASH = {
+    names.PROVISIONER_HASH: DriftReason.PROVISIONER,
+    names.NODE_TEMPLATE_HASH: DriftReason.NODE_TEMPLATE,
+}
+"""The drift reason for each hash annotation."""
+
+
+class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The static fields of the provisioner and the node template as text; None if unknown."""
+
+    provisioner: dict[str, str] | None = None
+    template: dict[str, str] | None = None
+
+
+def is_drift_enabled(settings: Settings, machine: Machine) -> bool:
+    """Apply the feature gate. If it is unset, drift covers machines unmoor launched (R15)."""
+    if settings.drift_enabled is not None:
+        return settings.drift_enabled
+    if machine.converted_from == names.FROM_NODE_POOL:
+        return True  # v1 has no gate
+    return names.LAUNCH_ATTEMPT in machine.metadata.annotations and not machine.linked_to
+
+
+def get_template_name(provisioner: Provisioner) -> str:
+    """Return the name of the provisioner's node template, or ""."""
+    ref = provisioner.spec.provider_ref
+    return "" if ref is None or ref.kind not in {"", TEMPLATE_KIND} else ref.name
+
+
+def get_node_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
+    """Return the provisioner's node template, or None if it is not in the view."""
+    name = get_template_name(provisioner)
+    return view.get(NODE_TEMPLATES, name) if name else None
+
+
+def build_hash_annotations(view: View, provisioner: Provisioner) -> dict[str, str]:
+    """Return the drift annotations for a new machine."""
+    pool_fields = provisioner_fields(provisioner)
+    template = get_node_template(view, provisioner)
+    annotations = {names.PROVISIONER_HASH: hash_fields(pool_fields)}
+    record = StaticFieldRecord(provisioner=serialize_fields(pool_fields))
+    if template is not None:
+        fields = template_fields(template)
+        annotations[names.NODE_TEMPLATE_HASH] = hash_fields(fields)
+        record = msgspec.structs.replace(record, template=serialize_fields(fields))
+    annotations[names.STATIC_FIELDS] = msgspec.json.encode(record, order="sorted").decode()
+    return annotations
+
+
+def get_missing_annotations(
+    view: View, machine: Machine, provisioner: Provisioner
+) -> dict[str, str]:
+    """Return the annotations to backfill, or {} if the machine is comparable (R15, R45).
+
+    A machine that drifted by a hash of an older version stays drifted.
+    """
+    existing = machine.metadata.annotations
+    missing = [key for key in REASON_BY_HASH if not is_current(existing.get(key, ""))]
+    if not missing:
+        return {}  # The common case, which needs no hashing.
+    desired = build_hash_annotations(view, provisioner)
+    missing = [key for key in missing if key in desired]
+    drifted = machine.condition(MACHINE_DRIFTED)
+    reason = drifted.reason if drifted is not None and drifted.status == "True" else ""
+    kept = {
+        key: existing[key] for key in missing if existing.get(key) and REASON_BY_HASH[key] == reason
+    }
+    if not missing:
+        return {}
+    backfilled = {key: desired[key] for key in missing if key not in kept}
+    older = {key: f"{VERSION}was-{hash_}" for key, hash_ in kept.items()}
+    record = _read_record(machine)
+    current = msgspec.json.decode(desired[names.STATIC_FIELDS], type=StaticFieldRecord)
+    if names.PROVISIONER_HASH in backfilled:
+        record = msgspec.structs.replace(record, provisioner=current.provisioner)
+    if names.NODE_TEMPLATE_HASH in backfilled:
+        record = msgspec.structs.replace(record, template=current.template)
+    encoded = msgspec.json.encode(record, order="sorted").decode()
+    return {**backfilled, **older, names.STATIC_FIELDS: encoded}
+
+
+def diff_provisioner(machine: Machine, provisioner: Provisioner) -> tuple[str, ...]:
+    """Describe the provisioner's static fields that changed since the machine was created.
+
+    Return () if either side has no hash of the current version (T106, T107).
+    """
+    if not is_current(provisioner.metadata.annotations.get(names.PROVISIONER_HASH, "")):
+        return ()
+    return _diff_fields(
+        machine,
+        names.PROVISIONER_HASH,
+        _read_record(machine).provisioner,
+        provisioner_fields(provisioner),
+    )
+
+
+def diff_template(machine: Machine, template: AWSNodeTemplate) -> tuple[str, ...]:
+    """Describe the node template's static fields that changed."""
+    return _diff_fields(
+        machine, names.NODE_TEMPLATE_HASH, _read_record(machine).template, template_fields(template)
+    )
+
+
+def _diff_fields(
+    machine: Machine, annotation: str, before: dict[str, str] | None, current: StaticFields
+) -> tuple[str, ...]:
+    recorded = machine.metadata.annotations.get(annotation, "")
+    if not is_current(recorded) or recorded == hash_fields(current):
+        return ()
+    hash_change = (f"{annotation}: {recorded} -> {hash_fields(current)}",)
+    if before is None:
+        return hash_change
+    after = serialize_fields(current)
+    fields = sorted({*before, *after})
+    changes = tuple(
+        f"{name}: {before.get(name, UNSET_VALUE)} -> {after.get(name, UNSET_VALUE)}"
+        for name in fields
+        if before.get(name) != after.get(name)
+    )
+    return changes or hash_change
+
+
+def _read_record(machine: Machine) -> StaticFieldRecord:
+    """Tolerate any annotation value, since users can edit it."""
+    try:
+        return msgspec.json.decode(
+            machine.metadata.annotations.get(names.STATIC_FIELDS, "{}"), type=StaticFieldRecord
+        )
+    except (msgspec.MsgspecError, RecursionError):
+        return StaticFieldRecord()

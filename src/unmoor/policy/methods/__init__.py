@@ -1,0 +1,1 @@
+"""The ordered table of disruption methods; emptiness, expiration and drift."""

@@ -1,0 +1,234 @@
+"""The drift method: replaces nodes whose Machine has the ``MachineDrifted`` condition (R15).
+
+Nodes are never updated in place. Three safeguards block replacement:
+
+- More of a provisioner's machines have drifted than ``unmoor.driftShareMost`` allows.
+- A replacement drifted in the same way. Similar nodes wait, and one is retried later (R54).
+- A selector of the node template matches nothing, so no machine can be launched.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.discovery import find_empty_selectors, template_selectors
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import Moment, add_seconds, rfc3339
+from unmoor.model.state.observations import QueryKind
+from unmoor.policy.disruption import budgets
+from unmoor.policy.disruption.candidates import BLOCKED_EVENT, evaluate_node
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    Proposal,
+    accept_candidate,
+    reject_candidate,
+)
+from unmoor.policy.drift.static import get_node_template
+from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods.rolling_replacement import RollingMethod
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+ROLLING_METHOD = RollingMethod(
+    Method.DRIFT, MACHINE_DRIFTED, names.DISRUPTION_DRIFTED, budgets.DRIFTED
+)
+
+
+def propose(ctx: DisruptionContext) -> Proposal:
+    """Return a command for all empty drifted nodes, else for the one drifted longest."""
+    scan = _apply_drift_ratio_limit(
+        ctx,
+        _apply_feature_gate(
+            ctx, rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
+        ),
+    )
+    scan = _block_repeated_drift(ctx, _block_empty_selectors(ctx, scan))
+    return rolling_replacement.propose(
+        ctx, ROLLING_METHOD, should_disrupt, scan, _get_reasons(scan)
+    )
+
+
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    """Return whether the node has drifted."""
+    node = candidate.node
+    condition = candidate.machine.condition(MACHINE_DRIFTED)
+    drifted_s = rolling_replacement.get_condition_age_s(candidate, MACHINE_DRIFTED, moment)
+    if drifted_s is None or condition is None:
+        message = f"node {node.name} is not known to have drifted"
+        return reject_candidate(candidate, Method.DRIFT, Reason.NOT_DRIFTED, message)
+    if (
+        conflict := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)
+    ) is not None:
+        return conflict
+    message = f"node {node.name} has drifted, {condition.reason}: {condition.message}"
+    return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, message, drifted_s=drifted_s)
+
+
+def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
+    conditions = {
+        candidate.node.uid: candidate.machine.condition(MACHINE_DRIFTED)
+        for candidate in scan.candidates
+    }
+    return {
+        uid: f"{condition.reason}: {condition.message}"
+        for uid, condition in conditions.items()
+        if condition
+    }
+
+
+def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
+    """The gate may have been disabled since the condition was set (T042)."""
+    if ctx.view.settings.drift_enabled is not False:
+        return scan
+    message = "featureGates.driftEnabled is false"
+    return _reject_candidates(scan, lambda _: message, Reason.NOT_CONFIGURED)
+
+
+def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
+    max_ratio = ctx.view.settings.drift_share_most
+    if max_ratio >= 1:
+        return scan
+    blocked = {}
+    for name in sorted({candidate.provisioner.name for candidate in scan.candidates}):
+        machines = ctx.view.machines_launched_by(name)
+        drifted = sum(machine.has(MACHINE_DRIFTED) for machine in machines)
+        if drifted > max_ratio * len(machines):
+            blocked[name] = (
+                f"{drifted} of the {len(machines)} machines of provisioner {name} have drifted, "
+                f"more than unmoor.driftShareMost ({max_ratio:g}) lets go at once"
+            )
+    return _reject_candidates(
+        scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
+    )
+
+
+def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
+    """Block candidates whose replacement could not be launched."""
+    blocked = {}
+    for name, provisioner in {
+        candidate.provisioner.name: candidate.provisioner for candidate in scan.candidates
+    }.items():
+        template = get_node_template(ctx.view, provisioner)
+        if template is None:
+            continue
+        selectors = template_selectors(template)
+        observation = ctx.view.observation(QueryKind.SELECTION, selectors.subject)
+        selection = None if observation is None else observation.result
+        if selection is not None and (empty := find_empty_selectors(selectors, selection)):
+            blocked[name] = (
+                f"drift is blocked: awsnodetemplate/{template.name} selects nothing by "
+                f"{' and '.join(empty)}, so no machine can be launched in its place; mend the "
+                "selector or the account"
+            )
+    if not blocked:
+        return scan
+    return _reject_candidates(
+        scan,
+        lambda candidate: blocked.get(candidate.provisioner.name, ""),
+        Reason.NOTHING_SELECTED,
+        BLOCKED_EVENT,
+    )
+
+
+def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
+    """Block candidates whose replacement would drift as an earlier replacement did."""
+    command_by_machine = {
+        replacement.name: command
+        for command in ctx.view.sorted(DISRUPTIONS)
+        if command.spec.method == Method.DRIFT
+        for replacement in command.spec.replacements
+    }
+    blocked: dict[tuple[str, str], str] = {}
+    for candidate in _find_drifted_candidates(ctx, command_by_machine) if scan.candidates else ():
+        command = command_by_machine.get(candidate.machine.name)
+        if (
+            command is not None
+            and (message := _check_replacement_drifted(ctx, candidate, command)) is not None
+        ):
+            blocked.setdefault(
+                (candidate.provisioner.name, _get_drift_signature(candidate)), message
+            )
+    if not blocked:
+        return scan
+    return _reject_candidates(
+        scan,
+        lambda candidate: blocked.get(
+            (candidate.provisioner.name, _get_drift_signature(candidate)), ""
+        ),
+        Reason.REPLACEMENT_DRIFTED,
+        BLOCKED_EVENT,
+    )
+
+
+def _find_drifted_candidates(ctx: DisruptionContext, machines: Iterable[str]) -> list[Candidate]:
+    """Evaluate these machines' nodes, even if the pass is restricted to other nodes."""
+    view = ctx.view
+    existing = filter(None, map(view.machine, machines))
+    nodes = {
+        node.name: node
+        for machine in existing
+        for node in view.nodes_by_provider_id(machine.provider_id)
+    }
+    results = (
+        evaluate_node(view, nodes[name], Method.DRIFT, should_disrupt, ctx.moment)
+        for name in sorted(nodes)
+    )
+    return [result.candidate for result in results if result.candidate is not None]
+
+
+def _check_replacement_drifted(
+    ctx: DisruptionContext, candidate: Candidate, command: Disruption
+) -> str | None:
+    """Return a message if a recent replacement has the drift that it was meant to fix."""
+    created_at = candidate.machine.metadata.creation_timestamp
+    backoff_s = ctx.view.settings.cadence.replacement_backoff_most_s
+    if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
+        return None
+    old_names = [name for node in command.spec.nodes for name in (node.name, node.machine)]
+    if not _strip_names(command.spec.reason, old_names).startswith(
+        f"{_get_drift_signature(candidate)}; "
+    ):
+        return None
+    return (
+        f"drift is blocked: machine {candidate.machine.name} was made in place of "
+        f"{', '.join(node.name for node in command.spec.nodes)} by {command.name}, and has drifted "
+        f"in the same way; whoever makes machines does not give them what is asked for, so another "
+        f"one is tried {round(backoff_s / 60)} minutes after it, or at once when it is deleted"
+        f" (held until {rfc3339(add_seconds(created_at, backoff_s))})"
+    )
+
+
+def _get_drift_signature(candidate: Candidate) -> str:
+    """Return the drift reason and message without node and machine names."""
+    condition = candidate.machine.condition(MACHINE_DRIFTED)
+    message = "" if condition is None else f"{condition.reason}: {condition.message}"
+    return _strip_names(message, (candidate.node.name, candidate.machine.name))
+
+
+def _strip_names(text: str, object_names: Iterable[str]) -> str:
+    for name in sorted(filter(None, object_names), key=len, reverse=True):
+        text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", "it", text)
+    return text
+
+
+def _reject_candidates(
+    scan: CandidateScan, get_message: Callable[[Candidate], str], reason: Reason, event: str = ""
+) -> CandidateScan:
+    """Reject each candidate for which ``get_message`` returns a message."""
+    results = []
+    for result in scan.results:
+        message = "" if result.candidate is None else get_message(result.candidate)
+        if result.candidate is None or not message:
+            results.append(result)
+        else:
+            verdict = reject_candidate(result.candidate, Method.DRIFT, reason, message)
+            results.append(CandidateResult(msgspec.structs.replace(verdict, event=event)))
+    return CandidateScan(scan.method, tuple(results))

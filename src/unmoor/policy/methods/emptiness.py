@@ -1,0 +1,68 @@
+"""The emptiness method: deletes nodes empty for ``ttlSecondsAfterEmpty`` (R5, R6).
+
+The TTL runs from the lastTransitionTime of the Machine's ``MachineEmpty`` condition. All expired
+nodes form one command. A node that receives a pod meanwhile is excluded, and the others continue
+(R30).
+"""
+
+from __future__ import annotations
+
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.moment import Moment, add_seconds
+from unmoor.policy.disruption import budget_accounting, budgets, candidates
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import (
+    Candidate,
+    Proposal,
+    accept_candidate,
+    build_proposal,
+    reject_candidate,
+)
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+def propose(ctx: DisruptionContext) -> Proposal:
+    """Return one command for all nodes whose TTL has expired, and verdicts for the others."""
+    scan = candidates.scan_nodes(
+        ctx.view, Method.EMPTINESS, should_disrupt, ctx.moment, ctx.candidate_cache
+    )
+    scan, chosen = budget_accounting.select_within_budgets(
+        ctx, scan, scan.candidates, budgets.EMPTY
+    )
+    return build_proposal(scan, chosen, "empty for longer than ttlSecondsAfterEmpty")
+
+
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    """Return whether the node has been empty for its TTL."""
+    node, provisioner = candidate.node, candidate.provisioner
+    ttl_s = provisioner.ttl_after_empty_s
+    if ttl_s is None:
+        # R6: unset means never.
+        message = (
+            f"provisioner {provisioner.name} does not set ttlSecondsAfterEmpty, or consolidates"
+        )
+        return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)
+    since = candidate.machine.since(MACHINE_EMPTY)
+    if since is None:
+        message = f"node {node.name} is not known to be empty"
+        return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)
+    ttl = format_duration(ttl_s)
+    left_s = (add_seconds(since, ttl_s) - moment.wall).total_seconds()
+    if moment.is_recent(since, ttl_s):  # expires at exactly the TTL
+        left = format_duration(round(left_s))
+        message = f"node {node.name} is empty, and goes in {left} (its TTL is {ttl})"
+        evidence = {"left_s": round(left_s, 1), "ttl_s": ttl_s}
+        return reject_candidate(
+            candidate, Method.EMPTINESS, Reason.TTL_RUNNING, message, **evidence
+        )
+    if candidate.pods:
+        first_pod = f"{candidate.pods[0].namespace}/{candidate.pods[0].name}"
+        message = f"node {node.name} runs {pluralize(len(candidate.pods), 'pod')}: {first_pod}"
+        return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)
+    empty_s = round(moment.since_s(since))
+    message = f"node {node.name} has been empty for {format_duration(empty_s)} (its TTL is {ttl})"
+    return accept_candidate(
+        candidate, Method.EMPTINESS, Reason.EMPTY_FOR_TTL, message, empty_s=empty_s, ttl_s=ttl_s
+    )

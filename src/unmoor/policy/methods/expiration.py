@@ -1,0 +1,68 @@
+"""The expiration method: replaces nodes older than ``ttlSecondsUntilExpired`` (R6).
+
+It follows the Machine's ``MachineExpired`` condition, and is as graceful as the other methods.
+"""
+
+from __future__ import annotations
+
+from unmoor.model import names
+from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.machine import MACHINE_EXPIRED
+from unmoor.model.moment import Moment
+from unmoor.policy.disruption import budgets, cost
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
+from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods.rolling_replacement import RollingMethod
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+ROLLING_METHOD = RollingMethod(
+    Method.EXPIRATION,
+    MACHINE_EXPIRED,
+    names.DISRUPTION_EXPIRED,
+    budgets.EXPIRED,
+    is_oldest_first=True,
+)
+"""Ties go to the oldest: many nodes expire at once after a restart or a shortened TTL."""
+
+
+def propose(ctx: DisruptionContext) -> Proposal:
+    """Return a command for all empty expired nodes, else for the one expired longest."""
+    scan = rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
+    reasons = {
+        candidate.node.uid: (
+            "older than ttlSecondsUntilExpired "
+            f"({format_duration(_get_candidate_ttl_s(candidate) or 0)})"
+        )
+        for candidate in scan.candidates
+    }
+    return rolling_replacement.propose(ctx, ROLLING_METHOD, should_disrupt, scan, reasons)
+
+
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    """Return whether the node has expired."""
+    node, ttl_s = candidate.node, _get_candidate_ttl_s(candidate)
+    if ttl_s is None:
+        message = f"provisioner {candidate.provisioner.name} does not set ttlSecondsUntilExpired"
+        return reject_candidate(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
+    expired_s = rolling_replacement.get_condition_age_s(candidate, MACHINE_EXPIRED, moment)
+    if expired_s is None:
+        message = f"node {node.name} has not expired (its TTL is {format_duration(ttl_s)})"
+        return reject_candidate(
+            candidate, Method.EXPIRATION, Reason.NOT_EXPIRED, message, ttl_s=ttl_s
+        )
+    if (
+        conflict := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)
+    ) is not None:
+        return conflict
+    message = (
+        f"node {node.name} has been expired for {format_duration(expired_s)} "
+        f"(its TTL is {format_duration(ttl_s)})"
+    )
+    return accept_candidate(
+        candidate, Method.EXPIRATION, Reason.EXPIRED, message, expired_s=expired_s, ttl_s=ttl_s
+    )
+
+
+def _get_candidate_ttl_s(candidate: Candidate) -> int | None:
+    return cost.get_ttl_s(candidate.machine, candidate.provisioner)

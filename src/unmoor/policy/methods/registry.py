@@ -1,0 +1,204 @@
+"""The disruption methods in priority order (R8).
+
+The order is expiration, drift, emptiness, consolidation. The first method with a command wins, and
+the next pass starts from the top when that command is done.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, ownership
+from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.disruption import budget_accounting, budgets, candidates, savings
+from unmoor.policy.disruption.candidates import ShouldDisrupt
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    Command,
+    Proposal,
+    reject_candidate,
+)
+from unmoor.policy.methods import drift, emptiness, expiration
+from unmoor.policy.methods.rolling_replacement import RollingMethod
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+CommandValidator: TypeAlias = Callable[
+    [DisruptionContext, Disruption, Sequence[Candidate]], Verdict | None
+]
+"""Returns why a command is no longer valid, or None if it is."""
+
+
+def _get_cordon_delay_s(timing: Timing) -> float:
+    return timing.cordon_quiet_s
+
+
+def _get_consolidation_delay_s(timing: Timing) -> float:
+    """The nodes are cordoned during this delay, so they cannot fill up again."""
+    return max(timing.cordon_quiet_s, timing.consolidation_validation_s)
+
+
+class MethodSpec(msgspec.Struct, frozen=True):
+    """A disruption method and its hooks.
+
+    ``budget_reason`` gives the disruption budget reason for a candidate.
+
+    On fresh state, ``should_disrupt`` rechecks each node of a running command and ``validate`` the
+    whole command; pod fit is always rechecked. ``validate_savings`` runs when the replacements are
+    ready and some nodes were excluded. ``validation_delay_s`` is the minimum time from cordon to
+    validation. ``is_cost_driven`` methods are subject to cooldowns. ``rolling_method`` orders the
+    nodes of a method that replaces them one at a time.
+    """
+
+    method: Method
+    propose: Callable[[DisruptionContext], Proposal]
+    should_disrupt: ShouldDisrupt
+    budget_reason: Callable[[Candidate], str]
+    validate: CommandValidator | None = None
+    validate_savings: CommandValidator | None = None
+    validation_delay_s: Callable[[Timing], float] = _get_cordon_delay_s
+    is_cost_driven: bool = False
+    rolling_method: RollingMethod | None = None
+
+    @property
+    def is_rolling(self) -> bool:
+        """Whether the method replaces nodes one at a time, regardless of cost."""
+        return self.rolling_method is not None
+
+
+METHODS: tuple[MethodSpec, ...] = (
+    MethodSpec(
+        Method.EXPIRATION,
+        expiration.propose,
+        expiration.should_disrupt,
+        lambda _: budgets.EXPIRED,
+        rolling_method=expiration.ROLLING_METHOD,
+    ),
+    MethodSpec(
+        Method.DRIFT,
+        drift.propose,
+        drift.should_disrupt,
+        lambda _: budgets.DRIFTED,
+        rolling_method=drift.ROLLING_METHOD,
+    ),
+    MethodSpec(
+        Method.EMPTINESS, emptiness.propose, emptiness.should_disrupt, lambda _: budgets.EMPTY
+    ),
+    MethodSpec(
+        Method.CONSOLIDATION,
+        consolidation_method.propose,
+        consolidation_method.should_disrupt,
+        consolidation_method.get_budget_reason,
+        consolidation_method.validate,
+        consolidation_method.validate_savings,
+        _get_consolidation_delay_s,
+        is_cost_driven=True,
+    ),
+)
+"""In priority order. To add a method, write a module and list it here."""
+
+
+def select_methods(only: Collection[str] = ()) -> list[MethodSpec]:
+    """Return the named methods in priority order, or all if ``only`` is empty."""
+    return [spec for spec in METHODS if not only or spec.method in only]
+
+
+def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
+    """Return the first command that a method proposes, with the verdicts of all that ran."""
+    verdicts: list[Verdict] = []
+    eligible: dict[Method, int] = {}
+    for spec in select_methods(only):
+        proposal = spec.propose(ctx)
+        verdicts += proposal.verdicts
+        eligible |= proposal.eligible
+        if proposal.command is not None:
+            return Proposal(_with_saving(ctx.view, proposal.command), tuple(verdicts), eligible)
+    return Proposal(verdicts=tuple(verdicts), eligible=eligible)
+
+
+def _with_saving(view: View, command: Command) -> Command:
+    if command.saving_usd_per_h is not None:
+        return command
+    return msgspec.structs.replace(
+        command, saving_usd_per_h=savings.compute_saving_usd_per_h(view, command)
+    )
+
+
+def get_method_spec(disruption: Disruption) -> MethodSpec | None:
+    """Return a command's method spec, or None if a hand-written object names an unknown one."""
+    return next((spec for spec in METHODS if spec.method == disruption.spec.method), None)
+
+
+def revalidate_node(
+    view: View, disruption: Disruption, node: Node, moment: Moment
+) -> CandidateResult:
+    """Re-evaluate a node of a running command."""
+    spec = get_method_spec(disruption)
+    if spec is None:
+        unknown = Verdict(
+            subject=object_ref(node),
+            method=Method.LIFECYCLE,
+            reason=Reason.NOT_CONFIGURED,
+            message=f'nobody knows the method "{disruption.spec.method}"',
+        )
+        return CandidateResult(unknown)
+    result = candidates.evaluate_node(
+        view, node, spec.method, spec.should_disrupt, moment, running=disruption.name
+    )
+    if result.candidate is None or disruption.is_observed:
+        return result
+    if observe_reason := observe_mode.get_observe_reason(
+        view, spec.method, result.candidate.provisioner
+    ):
+        message = f"it is only observed from now on: {observe_reason}"
+        return CandidateResult(
+            reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)
+        )
+    return result
+
+
+def revalidate_budgets(
+    view: View, disruption: Disruption, nodes: Sequence[Candidate], moment: Moment
+) -> tuple[Verdict, ...]:
+    """Return a verdict for each node of a running command that budgets no longer allow."""
+    spec = get_method_spec(disruption)
+    if spec is None:
+        return ()
+    return budget_accounting.find_over_budget(
+        DisruptionContext(view, moment), disruption, nodes, spec.method, spec.budget_reason
+    )
+
+
+def get_validation_delay_s(view: View, disruption: Disruption) -> float:
+    """Return how long a command's nodes stay cordoned before validation."""
+    spec, timing = get_method_spec(disruption), view.settings.cadence
+    return timing.cordon_quiet_s if spec is None else spec.validation_delay_s(timing)
+
+
+def check_still_managed(view: View, disruption: Disruption, node: Node) -> Verdict | None:
+    """Return a verdict if the node is no longer managed."""
+    if ownership.is_managed_node(view, node):
+        return None
+    return Verdict(
+        subject=object_ref(node),
+        method=get_method(disruption),
+        reason=Reason.NOT_MANAGED,
+        message=ownership.explain_unmanaged_node(view, node),
+        evidence={"disruption": disruption.name},
+    )
+
+
+def get_method(disruption: Disruption) -> Method:
+    """Return a command's method, or ``LIFECYCLE`` if it names an unknown one."""
+    by_name = {str(method): method for method in Method}
+    return by_name.get(disruption.spec.method, Method.LIFECYCLE)

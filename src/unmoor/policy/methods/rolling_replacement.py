@@ -1,0 +1,273 @@
+"""Rolling replacement, shared by expiration and drift.
+
+All empty nodes are deleted in one command. Otherwise one node is replaced, the one that has waited
+longest, with as many machines as its pods need, whatever they cost. A node whose pods would be
+unschedulable gets a verdict, and the next one is tried.
+
+Pods are not planned onto nodes that are due for the same method, or they would move again with each
+step. ``unmoor.steering`` disables this together with the soft taint that enforces it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.policy import observe_mode
+from unmoor.policy.disruption import budget_accounting, candidates, pool_limits
+from unmoor.policy.disruption.backoff import check_backoff
+from unmoor.policy.disruption.candidates import BLOCKED_EVENT
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal, RemovalRejection
+from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    Proposal,
+    build_proposal,
+    reject_candidate,
+)
+from unmoor.policy.rescheduling import surge, unschedulable_check
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
+"""Reasons that block a node only briefly."""
+
+
+def find_due_nodes(
+    ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
+) -> list[Node]:
+    """Return the nodes that a method should disrupt and that are at most briefly blocked."""
+    view, nodes = ctx.view, []
+    for result in candidates.scan_nodes(
+        view, method, should_disrupt, ctx.moment, ctx.candidate_cache
+    ).results:
+        if result.candidate is None and any(
+            verdict.reason not in TRANSIENT_BLOCKERS for verdict in result.verdicts
+        ):
+            continue
+        node = view.node(result.verdict.subject.name)
+        provisioner = None if node is None else view.provisioner(node.provisioner_name)
+        if (
+            node
+            and provisioner
+            and (ctx.is_observing or not observe_mode.get_observe_reason(view, method, provisioner))
+        ):
+            nodes.append(node)
+    return nodes
+
+
+def rank_outcomes(
+    ctx: DisruptionContext,
+    method: Method,
+    should_disrupt: candidates.ShouldDisrupt,
+    nodes: Sequence[str],
+    default: SchedulingOutcome,
+) -> Iterator[SchedulingOutcome]:
+    """Yield the feasible outcomes of removing ``nodes``, best first and ``default`` last.
+
+    ``default`` is the outcome with all nodes schedulable. An outcome that moves no pod onto a due
+    node is preferred, but limits or capacity errors may rule it out. Each outcome is preceded by
+    its variant with surge machines, if it needs any.
+    """
+    is_enabled = ctx.view.settings.steering
+    due_nodes = (
+        {node.name for node in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
+    )
+    alternatives = [default]
+    if ctx.simulation is not None and not due_nodes.isdisjoint(default.plan.placements.values()):
+        alternatives.insert(0, ctx.simulation.with_cordoned(due_nodes).simulate_removal(nodes))
+    for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
+        if (with_surge := surge.add_surge_machines(ctx, nodes, outcome, due_nodes)) is not outcome:
+            yield with_surge
+        yield outcome
+
+
+class RollingMethod(msgspec.Struct, frozen=True):
+    """A rolling method's Machine condition, node annotation value and budget reason.
+
+    With ``is_oldest_first``, age breaks ties between conditions set in the same second.
+    """
+
+    method: Method
+    condition: str
+    annotation_value: str
+    budget_reason: str
+    is_oldest_first: bool = False
+
+
+def check_other_controller(candidate: Candidate, rolling_spec: RollingMethod) -> Verdict | None:
+    """Return a verdict if another controller is disrupting the node (R14)."""
+    value = candidate.node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
+    if value in {None, names.DISRUPTION_EXPIRED, names.DISRUPTION_DRIFTED}:
+        return None
+    message = (
+        f'{rolling_spec.method} is blocked: its annotation "{names.VOLUNTARY_DISRUPTION}" is '
+        f'"{value}", so another controller disrupts it; remove it to allow this'
+    )
+    return _to_event_verdict(candidate, rolling_spec.method, Reason.MARKED_BY_OTHERS, message)
+
+
+def propose(
+    ctx: DisruptionContext,
+    rolling_spec: RollingMethod,
+    should_disrupt: candidates.ShouldDisrupt,
+    scan: CandidateScan,
+    reasons: Mapping[str, str],
+) -> Proposal:
+    """Return the next command. ``reasons`` holds the command reason by node UID."""
+    ordered = sorted(
+        scan.candidates,
+        key=lambda candidate: get_sort_key(candidate.node, candidate.machine, rolling_spec),
+    )
+    empties = [candidate for candidate in ordered if not candidate.pods]
+    scan, empty = budget_accounting.select_within_budgets(
+        ctx, scan, empties, rolling_spec.budget_reason
+    )
+    if empty:
+        return build_proposal(scan, empty, f"{rolling_spec.annotation_value}, and empty")
+    non_empty = [candidate for candidate in ordered if candidate.pods]
+    scan, allowed = budget_accounting.filter_individually_allowed(
+        ctx, scan, non_empty, lambda _: rolling_spec.budget_reason
+    )
+    rejections = _find_unremovable(ctx, rolling_spec, allowed)
+    for candidate in allowed:
+        if candidate.node.uid in rejections:
+            continue
+        if ctx.simulation is None:
+            message = f"{rolling_spec.method} is blocked: the cloud has not said yet what it sells"
+            rejections[candidate.node.uid] = reject_candidate(
+                candidate, rolling_spec.method, Reason.TYPES_UNKNOWN, message
+            )
+            continue
+        outcome = ctx.simulation.simulate_removal([candidate.node.name])
+        if outcome.is_feasible and (
+            rejection := _check_blocked(ctx, rolling_spec, candidate, outcome)
+        ):
+            message = f"{rolling_spec.method} is blocked: {rejection.message}"
+            rejections[candidate.node.uid] = _to_event_verdict(
+                candidate, rolling_spec.method, rejection.reason, message, **rejection.evidence
+            )
+            continue
+        if outcome.is_feasible:
+            alternatives = rank_outcomes(
+                ctx, rolling_spec.method, should_disrupt, [candidate.node.name], default := outcome
+            )
+            outcome = next(
+                option
+                for option in alternatives
+                if option is default or not _check_blocked(ctx, rolling_spec, candidate, option)
+            )
+            reason = (
+                f"{reasons[candidate.node.uid]}; {_describe_work(candidate, len(outcome.machines))}"
+            )
+            return build_proposal(
+                _apply_verdicts(scan, rejections), [candidate], reason, outcome.plan
+            )
+        rejections[candidate.node.uid] = _unschedulable_verdict(
+            candidate, rolling_spec, ctx.explain_unschedulable(outcome)
+        )
+    return build_proposal(_apply_verdicts(scan, rejections), (), "")
+
+
+def _check_blocked(
+    ctx: DisruptionContext,
+    rolling_spec: RollingMethod,
+    candidate: Candidate,
+    outcome: SchedulingOutcome,
+) -> RemovalRejection | None:
+    if violation := pool_limits.check_launch_limits(ctx, [candidate], outcome.machines):
+        return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
+    removal = Removal((candidate,), outcome.plan, None, None)
+    return check_backoff(
+        ctx, removal, rolling_spec.method
+    ) or unschedulable_check.check_reschedulable(ctx, removal, is_cost_driven=False)
+
+
+def _find_unremovable(
+    ctx: DisruptionContext, rolling_spec: RollingMethod, allowed: Sequence[Candidate]
+) -> dict[str, Verdict]:
+    """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
+    if not allowed or ctx.simulation is None:
+        return {}
+    reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
+    pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
+    return {
+        candidate.node.uid: _unschedulable_verdict(candidate, rolling_spec, message)
+        for candidate, message in pairs
+        if message is not None
+    }
+
+
+def _unschedulable_verdict(
+    candidate: Candidate, rolling_spec: RollingMethod, details: str
+) -> Verdict:
+    message = f"{rolling_spec.method} is blocked: not all of its pods would have a place: {details}"
+    return _to_event_verdict(candidate, rolling_spec.method, Reason.PODS_UNSCHEDULABLE, message)
+
+
+def scan_candidates(
+    ctx: DisruptionContext, rolling_spec: RollingMethod, should_disrupt: candidates.ShouldDisrupt
+) -> CandidateScan:
+    """Evaluate every node for a rolling method."""
+    return candidates.scan_nodes(
+        ctx.view, rolling_spec.method, should_disrupt, ctx.moment, ctx.candidate_cache
+    )
+
+
+def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
+    """Return how long the machine has had a condition, or None if it does not have it."""
+    since = candidate.machine.since(condition)
+    return None if since is None else round(moment.since_s(since))
+
+
+def get_sort_key(
+    node: Node, machine: Machine | None, rolling_spec: RollingMethod
+) -> tuple[float, float, str]:
+    """Return a sort key that puts the node with the oldest condition first (T050, T062)."""
+    since = None if machine is None else machine.since(rolling_spec.condition)
+    created_at = (
+        (machine or node).metadata.creation_timestamp if rolling_spec.is_oldest_first else None
+    )
+    since_s, created_s = (
+        float("inf") if time is None else time.timestamp() for time in (since, created_at)
+    )
+    return since_s, created_s, node.name
+
+
+def _describe_work(candidate: Candidate, machines: int) -> str:
+    moved = pluralize(len(candidate.pods), "pod")
+    if not machines:
+        return f"{moved} to move, onto other nodes"
+    return f"{moved} to move, {pluralize(machines, 'machine')} first"
+
+
+def _apply_verdicts(scan: CandidateScan, rejections: Mapping[str, Verdict]) -> CandidateScan:
+    """Replace the result of each rejected candidate with its verdict."""
+    results = tuple(
+        result
+        if result.candidate is None or result.candidate.node.uid not in rejections
+        else CandidateResult(rejections[result.candidate.node.uid])
+        for result in scan.results
+    )
+    return CandidateScan(scan.method, results)
+
+
+def _to_event_verdict(
+    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str
+) -> Verdict:
+    verdict = reject_candidate(candidate, method, reason, message)
+    return msgspec.structs.replace(
+        verdict,
+        event=BLOCKED_EVENT,
+        also_on=(object_ref(candidate.machine),),
+        evidence={"machine": candidate.machine.name, **evidence},
+    )

@@ -1,0 +1,44 @@
+"""Evidence that a node's machine is running, independent of the cloud API.
+
+A cloud that does not find a machine may have been queried in the wrong account or region. A renewed
+kubelet Lease, or a fencing plug-in that reports power on, is stronger evidence. A missing heartbeat
+never proves that a machine is gone.
+"""
+
+from __future__ import annotations
+
+from unmoor.model import names
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.fencing import PowerState
+from unmoor.model.kinds import LEASES
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+
+
+def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
+    """Return a clause with evidence that the machine is running, or ""."""
+    for node in view.nodes_by_provider_id(provider_id):
+        if _is_lease_renewed(view, node, moment):
+            return f"the kubelet of node {node.name} renews its lease"
+        power = view.observation(QueryKind.POWER, node.uid)
+        cutoff = moment.mono - view.settings.cadence.heartbeat_s
+        if power is not None and power.result == PowerState.ON and power.at.mono > cutoff:
+            return f"the fencing plug-in reports the power of node {node.name} as on"
+    return ""
+
+
+def _is_lease_renewed(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether Ready is True or False and the Lease was renewed recently.
+
+    The control plane sets Ready to Unknown within a minute, by its own clock. The Lease uses the
+    node's clock, so the threshold (``cadence.heartbeat``) is generous; it matters only if nothing
+    updates the condition.
+    """
+    lease = view.get(LEASES, node.name, names.NODE_LEASES)
+    renewed_at = None if lease is None else lease.spec.renew_time
+    ready = find_condition(node.status.conditions, "Ready")
+    if renewed_at is None or ready is None or ready.status == "Unknown":
+        return False
+    return moment.since_s(renewed_at) < view.settings.cadence.heartbeat_s

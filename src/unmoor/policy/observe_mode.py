@@ -1,0 +1,100 @@
+"""Observe mode: commands are decided and recorded, but nothing is modified.
+
+| configuration | scope |
+|---|---|
+| ``unmoor run --observe`` | every decision of this process |
+| the setting ``unmoor.observe`` | the listed methods |
+| the annotation ``unmoor.dev/observe: "true"`` on a Provisioner | its nodes |
+
+Any annotation value other than ``false`` counts as ``true``, which is the safe reading; an invalid
+value is reported.
+
+Observed nodes get a separate pass after the real one, so neither blocks the other. An observed
+command stays active while the same decision would be made. Meanwhile its nodes count as removed,
+and consume budgets, in the observing pass.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.meta import Condition
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED, Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.verdict import Method
+
+MAX_ACTIVE_OBSERVED = 200
+"""Caps the active observed commands, since every pass simulates all of them."""
+METHOD_CONDITIONS = frozenset({MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY})
+"""The Machine conditions that trigger disruption methods."""
+
+
+def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> str:
+    """Return why a method only observes a provisioner's nodes, or "" if it acts."""
+    if view.identity.is_observing:
+        return "unmoor runs with --observe"
+    if method in view.settings.observe:
+        return f"the setting unmoor.observe names {method}"
+    if has_observe_annotation(provisioner):
+        return f'provisioner {provisioner.name} carries the annotation "{names.OBSERVE}"'
+    return ""
+
+
+def is_any_observed(view: View) -> bool:
+    """Return whether observe mode applies to anything."""
+    return (
+        view.identity.is_observing
+        or bool(view.settings.observe)
+        or any(
+            has_observe_annotation(provisioner) for provisioner in view.all(PROVISIONERS).values()
+        )
+    )
+
+
+def has_observe_annotation(provisioner: Provisioner) -> bool:
+    """Return whether the provisioner is annotated for observe mode."""
+    value = provisioner.metadata.annotations.get(names.OBSERVE, "")
+    return value.strip().lower() not in {"", names.FALSE}
+
+
+def with_observed_conditions(view: View, machine: Machine) -> Machine:
+    """Return the machine with the conditions that would be written outside observe mode."""
+    if not view.identity.is_observing:
+        return machine
+    observed: Observation[tuple[Condition, ...]] | None = view.observation(
+        QueryKind.ASSUMED_CONDITIONS, machine.uid
+    )
+    if observed is None or observed.result is None:
+        return machine
+    computed = {
+        condition.type: condition
+        for condition in observed.result
+        if condition.type in METHOD_CONDITIONS
+    }
+    kept = tuple(
+        condition
+        for condition in machine.status.conditions
+        if condition.type not in METHOD_CONDITIONS
+    )
+    status = msgspec.structs.replace(machine.status, conditions=(*kept, *computed.values()))
+    return msgspec.structs.replace(machine, status=status)
+
+
+def is_at_observed_limit(view: View) -> bool:
+    """Return whether the limit on active observed commands is reached."""
+    return len(list_active_observed(view)) >= MAX_ACTIVE_OBSERVED
+
+
+def list_active_observed(view: View) -> tuple[Disruption, ...]:
+    """Return the active observed commands, sorted by name."""
+    return tuple(command for command in view.sorted(DISRUPTIONS) if command.is_active_observation)
+
+
+def get_assumed_removed(view: View) -> frozenset[str]:
+    """Return the names of the nodes that observed commands would have removed."""
+    return frozenset(node.name for command in list_active_observed(view) for node in command.nodes)

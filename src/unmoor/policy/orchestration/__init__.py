@@ -1,0 +1,1 @@
+"""Decisions about a running command: validation, eviction order and soft taints."""

@@ -1,0 +1,303 @@
+"""Orders evictions across the nodes of a command.
+
+kube-scheduler spreads pods, which fragments free capacity, so a large pod that is evicted late may
+not fit. Consolidation therefore evicts large pods first, on all its nodes, and smaller ones once
+those are bound. Sizes are bucketed by powers of two to keep the batches few. Pods do not wait for a
+larger pod that is blocked by a PDB, unschedulable or slow, and after a timeout they do not wait at
+all. In a small command, equal pods are evicted node by node, as in the drain simulation.
+
+In every method, owners with eviction priority come first. Their pods are waited for even while a
+PDB blocks them, but not once one of them is unschedulable.
+
+The simulation that verifies a node set uses the same order.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from math import inf
+
+import msgspec
+
+from unmoor.engine.pods.requests import RequestsCache
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority, MovedOwner
+from unmoor.model.kinds import STATEFUL_SETS
+from unmoor.model.moment import MIN_TIME, Moment
+from unmoor.model.state.observations import ProblemKind, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.methods.registry import get_method_spec
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.rescheduling.drain_simulation import (
+    MAX_SEQUENTIAL_NODES,
+    get_pod_size,
+    has_ephemeral_volume,
+    make_group_lookup,
+)
+from unmoor.policy.termination import drain, reclaim
+from unmoor.policy.termination.drain import DrainPlan, get_tier
+
+ORDERING_TIMEOUT_S = 60.0
+"""Ordering ends this long after the nodes are deleted. With eviction priorities, it lasts for the
+workload recovery timeout instead.
+"""
+
+
+def apply_eviction_order(
+    view: View, node: Node, plan: DrainPlan, moment: Moment, left_s: float | None
+) -> DrainPlan:
+    """Return the node's drain plan without the pods that must wait for others.
+
+    ``left_s`` is the time until the drain deadline. If that is near, no pod waits.
+    """
+    command = view.disruption(node.disruption)
+    if command is None or not plan.to_evict or not _is_ordering_active(view, command, moment):
+        return plan
+    if drain.is_deadline_near(view, view.pods_on(node.name), left_s):
+        return plan
+    priority_owner, get_group = (
+        _get_priority_owner(view, command, moment),
+        make_group_lookup(command.status.evict_first),
+    )
+    current_group = inf if priority_owner is None else priority_owner.batch
+    due = [pod for pod in plan.to_evict if get_group(pod) <= current_group]
+    waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
+    if _is_largest_first(command) and (workloads := [pod for pod in due if not get_tier(pod)]):
+        awaited = (
+            pod
+            for pod in _list_awaited_pods(view, command, moment)
+            if get_group(pod) <= current_group
+        )
+        earlier = (pod for pod in _list_earlier_pods(view, node) if get_group(pod) <= current_group)
+        largest = _select_largest(workloads, awaited, earlier)
+        ready_uids = {
+            pod.uid
+            for pod in _defer_behind_stateful_sets(view, command, largest, current_group, moment)
+        }
+        due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
+    # Critical pods go last across all nodes of the command (R19).
+    elsewhere = (pod.node_name != node.name for pod in _list_awaited_pods(view, command, moment))
+    if any(map(get_tier, due)) and any(elsewhere):
+        due = [pod for pod in due if not get_tier(pod)]
+    return msgspec.structs.replace(plan, to_evict=tuple(due), waiting_for=waiting_for)
+
+
+def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Pod]) -> list[Pod]:
+    """Return pods at least as large as all ``awaited`` and unequal in size to any ``earlier``."""
+    requests = RequestsCache()
+    sizes = {pod.uid: get_pod_size(pod, requests) for pod in due}
+    min_size, largest = 0, max(sizes.values())
+    for pod in awaited:
+        min_size = max(min_size, get_pod_size(pod, requests))
+        if min_size > largest:
+            return []
+    earlier_sizes = {get_pod_size(pod, requests) for pod in earlier}
+    return [
+        pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in earlier_sizes
+    ]
+
+
+def _defer_behind_stateful_sets(
+    view: View, command: Disruption, due: list[Pod], group: float, moment: Moment
+) -> list[Pod]:
+    """Drop pods that are smaller than a StatefulSet pod which is about to be recreated.
+
+    Its size is taken from a sibling. Without one, it is assumed to be the largest.
+    """
+    since_s = moment.since_s(command.status.phase_since) - view.settings.load_balancer_wait_s
+    if not due or since_s >= ORDERING_TIMEOUT_S:
+        return due
+    groups, requests = (
+        {owner.uid: owner.batch for owner in command.status.evict_first},
+        RequestsCache(),
+    )
+    sizes = (
+        max((get_pod_size(pod, requests) for pod in view.pods_owned_by(owner.uid)), default=inf)
+        for owner in command.moved
+        if groups.get(owner.uid, inf) <= group and _is_recreating_pod(view, owner)
+    )
+    min_size = max(sizes, default=0)
+    return [pod for pod in due if get_pod_size(pod, requests) >= min_size]
+
+
+def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:
+    """Return the deleted nodes whose equal pods are evicted before and after this node's."""
+    node = view.node(name)
+    command = view.disruption(node.disruption) if node is not None else None
+    if (
+        command is None
+        or len(command.nodes) > MAX_SEQUENTIAL_NODES
+        or not _is_largest_first(command)
+    ):
+        return [], []
+    deleting = {member.name for member in view.nodes_in(command.name) if member.is_deleting}
+    order = [ref.name for ref in command.nodes if ref.name in deleting]
+    if name not in order:
+        return [], []
+    return order[: order.index(name)], order[order.index(name) + 1 :]
+
+
+def _list_earlier_pods(view: View, node: Node) -> Iterator[Pod]:
+    """Yield the evictable pods on the nodes that are drained before this one."""
+    for pod in (
+        pod for name in get_adjacent_nodes(view, node.name)[0] for pod in view.pods_on(name)
+    ):
+        if _is_workload(pod) and not (
+            pod.is_deleting or tolerates_cordon(pod) or _is_still_rejected(view, pod)
+        ):
+            yield pod
+
+
+def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
+    """Return whether a pod is waiting for its batch in a command that has placed it."""
+    node = view.node(pod.node_name)
+    if node is None or reclaim.get_reclaim_time(view, node) is not None:
+        return False
+    command = view.disruption(node.disruption)
+    return command is not None and command.is_running and _is_ordering_active(view, command, moment)
+
+
+def _is_largest_first(command: Disruption) -> bool:
+    method_spec = get_method_spec(command)
+    return method_spec is not None and method_spec.is_cost_driven
+
+
+def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool:
+    """This compares with a server timestamp; clock skew only disables the ordering."""
+    since, priorities = command.status.phase_since, command.status.evict_first
+    if not (priorities or _is_largest_first(command)):
+        return False
+    if command.phase is not DisruptionPhase.DELETING or since is None or since > moment.wall:
+        return False
+    limit_s = (
+        max(view.settings.cadence.moved_pods_limit_s, ORDERING_TIMEOUT_S)
+        if priorities
+        else ORDERING_TIMEOUT_S
+    )
+    return moment.since_s(since) < view.settings.load_balancer_wait_s + limit_s
+
+
+def _get_priority_owner(view: View, command: Disruption, moment: Moment) -> EvictionPriority | None:
+    """Return the first priority owner whose pods are not all on other nodes yet."""
+    priorities = sorted(command.status.evict_first, key=lambda owner: owner.batch)
+    return next(
+        (owner for owner in priorities if _is_rescheduling(view, command, owner, moment)), None
+    )
+
+
+def _is_rescheduling(
+    view: View, command: Disruption, owner: EvictionPriority, moment: Moment
+) -> bool:
+    node_names = {ref.name for ref in command.nodes}
+    pods = [
+        pod for pod in view.pods_owned_by(owner.uid) if not (pod.is_deleting or pod.is_terminal)
+    ]
+    unbound = [pod for pod in pods if not (pod.node_name or pod.is_gated) and _is_new(pod, command)]
+    # A new pod is briefly unschedulable while its PVC is created or the old pod terminates.
+    retry_s = view.settings.cadence.scheduler_retry_s
+    unschedulable_since = (
+        pod.metadata.creation_timestamp for pod in unbound if pod.is_unschedulable
+    )
+    if not all(moment.is_recent(created_at, retry_s) for created_at in unschedulable_since):
+        return False
+    has_unmoved_pods = any(pod.node_name in node_names for pod in pods)
+    return bool(unbound) or has_unmoved_pods or _lacks_replacement_pod(view, command, owner)
+
+
+def _lacks_replacement_pod(view: View, command: Disruption, owner: EvictionPriority) -> bool:
+    """A StatefulSet recreates a pod once it is gone; other owners do so while it terminates."""
+    node_names, pods = {ref.name for ref in command.nodes}, view.pods_owned_by(owner.uid)
+    is_terminating = any(pod.is_deleting and pod.node_name in node_names for pod in pods)
+    desired = (
+        workload_recovery.get_desired_ready(view, moved)
+        for moved in command.moved
+        if moved.uid == owner.uid
+    )
+    is_short = sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
+    return is_short and (is_terminating or owner.kind == STATEFUL_SETS.kind)
+
+
+def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
+    """Yield the pods that others wait for: those not yet bound or not yet evicted."""
+    owners = {moved.uid: moved for moved in command.spec.moved}
+    for pod in view.pods_without_node():
+        if _get_owner_uid(pod) in owners and _is_being_scheduled(view, pod, moment):
+            yield pod
+    is_expected: dict[str, bool] = {}
+    for node in view.nodes_in(command.name):
+        for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
+            if _is_new(pod, command) and tolerates_cordon(pod):
+                continue  # It returned to the node, and may do so until the node is gone (R1).
+            owner = _get_owner_uid(pod)
+            if pod.is_deleting and owner not in is_expected:
+                is_expected[owner] = owner in owners and _is_replacement_expected(
+                    view, command, owners[owner]
+                )
+            is_awaited = (
+                is_expected[owner] if pod.is_deleting else not _is_eviction_rejected(view, pod)
+            )
+            if is_awaited:
+                yield pod
+
+
+def _is_workload(pod: Pod) -> bool:
+    """Return whether the pod is non-critical and is recreated after eviction."""
+    return not (pod.is_of_its_node or pod.is_terminal or pod.is_unmanaged or get_tier(pod))
+
+
+def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:
+    if pod.is_deleting or pod.is_gated:
+        return False
+    if not pod.is_unschedulable:
+        return True
+    # The pod is unschedulable until its PVC is created.
+    retry_s = view.settings.cadence.scheduler_retry_s
+    return has_ephemeral_volume(pod) and moment.is_recent(pod.metadata.creation_timestamp, retry_s)
+
+
+def _is_replacement_expected(view: View, command: Disruption, owner: MovedOwner) -> bool:
+    """Return whether a replacement pod is still to be created. An unschedulable one exists."""
+    if owner.kind == STATEFUL_SETS.kind:
+        return workload_recovery.get_desired_ready(view, owner) > 0
+    pods = (pod for pod in view.pods_owned_by(owner.uid) if not pod.is_deleting)
+    created = (pod.node_name or (pod.is_unschedulable and _is_new(pod, command)) for pod in pods)
+    return sum(map(bool, created)) < owner.ready
+
+
+def _is_recreating_pod(view: View, owner: MovedOwner) -> bool:
+    """Return whether a StatefulSet lacks a pod and nothing prevents it from creating one."""
+    if owner.kind != STATEFUL_SETS.kind:
+        return False
+    pods = view.pods_owned_by(owner.uid)
+    is_short = len(pods) < workload_recovery.get_desired_ready(view, owner)
+    return is_short and all(pod.is_ready and not pod.is_deleting for pod in pods)
+
+
+def _is_new(pod: Pod, command: Disruption) -> bool:
+    created_at, started_at = (obj.metadata.creation_timestamp or MIN_TIME for obj in (pod, command))
+    return created_at >= started_at
+
+
+def _get_owner_uid(pod: Pod) -> str:
+    owner = pod.metadata.controller
+    return owner.uid if owner is not None else ""
+
+
+def _is_eviction_rejected(view: View, pod: Pod) -> bool:
+    observation = view.observation(QueryKind.EVICTION, pod.uid)
+    return observation is not None and observation.problem is not None
+
+
+def _is_still_rejected(view: View, pod: Pod) -> bool:
+    """Return whether the eviction was rejected, other than by a PDB that has since recovered.
+
+    Only equal pods wait for a pod whose PDB has recovered, since they may share that PDB.
+    """
+    observation = view.observation(QueryKind.EVICTION, pod.uid)
+    if observation is None or observation.problem is None:
+        return False
+    pdbs = drain.get_pdbs(view, pod)
+    is_pdb_rejection = bool(pdbs) and observation.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    return not is_pdb_rejection or drain.is_blocked_by_pdbs(pod, pdbs)

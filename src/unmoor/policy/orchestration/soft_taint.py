@@ -1,0 +1,158 @@
+"""Selects the likely next candidates for a PreferNoSchedule taint while a command runs.
+
+These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates.
+The command's own destinations, protected nodes and observed nodes are excluded. Nodes that are
+already tainted are favored, so that taints do not flap.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.model import resources
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import Moment
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode
+from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods.registry import MethodSpec
+
+MAX_UTILIZATION = 0.5
+"""A fuller node is unlikely to be consolidated next."""
+HYSTERESIS = 0.1
+"""Subtracted from the utilization of a node that is already tainted."""
+MAX_TAINTED_NODES = 50
+"""Caps the tainted nodes, since each one costs two API writes."""
+MAX_TAINTED_RATIO = 0.25
+"""Caps the tainted fraction of candidates. Tainting all of them would have no effect."""
+NODE_PREFIX = f"{NODES.kind.lower()}/"
+
+
+def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
+    """Return the nodes likely to be disrupted after this command, most certain first."""
+    disrupting = {ref.name for ref in command.nodes}
+    excluded = disrupting | _get_destinations(command)
+    selected: dict[str, Node] = {}
+    ctx = DisruptionContext(view, moment)
+    for method_spec in methods_registry.METHODS:
+        rolling_method = method_spec.rolling_method
+        for node in (
+            _list_rolling_nodes(ctx, method_spec, rolling_method)
+            if rolling_method
+            else _list_likely_nodes(ctx, method_spec, disrupting, excluded)
+        ):
+            if not node.is_cordoned and node.name not in disrupting:
+                selected.setdefault(node.name, node)
+    return tuple(selected.values())[:MAX_TAINTED_NODES]
+
+
+def _list_rolling_nodes(
+    ctx: DisruptionContext,
+    method_spec: MethodSpec,
+    rolling_method: rolling_replacement.RollingMethod,
+) -> list[Node]:
+    """Return the due nodes in replacement order."""
+    due = rolling_replacement.find_due_nodes(ctx, method_spec.method, method_spec.should_disrupt)
+    return sorted(
+        due,
+        key=lambda node: rolling_replacement.get_sort_key(
+            node, ctx.view.machine_for_node(node), rolling_method
+        ),
+    )
+
+
+def _list_likely_nodes(
+    ctx: DisruptionContext, method_spec: MethodSpec, disrupting: set[str], excluded: set[str]
+) -> list[Node]:
+    scan = candidates.scan_nodes(
+        ctx.view, method_spec.method, method_spec.should_disrupt, ctx.moment, ctx.candidate_cache
+    )
+    eligible = [
+        candidate
+        for candidate in scan.candidates
+        if candidate.node.name not in disrupting and _is_acted_on(ctx.view, method_spec, candidate)
+    ]
+    if method_spec.is_cost_driven:
+        limit = int(MAX_TAINTED_RATIO * len(eligible))
+        eligible = _select_emptiest(
+            [candidate for candidate in eligible if candidate.node.name not in excluded]
+        )[:limit]
+    return [candidate.node for candidate in eligible]
+
+
+def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether an active method should disrupt the node and no lasting blocker applies."""
+    if node.is_deleting or node.is_cordoned or node.disruption:
+        return False
+    for method_spec in methods_registry.METHODS:
+        result = candidates.evaluate_node(
+            view, node, method_spec.method, method_spec.should_disrupt, moment
+        )
+        if all(
+            verdict.reason in rolling_replacement.TRANSIENT_BLOCKERS for verdict in result.verdicts
+        ):
+            return True
+        if result.candidate is not None and _is_acted_on(view, method_spec, result.candidate):
+            return True
+    return False
+
+
+def list_tainted_nodes(view: View) -> tuple[Node, ...]:
+    """Return the nodes with the soft taint, sorted by name."""
+    return tuple(node for node in view.sorted(NODES) if node.has_soft_taint)
+
+
+def _is_acted_on(view: View, method_spec: MethodSpec, candidate: Candidate) -> bool:
+    return not observe_mode.get_observe_reason(view, method_spec.method, candidate.provisioner)
+
+
+def _get_destinations(command: Disruption) -> set[str]:
+    return {
+        target[len(NODE_PREFIX) :]
+        for target in command.spec.moves
+        if target.startswith(NODE_PREFIX)
+    }
+
+
+def _select_emptiest(eligible: Iterable[Candidate]) -> list[Candidate]:
+    usage_cache = PodUsageCache()
+    ranked = [
+        (
+            _get_utilization(candidate, usage_cache) - _get_hysteresis(candidate),
+            candidate.node.name,
+            candidate,
+        )
+        for candidate in eligible
+    ]
+    return [
+        candidate
+        for utilization, _, candidate in sorted(ranked, key=lambda entry: entry[:2])
+        if utilization <= MAX_UTILIZATION
+    ]
+
+
+def _get_hysteresis(candidate: Candidate) -> float:
+    return HYSTERESIS if candidate.node.has_soft_taint else 0.0
+
+
+def _get_utilization(candidate: Candidate, usage_cache: PodUsageCache) -> float:
+    """Return the larger of the requested CPU and memory fractions."""
+    try:
+        allocatable = resources.parse_resources(candidate.node.status.allocatable)
+    except QuantityError:
+        return 1.0
+    used = resources.total(usage_cache.for_pod(pod).used for pod in candidate.pods)
+    shares = (
+        used.get(name, 0) / allocatable[name]
+        for name in (resources.CPU, resources.MEMORY)
+        if allocatable.get(name)
+    )
+    return max(shares, default=1.0)

@@ -1,0 +1,169 @@
+"""Validates a command against fresh state before its nodes are deleted.
+
+The simulation is repeated. All pods must fit with the planned number of replacements, or with none
+once those are ready. The method's own checks run before any replacement is launched, and again if
+nodes were excluded afterwards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import object_ref
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import pdb_deadlock
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.disruption.types import Candidate, reject_candidate
+from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods.registry import get_method, get_method_spec
+from unmoor.policy.provisioning import reservations
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Reason, Verdict
+
+_NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
+
+
+def can_skip_simulation(command: Disruption, nodes: Sequence[Candidate]) -> bool:
+    """Return whether no pod needs rescheduling and no replacement needs revalidation."""
+    method_spec = get_method_spec(command)
+    may_lose_savings = (
+        bool(command.status.excluded)
+        and method_spec is not None
+        and method_spec.validate_savings is not None
+    )
+    checks_replacements = bool(command.spec.replacements) and (
+        command.phase in _NOT_STARTED or may_lose_savings
+    )
+    return not (checks_replacements or any(candidate.pods for candidate in nodes))
+
+
+def validate_command(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return why a command is no longer valid, or None. Instance types must be known."""
+    if can_skip_simulation(command, nodes):
+        return None
+    assert ctx.simulation is not None
+    node_names, method_spec = (
+        [candidate.node.name for candidate in nodes],
+        get_method_spec(command),
+    )
+    outcome = ctx.simulation.simulate_removal(node_names)
+    message = _check_fit(command, outcome)
+    if message and method_spec is not None and method_spec.is_rolling:
+        alternatives = rolling_replacement.rank_outcomes(
+            ctx, method_spec.method, method_spec.should_disrupt, node_names, outcome
+        )
+        message = (
+            message if all(_check_fit(command, alternative) for alternative in alternatives) else ""
+        )
+    if message and command.phase not in _NOT_STARTED:
+        # With the replacement as an existing node, greedy packing may miss the original result.
+        recorded = ctx.simulation.with_nominations(
+            reservations.get_recorded_placements(ctx.view, command)
+        ).simulate_removal(node_names)
+        message = "" if recorded.is_feasible and not recorded.machines else message
+    if message:
+        return _cancelled_verdict(command, message)
+    if method_spec is None:
+        return None
+    if command.phase in _NOT_STARTED:
+        return (
+            method_spec.validate(ctx, command, nodes) if method_spec.validate is not None else None
+        )
+    if method_spec.validate_savings is None or not command.status.excluded:
+        return None  # Replacements that are already launched are not re-evaluated.
+    return method_spec.validate_savings(ctx, command, nodes)
+
+
+def find_nodes_to_exclude(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> tuple[Verdict, ...]:
+    """Return verdicts for the nodes to exclude so that the others can proceed, or ().
+
+    A node is excluded if one of its pods no longer fits, for example because new pods arrived.
+    """
+    if command.phase in _NOT_STARTED and command.spec.replacements:
+        return ()  # One replacement was planned for all nodes.
+    assert ctx.simulation is not None
+    outcome = ctx.simulation.simulate_removal([candidate.node.name for candidate in nodes])
+    unplaced = {key for machine in outcome.machines for key in machine.pods} | set(
+        outcome.unschedulable
+    )
+    pairs = [
+        (candidate, next((pod for pod in candidate.pods if pod.key in unplaced), None))
+        for candidate in nodes
+    ]
+    blocked = [(candidate, pod) for candidate, pod in pairs if pod is not None]
+    if len(blocked) == len(nodes):
+        return ()
+    return tuple(
+        reject_candidate(
+            candidate,
+            get_method(command),
+            Reason.PODS_UNSCHEDULABLE,
+            f"pod {pod.namespace}/{pod.name} would find no place any more",
+        )
+        for candidate, pod in blocked
+    )
+
+
+def find_deadlocked_nodes(
+    view: View, command: Disruption, nodes: Sequence[Candidate]
+) -> tuple[Verdict, ...]:
+    """Return verdicts for nodes whose drain would deadlock together with the others (R69)."""
+    get_pdbs = partial(drain.get_pdbs, view)
+    drainable = {
+        candidate.node.uid: candidate.pods
+        for candidate in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)
+    }
+    evicted = [pod for pods in drainable.values() for pod in pods]
+    return tuple(
+        reject_candidate(
+            candidate,
+            get_method(command),
+            Reason.PDB_BLOCKED,
+            pdb_deadlock.describe_deadlock(pdb),
+        )
+        for candidate in nodes
+        if candidate.node.uid not in drainable
+        for pdb in pdb_deadlock.find_deadlocked_pdbs([*evicted, *candidate.pods], get_pdbs)[:1]
+    )
+
+
+def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
+    """Return the verdict that cancels a command because instance types are unknown."""
+    return _cancelled_verdict(command, f"the cloud does not say what it sells: {error}")
+
+
+def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
+    if not outcome.is_feasible:
+        return f"not all pods would find a place any more: {outcome.diagnosis}"
+    is_started = command.phase not in _NOT_STARTED
+    expected = () if is_started else command.spec.replacements
+    if len(outcome.machines) != len(expected):
+        needed = pluralize(len(outcome.machines), "new machine")
+        extra_note = f" beside its {len(command.spec.replacements)}" if is_started else ""
+        planned_note = "" if is_started else f", not {len(expected)}"
+        return f"its pods would need {needed}{extra_note}{planned_note}"
+    if len(expected) == 1:
+        # The pods must still fit on every instance type that the cloud may pick.
+        too_small = set(expected[0].instance_types) - set(outcome.machines[0].instance_types)
+        if too_small:
+            return f"its pods would not fit onto a machine of type {min(too_small)} any more"
+    return ""
+
+
+def _cancelled_verdict(command: Disruption, message: str) -> Verdict:
+    return Verdict(
+        subject=object_ref(command),
+        method=get_method(command),
+        reason=Reason.VALIDATION_FAILED,
+        message=f"{command.name} is cancelled: {message}",
+        evidence={"phase": command.phase},
+        event="DeprovisioningCancelled",
+    )

@@ -1,0 +1,1 @@
+"""Pending pods, nominations, reservations and available offerings."""

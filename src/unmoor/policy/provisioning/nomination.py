@@ -1,0 +1,121 @@
+"""Nominations: pending pods that are expected on a node or an in-flight machine.
+
+kube-scheduler nominates a pod through ``status.nominatedNodeName``, which lasts while the field is
+set. Provisioning nominates the node or machine that it planned for a pod. That nomination is
+renewed while the pod is pending, and ends when the pod is bound or :func:`get_window_s` after the
+last renewal.
+
+An in-flight machine stays reserved for its nominated pods, even if other pods arrive later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from math import inf
+
+from unmoor.engine.cluster_state import ClusterState, to_machine_name
+from unmoor.model import names
+from unmoor.model.core.meta import Key, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import MACHINES, NODES, PODS
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+
+
+def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
+    """Return a pod that is nominated to the node, if any (T114)."""
+    for pod in view.pods_nominated_to(node.name):
+        if not _is_finished(pod):
+            return pod
+    machines = view.machines_by_provider_id(node.provider_id)
+    # A nomination for a machine carries over to its node (T174).
+    targets = [NODES.ref(node.name), *(MACHINES.ref(machine.name) for machine in machines)]
+    for target in targets:
+        for pod in _list_nominated_pods(view, target, moment):
+            if pod.node_name != node.name:
+                return pod
+    return None
+
+
+def find_machine_nominee(view: View, machine: Machine, moment: Moment) -> Pod | None:
+    """Return a pod that is nominated to a machine without a node, if any."""
+    return next(iter(_list_nominated_pods(view, MACHINES.ref(machine.name), moment)), None)
+
+
+def get_window_s(view: View) -> float:
+    """Return how long a nomination protects a node without being renewed."""
+    settings = view.settings
+    return max(settings.cadence.nomination_least_s, 2 * settings.batch_max_duration_s)
+
+
+def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dict[Key, str]:
+    """Map each of these pods that is nominated to upcoming capacity to its scheduling node.
+
+    The latest plan wins, and each node's pods keep their planned order. Without a plan, as after a
+    restart, the Machine's annotation is used.
+    """
+    nominations: dict[Key, str] = {}
+    planned_at: dict[Key, float] = {}
+    waiting = {pod.key for pod in pods}
+    for name, ref, machine in _list_upcoming_targets(view, state):
+        observation = view.observation(QueryKind.NOMINATION, str(ref))
+        at = -inf if observation is None else observation.at.mono
+        keys = read_planned_pods(machine) if observation is None else observation.result or ()
+        for key in keys:
+            if key in waiting and (key not in nominations or at > planned_at[key]):
+                nominations.pop(key, None)
+                nominations[key], planned_at[key] = name, at
+    return nominations
+
+
+def read_planned_pods(machine: Machine | None) -> tuple[Key, ...]:
+    """Return the pods that a machine was launched for, according to its annotation."""
+    text = "" if machine is None else machine.metadata.annotations.get(names.CREATED_FOR, "")
+    parts = (entry.strip().partition("/") for entry in text.split(","))
+    return tuple((namespace, name) for namespace, _, name in parts)
+
+
+def _list_upcoming_targets(
+    view: View, state: ClusterState
+) -> Iterator[tuple[str, Ref, Machine | None]]:
+    """Yield the uninitialized nodes and in-flight machines, with their nomination keys.
+
+    A nomination for a machine carries over to its node (T174).
+    """
+    for state_node in state.nodes:
+        if state_node.is_initialized:
+            continue
+        node = view.node(state_node.name) if state_node.is_node else None
+        if node is None:
+            machine_name = to_machine_name(state_node.name)
+            yield state_node.name, MACHINES.ref(machine_name), view.machine(machine_name)
+            continue
+        yield state_node.name, NODES.ref(state_node.name), None
+        for machine in view.machines_by_provider_id(node.provider_id):
+            yield state_node.name, MACHINES.ref(machine.name), machine
+    for in_flight in state.in_flight:
+        machine_name = to_machine_name(in_flight.name)
+        yield in_flight.name, MACHINES.ref(machine_name), view.machine(machine_name)
+
+
+def _list_nominated_pods(view: View, target: Ref, moment: Moment) -> list[Pod]:
+    observation = view.observation(QueryKind.NOMINATION, str(target))
+    if observation is None or moment.mono >= observation.at.after(get_window_s(view)):  # T188
+        return []
+    nominees = (view.get(PODS, name, namespace) for namespace, name in observation.result or ())
+    return [pod for pod in nominees if pod is not None and _needs_node(view, pod)]
+
+
+def _needs_node(view: View, pod: Pod) -> bool:
+    """Return whether the pod is pending, or will be recreated because its node is deleted."""
+    if not pod.node_name:
+        return not _is_finished(pod)
+    node = view.node(pod.node_name)
+    return not pod.is_terminal and (node is None or node.is_deleting)
+
+
+def _is_finished(pod: Pod) -> bool:
+    return pod.is_deleting or pod.is_terminal

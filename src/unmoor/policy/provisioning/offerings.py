@@ -1,0 +1,227 @@
+"""Tracks offerings that are temporarily unavailable. All state is a cache in the view.
+
+Instance types are refreshed every ``cadence.instanceTypesMemory``. After an insufficient capacity
+error, an offering is skipped for ``cadence.stockOutMemory``, doubling with each consecutive error
+up to a limit. Its price stays known.
+
+If a machine's node never registers, its provisioner skips that offering with a similar backoff,
+since the cause (no route to the API server, an incompatible image) probably persists. Other
+provisioners are not affected. The backoff is reset if the provisioner is recreated or its static
+fields or template change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType, OfferingName
+from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
+from unmoor.model.state.observations import Observation, Problem, QueryKind
+from unmoor.model.state.snapshot import View
+
+
+class RegistrationFailure(msgspec.Struct, frozen=True):
+    """A machine that never registered, and the consecutive ``attempts`` for its offering.
+
+    ``subject`` is the cache key. The offering is skipped for ``backoff_s``.
+    """
+
+    offering: OfferingName
+    subject: str
+    attempts: int
+    backoff_s: float
+
+
+def build_registration_failure(
+    view: View, machine: Machine, moment: Moment
+) -> RegistrationFailure | None:
+    """Return the record for a machine that never registered.
+
+    Return None if its offering is unknown or its provisioner has changed. Failures are consecutive
+    if the next one occurs soon after the backoff ends.
+    """
+    labels, provisioner = machine.metadata.labels, view.provisioner(machine.provisioner_name)
+    parts = [labels.get(key, "") for key in (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)]
+    if (
+        not machine.provider_id
+        or provisioner is None
+        or not all(parts)
+        or not _is_launched_by(machine, provisioner)
+    ):
+        return None
+    offering = OfferingName(*parts)
+    subject = f"{_get_provisioner_key(provisioner)} {offering}"
+    previous, attempts = view.observation(QueryKind.REGISTRATION_FAILURES, subject), 1
+    if previous is not None and previous.result is not None:
+        retry_window_s = 2 * view.settings.cadence.registration_limit_s
+        if moment.mono <= previous.at.after(
+            _get_registration_backoff_s(view, previous.result) + retry_window_s
+        ):
+            attempts = previous.result + 1
+    return RegistrationFailure(
+        offering, subject, attempts, _get_registration_backoff_s(view, attempts)
+    )
+
+
+def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str]]:
+    """Return, per provisioner, the offerings in backoff and when it ends (UTC)."""
+    by_key: dict[str, dict[str, str]] = {}
+    for subject, observation in view.observations(QueryKind.REGISTRATION_FAILURES):
+        backoff_s = _get_registration_backoff_s(view, observation.result or 1)
+        if moment.mono < observation.at.after(backoff_s):
+            key, _, offering = subject.partition(" ")
+            until = rfc3339(add_seconds(observation.at.wall, backoff_s))
+            by_key.setdefault(key, {})[offering] = until
+    if not by_key:
+        return {}  # The common case.
+    by_name = {
+        provisioner.name: by_key.get(_get_provisioner_key(provisioner))
+        for provisioner in view.sorted(PROVISIONERS)
+    }
+    return {name: entries for name, entries in by_name.items() if entries is not None}
+
+
+def list_avoided_by(view: View, provisioner: str, moment: Moment) -> tuple[OfferingName, ...]:
+    """Return the offerings that a provisioner skips now, sorted by name."""
+    offering_names = sorted(get_avoided_offerings(view, moment).get(provisioner, ()))
+    return tuple(OfferingName(*name.rsplit(" ", 2)) for name in offering_names)
+
+
+def _get_provisioner_key(provisioner: Provisioner) -> str:
+    """Return a key that changes with anything that affects whether machines register."""
+    ref = provisioner.spec.provider_ref
+    template = f"{ref.kind}/{ref.name}" if ref is not None else ""
+    return f"{provisioner.uid}/{provisioner_hash(provisioner)}/{template}"
+
+
+def _is_launched_by(machine: Machine, provisioner: Provisioner) -> bool:
+    """Return False if the machine refers to another provisioner or an earlier version of it."""
+    owners = (
+        owner for owner in machine.metadata.owner_references if owner.kind == PROVISIONERS.kind
+    )
+    recorded_hash = machine.metadata.annotations.get(names.PROVISIONER_HASH, "")
+    return (
+        all(owner.uid == provisioner.uid for owner in owners)
+        and recorded_hash in {"", provisioner_hash(provisioner)}
+        and machine.spec.machine_template_ref in (None, provisioner.spec.provider_ref)
+    )
+
+
+def _get_registration_backoff_s(view: View, attempts: int) -> float:
+    """By default 15 minutes, doubling up to four hours."""
+    timing = view.settings.cadence
+    return exponential_delay_s(timing.no_show_memory_s, attempts - 1, timing.no_show_memory_most_s)
+
+
+ObservedInstanceTypes: TypeAlias = Observation[tuple[InstanceType, ...]]
+"""The cloud's last response with its instance types."""
+
+
+def get_observed_types(view: View) -> ObservedInstanceTypes | None:
+    """Return the last instance type response, or None before the first request."""
+    return view.observation(QueryKind.INSTANCE_TYPES, view.identity.scheme)
+
+
+def get_types_by_name(view: View) -> dict[str, InstanceType]:
+    """Return the last known instance types by name, or {} before the first response."""
+    observation = get_observed_types(view)
+    types = observation.result if observation is not None else None
+    return {instance_type.name: instance_type for instance_type in types or ()}
+
+
+def get_refresh_time(view: View, observation: ObservedInstanceTypes) -> float:
+    """Return when to refresh the instance types (monotonic), sooner after an error."""
+    timing = view.settings.cadence
+    is_known = observation.problem is None
+    return observation.retry_at(
+        timing.instance_types_memory_s if is_known else timing.pending_pod_retry_s
+    )
+
+
+def mark_unavailable(
+    types: tuple[InstanceType, ...], unavailable: Mapping[str, str]
+) -> tuple[InstanceType, ...]:
+    """Return the instance types with the ``unavailable`` offerings marked.
+
+    Unaffected types keep their identity, and so does the tuple if nothing is unavailable.
+    """
+    prefixes = {prefix for name in unavailable for prefix in _list_prefixes(name)}
+    return (
+        tuple(
+            instance_type.without(unavailable) if instance_type.name in prefixes else instance_type
+            for instance_type in types
+        )
+        if unavailable
+        else types
+    )
+
+
+def get_unavailable_offerings(view: View, moment: Moment) -> dict[str, str]:
+    """Return the offerings with a recent capacity error, and when each is retried."""
+    unavailable = {}
+    for name, observation in view.observations(QueryKind.UNAVAILABLE_OFFERING):
+        backoff_s = _get_capacity_backoff_s(view, observation.result or 1)
+        if moment.mono < observation.at.after(backoff_s):
+            unavailable[name] = rfc3339(add_seconds(observation.at.wall, backoff_s))
+    return unavailable
+
+
+def count_capacity_errors(view: View, offering: str, moment: Moment) -> int:
+    """Return the number of consecutive capacity errors for an offering, including a new one.
+
+    An error during the backoff comes from a launch that began earlier and does not count. An error
+    soon after the backoff is consecutive.
+    """
+    previous = view.observation(QueryKind.UNAVAILABLE_OFFERING, offering)
+    if previous is None:
+        return 1
+    attempts = previous.result or 1
+    backoff_s = _get_capacity_backoff_s(view, attempts)
+    if moment.mono < previous.at.after(backoff_s):
+        return attempts
+    window_s = backoff_s + view.settings.cadence.stock_out_memory_s
+    return attempts + 1 if moment.mono < previous.at.after(window_s) else 1
+
+
+def get_unavailable_duration_s(view: View, offering: str) -> float:
+    """Return how long an offering is skipped after its last capacity error, or 0."""
+    observation = view.observation(QueryKind.UNAVAILABLE_OFFERING, offering)
+    return 0.0 if observation is None else _get_capacity_backoff_s(view, observation.result or 1)
+
+
+def get_recent_capacity_error(
+    view: View, provisioner: Provisioner, moment: Moment
+) -> Problem | None:
+    """Return the capacity error of a provisioner's last launch.
+
+    Return None if there is none, or if it is older than the longest backoff.
+    """
+    observation = view.observation(QueryKind.CAPACITY, provisioner.uid)
+    timing = view.settings.cadence
+    longest_s = timing.stock_out_memory_most_s + timing.stock_out_memory_s
+    is_recent = observation is not None and moment.mono < observation.at.after(longest_s)
+    return observation.problem if observation is not None and is_recent else None
+
+
+def _get_capacity_backoff_s(view: View, attempts: int) -> float:
+    """By default 3 minutes, doubling up to 15."""
+    timing = view.settings.cadence
+    return exponential_delay_s(
+        timing.stock_out_memory_s, attempts - 1, timing.stock_out_memory_most_s
+    )
+
+
+def _list_prefixes(name: str) -> Iterator[str]:
+    """Yield the prefixes of an offering name that end at a space. One is the instance type."""
+    index = name.find(" ")
+    while index >= 0:
+        yield name[:index]
+        index = name.find(" ", index + 1)

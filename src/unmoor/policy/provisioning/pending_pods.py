@@ -1,0 +1,164 @@
+"""Finds the pods that need new capacity.
+
+| pod | counts | reason |
+|---|---|---|
+| marked Unschedulable | yes | nothing else adds capacity |
+| the same, by another scheduler | yes | the same (R40) |
+| not marked Unschedulable | no | it may still fit |
+| nominated to a node that is not deleted | no | preemption is freeing capacity |
+| gated, deleted, finished | no | it should not run now |
+| DaemonSet or static | no | it is tied to one node |
+| requires a node without a provisioner | no | it opts out |
+| on a deleted managed node, with a controller | yes | its replacement needs a node (T216) |
+| the same, without a controller | no | it is not recreated (R38) |
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
+from unmoor.model.formatting import join_limited
+from unmoor.model.kinds import MACHINES, NODES, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.requirement import DOES_NOT_EXIST
+from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership, pods
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+class PendingPods(msgspec.Struct, frozen=True):
+    """The pods that need capacity, sorted by key, and verdicts for those that are skipped.
+
+    ``unschedulable`` pods have no node. ``displaced`` pods are on a node that is being deleted.
+    """
+
+    unschedulable: tuple[Pod, ...] = ()
+    displaced: tuple[Pod, ...] = ()
+    verdicts: tuple[Verdict, ...] = ()
+
+    @property
+    def pods(self) -> tuple[Pod, ...]:
+        """All pods that need capacity."""
+        return (*self.unschedulable, *self.displaced)
+
+
+def get_pending_pods(view: View, moment: Moment) -> PendingPods:
+    """Return the pods that need capacity."""
+    pending, verdicts = [], []
+    for pod in view.pods_without_node():
+        reason = check_provisionable(view, pod)
+        if not reason:
+            pending.append(pod)
+        elif pod.is_unschedulable:
+            verdicts.append(build_skipped_verdict(pod, reason))
+    return PendingPods(tuple(pending), list_displaced_pods(view, moment), tuple(verdicts))
+
+
+def check_provisionable(view: View, pod: Pod) -> str:
+    """Return why no capacity is provisioned for an unbound pod, or "" if it is."""
+    if pod.is_gated:
+        gates = join_limited(gate.name for gate in pod.spec.scheduling_gates)
+        return f"it is not to be scheduled yet: somebody has to lift its gate {gates}"
+    if pod.is_deleting or pod.is_terminal:
+        return "it is not to run any more"
+    if pod.is_of_its_node:
+        return "it belongs to a node of its own"
+    if _is_nominated(view, pod):
+        return f"the scheduler makes room for it on node {pod.nominated_to}"
+    if not pod.is_unschedulable:
+        return "the scheduler has not said that there is no place for it"
+    if _opts_out(pod):
+        return f'it asks for a node without the label "{names.PROVISIONER_NAME}"'
+    return ""
+
+
+def _is_nominated(view: View, pod: Pod) -> bool:
+    """The scheduler does not clear a nomination when the node is deleted."""
+    node = view.node(pod.nominated_to) if pod.nominated_to else None
+    return node is not None and not node.is_deleting
+
+
+def list_displaced_pods(view: View, moment: Moment) -> tuple[Pod, ...]:
+    """Return the pods on deleted managed nodes that will be recreated elsewhere.
+
+    Terminating pods are excluded, since their replacements are or will be pending themselves.
+    """
+    timeouts = pods.get_stuck_timeouts(view)
+    node_names = sorted(
+        node.name for node in _list_deleted_nodes(view) if ownership.is_managed_node(view, node)
+    )
+    displaced = [
+        pod
+        for name in node_names
+        for pod in view.pods_on(name)
+        if pods.classify_pod(pod, moment, timeouts) is pods.ORDINARY and not pod.is_unmanaged
+    ]
+    return tuple(sorted(displaced, key=lambda pod: pod.key))
+
+
+def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:
+    """Return the names of deleted unmanaged nodes.
+
+    They may never be drained, and their pods count for the scheduler until then.
+    """
+    return frozenset(
+        node.name for node in _list_deleted_nodes(view) if not ownership.is_managed_node(view, node)
+    )
+
+
+def _list_deleted_nodes(view: View) -> list[Node]:
+    """Return the nodes that are being deleted, or whose Machine is."""
+    deleted = {
+        machine.provider_id for machine in view.all(MACHINES).values() if machine.is_deleting
+    }
+    deleted.discard("")
+    return [
+        node for node in view.all(NODES).values() if node.is_deleting or node.provider_id in deleted
+    ]
+
+
+def _opts_out(pod: Pod) -> bool:
+    """Return whether every required node affinity term excludes provisioned nodes."""
+    affinity = pod.spec.affinity
+    required = affinity.node_affinity.required if affinity and affinity.node_affinity else None
+    terms = required.node_selector_terms if required is not None else ()
+    return bool(terms) and all(
+        any(
+            names.normalize_label(expression.key) == names.PROVISIONER_NAME
+            and expression.operator == DOES_NOT_EXIST
+            for expression in term.match_expressions
+        )
+        for term in terms
+    )
+
+
+# Warnings about preferences that hinder consolidation.
+
+
+def describe_consolidation_hindrance(pod: Pod) -> str:
+    """Describe a preference of the pod that may hinder consolidation, or return ""."""
+    affinity = pod.spec.affinity
+    anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
+    if anti_affinity is not None and anti_affinity.preferred:
+        return "prefers to be apart from other pods (preferred anti-affinity)"
+    for constraint in pod.spec.topology_spread_constraints:
+        if constraint.when_unsatisfiable == SCHEDULE_ANYWAY:
+            return (
+                f"prefers to be spread over {constraint.topology_key} "
+                f"(whenUnsatisfiable: {SCHEDULE_ANYWAY})"
+            )
+    return ""
+
+
+def build_skipped_verdict(pod: Pod, reason: str) -> Verdict:
+    """Return the verdict that no node is launched for a pod."""
+    return Verdict(
+        subject=object_ref(pod),
+        method=Method.PROVISIONING,
+        reason=Reason.NOT_PROVISIONABLE,
+        message=f"no node is made for pod {pod.namespace}/{pod.name}: {reason}",
+    )

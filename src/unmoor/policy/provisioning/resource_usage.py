@@ -1,0 +1,87 @@
+"""Computes a provisioner's ``status.resources``.
+
+Everything that is billed counts: nodes, launched machines without a node, and both while they
+terminate. The total may therefore exceed a limit during a replacement. Limits are enforced without
+terminating nodes; otherwise a drain could wait for a machine that waits for the drain.
+
+Each instance counts once. If a machine and its node name different provisioners, the machine wins.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.engine.snapshot.state_node import effective_capacity
+from unmoor.model import resources
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import NODES
+from unmoor.model.resources import Resources
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import is_managed_machine, is_managed_node
+
+_Quantities: TypeAlias = tuple[tuple[str, str | float], ...]
+_CapacityKey: TypeAlias = tuple[_Quantities, _Quantities, bool]
+
+
+class ProvisionerUsage(msgspec.Struct, frozen=True):
+    """A provisioner's total capacity. ``is_managed``: it has a managed instance, or none."""
+
+    capacity: Resources
+    is_managed: bool
+
+
+def compute_usage(view: View, provisioner: str) -> ProvisionerUsage:
+    """Return the usage of the named provisioner, which need not exist or be valid."""
+    groups: dict[_CapacityKey, tuple[dict[str, int], int]] = {}
+    is_managed, count = False, 0
+    for node, machine in _list_instances(view, provisioner):
+        count += 1
+        is_managed = is_managed or _is_managed(view, node, machine)
+        key = _get_capacity_key(node, machine)
+        unit, copies = groups.get(key) or (effective_capacity(node, machine), 0)
+        groups[key] = (unit, copies + 1)
+    capacity: Counter[str] = Counter()
+    for unit, copies in groups.values():
+        for name, amount in unit.items():
+            capacity[name] += amount * copies
+    bounded = resources.total((capacity,))
+    return ProvisionerUsage(
+        {name: bounded[name] for name in sorted(bounded) if bounded[name]}, is_managed or not count
+    )
+
+
+def _list_instances(view: View, provisioner: str) -> Iterator[tuple[Node | None, Machine | None]]:
+    """Yield each instance as a node, a machine or both."""
+    seen = set()
+    for machine in view.machines_launched_by(provisioner):
+        if machine.provider_id in seen:
+            continue
+        if machine.provider_id:
+            seen.add(machine.provider_id)
+        nodes = view.nodes_by_provider_id(machine.provider_id)
+        yield (nodes[0] if nodes else None), machine
+    for node in view.all(NODES).values():
+        if node.provisioner_name != provisioner or node.provider_id in seen:
+            continue
+        machines = view.machines_by_provider_id(node.provider_id)
+        if not any(machine.provisioner_name for machine in machines):
+            yield node, (machines[0] if machines else None)
+
+
+def _is_managed(view: View, node: Node | None, machine: Machine | None) -> bool:
+    if machine is not None:
+        return is_managed_machine(machine, view.identity)
+    return node is not None and is_managed_node(view, node)
+
+
+def _get_capacity_key(node: Node | None, machine: Machine | None) -> _CapacityKey:
+    """Return the inputs of the capacity, to share the result between identical instances."""
+    reported = node.status.capacity if node is not None else {}
+    expected = machine.status.capacity if machine is not None else {}
+    is_initialized = node is not None and node.is_initialized
+    return (tuple(reported.items()), tuple(expected.items()), is_initialized)

@@ -1,0 +1,118 @@
+"""Finds nodes that have been NotReady for too long to count as capacity.
+
+A starting or briefly unreachable node still counts, since its taints are temporary (T313). But
+kube-scheduler binds nothing there meanwhile, so after a timeout pending pods get other capacity.
+
+A provisioner whose nodes repeatedly never become ready backs off. No machine is assumed to be gone.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.kinds import NODES
+from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import is_managed_node
+
+MAX_LISTED_NODES = 3
+"""Number of nodes named in a message."""
+
+
+def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
+    """Return the names of nodes that have had ephemeral taints for too long.
+
+    Time counts from the node's creation or its last Ready transition. A node that was ready gets
+    ``cadence.unreadyNodeLimit``, by default Kubernetes' eviction timeout. A provisioned node that
+    was never ready gets the registration timeout.
+    """
+    return frozenset(
+        node.name
+        for node in view.all(NODES).values()
+        if any(taint.identity in names.EPHEMERAL_TAINTS for taint in node.spec.taints)
+        and _get_unready_duration_s(node, moment) >= _get_timeout_s(view, node)
+    )
+
+
+class ProvisionerBackoff(msgspec.Struct, frozen=True):
+    """A provisioner launches nothing for ``remaining_s``, since ``nodes`` were never ready."""
+
+    nodes: tuple[str, ...]
+    remaining_s: float
+
+    def __str__(self) -> str:
+        """Return the message for users."""
+        shown = ", ".join(self.nodes[:MAX_LISTED_NODES])
+        more = len(self.nodes) - MAX_LISTED_NODES
+        return (
+            f"its last {len(self.nodes)} nodes have not become ready ({shown}"
+            f"{f' and {more} more' if more > 0 else ''}): look at their kubelets, or delete them"
+        )
+
+
+def get_provisioner_backoffs(
+    view: View, overdue: frozenset[str], moment: Moment
+) -> dict[str, ProvisionerBackoff]:
+    """Return the active backoff per provisioner, given the ``overdue`` nodes.
+
+    Nodes that never become ready are not deleted and keep costing money. After two in a row, the
+    provisioner waits for the registration timeout, doubling with each further node. The backoff
+    ends when a newer node is ready or the failed nodes are gone.
+    """
+    if not overdue:
+        return {}  # The common case, which needs no scan.
+    failed: dict[str, list[tuple[datetime, str]]] = {}
+    newest_ready: dict[str, datetime] = {}
+    for node in view.all(NODES).values():
+        provisioner, created_at = node.provisioner_name, node.metadata.creation_timestamp
+        if (
+            not provisioner
+            or node.is_deleting
+            or created_at is None
+            or not is_managed_node(view, node)
+        ):
+            continue
+        if node.is_initialized:
+            newest_ready[provisioner] = max(newest_ready.get(provisioner, created_at), created_at)
+        elif node.name in overdue:
+            failed.setdefault(provisioner, []).append((created_at, node.name))
+    backoffs = {}
+    for provisioner, nodes in sorted(failed.items()):
+        ready_created_at = newest_ready.get(provisioner)
+        streak = sorted(
+            failure
+            for failure in nodes
+            if ready_created_at is None or failure[0] > ready_created_at
+        )
+        left_s = (
+            _get_backoff_s(view, len(streak)) - moment.since_s(streak[-1][0])
+            if len(streak) > 1
+            else 0.0
+        )
+        if left_s > 0:
+            backoffs[provisioner] = ProvisionerBackoff(tuple(name for _, name in streak), left_s)
+    return backoffs
+
+
+def _get_backoff_s(view: View, count: int) -> float:
+    """Counted from the last node's creation: 30 minutes after two, doubling to four hours."""
+    timing = view.settings.cadence
+    return exponential_delay_s(timing.registration_limit_s, count - 1, timing.no_show_memory_most_s)
+
+
+def _get_unready_duration_s(node: Node, moment: Moment) -> float:
+    ready = find_condition(node.status.conditions, "Ready")
+    changed_at = ready.last_transition_time if ready is not None else None
+    times = [at for at in (node.metadata.creation_timestamp, changed_at) if at is not None]
+    return moment.since_s(max(times, default=None))
+
+
+def _get_timeout_s(view: View, node: Node) -> float:
+    timing = view.settings.cadence
+    was_ready = node.is_initialized or not node.provisioner_name
+    return timing.unready_node_limit_s if was_ready else timing.registration_limit_s

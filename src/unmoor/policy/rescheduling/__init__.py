@@ -1,0 +1,1 @@
+"""Predicts where evicted pods are scheduled."""

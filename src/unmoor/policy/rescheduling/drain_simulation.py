@@ -1,0 +1,522 @@
+"""Simulates a drain with kube-scheduler's default scoring, before the drain begins.
+
+It predicts the node of each replacement pod for a given eviction order.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from math import inf
+from types import MappingProxyType
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
+from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_one_node
+from unmoor.engine.kube_scheduler.schedule_one import score_nodes
+from unmoor.engine.kube_scheduler.score import weighted_totals
+from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.requests import RequestsCache
+from unmoor.engine.pods.size_class import size_class
+from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.instance_selection import predict_launch
+from unmoor.engine.scheduling.nodes import ExistingNode, pick_label_value
+from unmoor.engine.snapshot.state_node import NodeSources, build_state_node
+from unmoor.model import kinds, names
+from unmoor.model.core import taint
+from unmoor.model.core.meta import Key
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import EvictionPriority
+from unmoor.model.quantity import QuantityError
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.termination import drain
+
+MAX_FULLY_SCORED_NODES = 100
+"""In larger clusters kube-scheduler may score only some nodes (``percentageOfNodesToScore``), and a
+dump does not show which.
+"""
+MAX_SEQUENTIAL_NODES = 10
+"""Larger commands evict equal pods from all nodes at once, since each node adds a reconcile."""
+
+
+def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
+    """Return a pod's size bucket, or 0 if its requests are invalid.
+
+    ``requests`` caches parsed requests across calls.
+    """
+    try:
+        return size_class(pod, (requests or RequestsCache()).get(pod))
+    except QuantityError:
+        return 0
+
+
+def make_group_lookup(priorities: Iterable[EvictionPriority]) -> Callable[[Pod], float]:
+    """Return a function that gives a pod's eviction group: lowest first, else infinity."""
+    groups = {priority.uid: priority.batch for priority in priorities}
+    return lambda pod: groups.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
+
+
+def build_eviction_waves(
+    view: View,
+    node_names: Sequence[str],
+    moved: Iterable[Key],
+    *,
+    largest_first: bool,
+    priorities: Iterable[EvictionPriority] = (),
+    is_reversed: bool = False,
+) -> list[list[Pod]]:
+    """Group pods in rescheduling order: by tier, eviction priority and PDB batch.
+
+    ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
+    """
+    nodes, get_group = (
+        {name: index for index, name in enumerate(node_names)},
+        make_group_lookup(priorities),
+    )
+    pods = [view.all(kinds.PODS)[key] for key in moved]
+    requests = RequestsCache()
+    sort_keys = {
+        pod.key: (-get_pod_size(pod, requests) if largest_first else 0, _get_creation_delay(pod))
+        for pod in pods
+    }
+
+    def rank(pod: Pod) -> tuple[object, ...]:
+        return (
+            sort_keys[pod.key],
+            nodes.get(pod.node_name, -1),
+            -(pod.spec.priority or 0),
+            pod.key,
+        )
+
+    evicted = Counter[tuple[float, Key]]()
+    waves: dict[tuple[int, float, int], list[Pod]] = {}
+    for pod in sorted(pods, key=rank):
+        group, batch = get_group(pod), 0
+        for pdb in drain.get_pdbs(view, pod):
+            batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
+            evicted[group, pdb.key] += 1
+        waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
+    if is_reversed:
+        for (_, _, batch), wave in waves.items():
+            wave.reverse()
+            if not batch:  # Later batches start whenever a PDB recovers, regardless of size.
+                wave.sort(key=lambda pod: sort_keys[pod.key])
+    return [waves[key] for key in sorted(waves)]
+
+
+def make_batch_key(
+    node_names: Sequence[str], *, largest_first: bool
+) -> Callable[[Pod], tuple[int, int]]:
+    """Return a key for when a pod of a wave is evicted: lowest first, equal keys together."""
+    if not largest_first:
+        return _single_batch
+    requests = RequestsCache()
+    nodes = {
+        name: index
+        for index, name in enumerate(node_names)
+        if len(node_names) <= MAX_SEQUENTIAL_NODES
+    }
+    return lambda pod: (-get_pod_size(pod, requests), nodes.get(pod.node_name, 0))
+
+
+def _single_batch(_: Pod) -> tuple[int, int]:
+    return (0, 0)
+
+
+def has_ephemeral_volume(pod: Pod) -> bool:
+    """Return whether each replacement pod needs a new PVC before it can be bound."""
+    return any(volume.ephemeral for volume in pod.spec.volumes)
+
+
+def _get_creation_delay(pod: Pod) -> int:
+    """Among pods evicted together, those with a lower value are rescheduled first."""
+    return 2 if _is_stateful(pod) else int(has_ephemeral_volume(pod))
+
+
+def _is_stateful(pod: Pod) -> bool:
+    """A StatefulSet recreates a pod only after the old one is gone."""
+    owner = pod.metadata.controller
+    return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
+
+
+def bind_until_stable(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
+    """Try to ``bind`` each pod, retrying while any succeeds. Return the unbound pods."""
+    while len(unbound := [pod for pod in pods if not bind(pod)]) < len(pods):
+        pods = unbound
+    return pods
+
+
+class PodBinder:
+    """Binds the pods of one command, one at a time.
+
+    ``after`` is the cluster without the drained nodes. ``during`` includes them and the soft
+    taints, and is used for scoring. ``variants`` holds each replacement's possible nodes by name.
+    """
+
+    def __init__(
+        self,
+        after: Cache,
+        during: Cache,
+        variants: Mapping[str, list[ExistingNode]],
+        *,
+        is_strict: bool = False,
+    ) -> None:
+        """The caches and variants are modified as pods are bound.
+
+        With ``is_strict``, each move must also be valid in ``after``, which the scheduler does not
+        check.
+        """
+        self._after, self._during, self._variants = after, during, variants
+        self._is_strict = is_strict
+        self.is_valid_after_drain = True
+        """False once a topology spread was satisfied only by counting the drained nodes."""
+        self.placements: dict[Key, str] = {}
+        self.relaxed: dict[Key, tuple[str, ...]] = {}
+        self.returned: list[Pod] = []
+        """Pods that are first scheduled back onto a drained node."""
+        self.on_down_node: dict[Key, str] = {}
+        """Pods that may be bound to a NotReady node, and that node. ``placements`` has another."""
+
+    def bind_all(
+        self, waves: list[list[Pod]], get_batch: Callable[[Pod], tuple[int, int]] = _single_batch
+    ) -> list[Pod]:
+        """Bind the pods wave by wave, with retries. Return those that stay Pending.
+
+        ``get_batch`` comes from :func:`make_batch_key`. A pod counts for spreads until it is
+        evicted.
+        """
+        waiting: list[Pod] = []
+        for wave in waves:
+            running = deque(sorted(wave, key=get_batch))
+            for pod in wave:
+                while running and get_batch(running[0]) <= get_batch(pod):
+                    self._during.terminate(running.popleft())
+                if _is_stateful(pod):
+                    self._during.finish(pod)
+                if self._returns_to_drained_node(pod):
+                    self.returned.append(pod)
+                elif not self._bind(pod, is_early=True):
+                    waiting.append(pod)
+            waiting = bind_until_stable(waiting, self._bind)
+        return (
+            bind_until_stable([*waiting, *self.returned], self._bind) if self.returned else waiting
+        )
+
+    def _returns_to_drained_node(self, pod: Pod) -> bool:
+        """Return whether the pod lands on a drained node and so is placed last (R1).
+
+        Also record if it may land on a NotReady node, since ties are broken at random.
+        """
+        if not tolerates_cordon(pod):
+            return False
+        pod_info = self._during.get_pod_info(pod)
+        if not (feasible := feasible_nodes(pod_info, self._during)):
+            return False
+        totals = weighted_totals(len(feasible), score_nodes(pod_info, feasible, self._during))
+        top_score, remaining = max(totals), self._after.nodes
+        best = [
+            node_info.name
+            for node_info, total in zip(feasible, totals, strict=True)
+            if total == top_score
+        ]
+        if down := [
+            name
+            for name in best
+            if name in remaining and remaining[name].state_node.is_marked_for_deletion
+        ]:
+            self.on_down_node[pod.key] = down[0]
+        return best[0] not in remaining
+
+    def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
+        pod_info = self._after.get_pod_info(pod)
+        allowed = feasible_after = [
+            node_info.name for node_info in feasible_nodes(pod_info, self._after)
+        ]
+        if is_early and self._depends_on_others(pod_info):
+            feasible_during = {
+                node_info.name for node_info in feasible_nodes(pod_info, self._during)
+            }
+            # Required affinity must still hold when the drained nodes are gone.
+            remaining = (
+                name
+                for name, node_info in self._after.nodes.items()
+                if not node_info.state_node.is_marked_for_deletion
+            )
+            eligible = feasible_after if self._is_strict or pod_info.pod_affinity else remaining
+            allowed = [name for name in eligible if name in feasible_during]
+        if (node := self._select_node(pod_info, allowed)) is None:
+            return False
+        self.is_valid_after_drain &= node in feasible_after
+        self.placements[pod.key] = node
+        if relaxed := _get_relaxed_preferences(pod_info, self._after, node):
+            self.relaxed[pod.key] = relaxed
+        self._after.assume(node, pod_info)
+        self._during.assume(node, pod_info)
+        for variant in self._variants.get(node, ()):
+            variant.add_pod(pod_info)
+        return True
+
+    def _depends_on_others(self, pod_info: PodInfo) -> bool:
+        """Return whether pods on the drained nodes can make other nodes infeasible."""
+        has_anti_affinity = any(self._during.anti_affinity_terms.selecting(pod_info.pod))
+        return bool(
+            pod_info.pod_affinity
+            or pod_info.pod_anti_affinity
+            or pod_info.spreads
+            or has_anti_affinity
+        )
+
+    def _select_node(self, pod_info: PodInfo, allowed: Iterable[str]) -> str | None:
+        feasible = [self._during.nodes[name] for name in allowed]
+        while feasible:
+            totals = weighted_totals(len(feasible), score_nodes(pod_info, feasible, self._during))
+            best = feasible.pop(totals.index(max(totals)))
+            if not any(
+                filters.filter_resources(pod_info.requests, variant.free)
+                or filters.filter_node(pod_info, variant.state_node)
+                for variant in self._variants.get(best.name, ())
+            ):
+                return best.name
+        return None
+
+
+def _get_relaxed_preferences(required: PodInfo, cache: Cache, node: str) -> tuple[str, ...]:
+    """Return the preferences that are relaxed, in order, until the pod fits the node."""
+    is_tainted = bool(cache.nodes[node].state_node.taints)
+    for relaxation in range(required.relaxation):
+        pod_info = cache.get_pod_info(required.pod, relaxation)
+        is_certain = relaxation == required.relaxation - 1 and not is_tainted
+        if is_certain or not filter_one_node(pod_info, cache, node):
+            return pod_info.relaxed
+    return required.relaxed
+
+
+class PlannedNodes(NamedTuple):
+    """The nodes that a plan adds to a view.
+
+    ``launched`` are nodes in the view without DaemonSet pods yet. ``variants`` holds each empty
+    replacement by name, as every type that the cloud may pick, the expected one first.
+    """
+
+    launched: Container[str] = ()
+    variants: Mapping[str, Sequence[StateNode]] = MappingProxyType({})
+
+
+class DrainSimulation:
+    """The drain of some nodes, which can be run repeatedly in different orders."""
+
+    def __init__(
+        self,
+        ctx: DisruptionContext,
+        node_names: Sequence[str],
+        tainted: Container[str],
+        usage: SchedulerPodCache,
+        additions: PlannedNodes = PlannedNodes(),
+        *,
+        largest_first: bool,
+    ) -> None:
+        """``tainted`` are the nodes with the soft taint during the drain.
+
+        With ``largest_first``, the largest pods are evicted first unless a deadline is near.
+        """
+        assert ctx.simulation is not None, "without a simulation nothing is rehearsed"
+        self.view, self.node_names = ctx.view, node_names
+        self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in node_names)
+        """A drain deadline leaves no time for pods to wait for each other."""
+        self.largest_first = largest_first and not self.is_deadline_near
+        self.run_count = 0
+        self._usage, self._variants = usage, additions.variants
+        nodes = (state_node for state_node in ctx.simulation.state.nodes if state_node.is_node)
+        # Ties go to the first node, and must not depend on the names of replacements.
+        ordered = sorted(nodes, key=lambda state_node: state_node.name in additions.launched)
+        state_nodes = [
+            _as_seen_by_scheduler(ctx.view, state_node, additions.launched)
+            for state_node in ordered
+        ]
+        state_nodes += [variants[0] for variants in additions.variants.values()]
+        self._after = [
+            state_node for state_node in state_nodes if state_node.name not in node_names
+        ]
+        self._during = [
+            _as_during_drain(ctx.view, state_node, node_names, tainted)
+            for state_node in state_nodes
+        ]
+
+    def run(
+        self, waves: list[list[Pod]], *, is_reversed: bool = False, is_strict: bool = False
+    ) -> SimulationResult:
+        """Bind the pods in this order. With ``is_reversed``, the last node wins a tie.
+
+        ``is_strict`` is passed to :class:`PodBinder`.
+        """
+        self.run_count += 1
+        view, step = self.view, -1 if is_reversed else 1
+        empty = {
+            name: [ExistingNode(state_node, view) for state_node in variants]
+            for name, variants in self._variants.items()
+        }
+        after = Cache.from_nodes(view, self._after[::step], self._usage)
+        during = Cache.from_nodes(view, self._during, self._usage)
+        binder = PodBinder(after, during, empty, is_strict=is_strict)
+        return SimulationResult(
+            binder,
+            waves,
+            binder.bind_all(
+                waves, make_batch_key(self.node_names, largest_first=self.largest_first)
+            ),
+        )
+
+
+class SimulationResult(NamedTuple):
+    """The bindings for pods evicted in ``waves``, and the pods that stay Pending."""
+
+    binder: PodBinder
+    waves: list[list[Pod]]
+    unschedulable: list[Pod]
+
+
+def build_planned_nodes(
+    simulation: SchedulingSimulation, plan: SchedulingResult, *, check_all_types: bool = False
+) -> PlannedNodes:
+    """Return a plan's machines as the expected offering, and optionally as every type."""
+
+    def variants(machine: NewMachine) -> list[StateNode]:
+        types = machine.instance_types if check_all_types else ()
+        per_type = (replace(machine, instance_types=(name,)) for name in types)
+        return [build_expected_node(simulation, option) for option in (machine, *per_type)]
+
+    return PlannedNodes(
+        variants={get_expected_name(machine): variants(machine) for machine in plan.machines}
+    )
+
+
+def get_expected_name(machine: NewMachine) -> str:
+    """Return a distinct node name, since a later simulation numbers its machines from 0."""
+    return f"expected {machine.name}"
+
+
+def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -> StateNode:
+    """Return the empty replacement, as the offering that the cloud would pick."""
+    template = next(
+        template
+        for template in simulation.state.templates
+        if template.provisioner == machine.provisioner
+    )
+    types = {
+        **simulation.get_instance_types(machine.provisioner),
+        **{instance_type.name: instance_type for instance_type in template.types},
+    }
+    choice = predict_launch(
+        (types[type_name] for type_name in machine.instance_types), machine.requirements
+    )
+    name = get_expected_name(machine)
+    labels = {
+        **{req.key: value for req in machine.requirements if (value := pick_label_value(req))},
+        **machine.requirements.labels(),
+        **choice.node_labels(name),
+    }
+    return StateNode(
+        name=name,
+        labels=names.with_aliases(labels),
+        taints=template.taints,
+        allocatable=choice.type.allocatable,
+        daemon_reserved=template.daemon_overhead,
+        exclusive_resources=template.exclusive_resources,
+        volume_limits=template.volume_limits.for_type(choice.type),
+    )
+
+
+def apply_bindings(
+    simulation: SchedulingSimulation, plan: SchedulingResult, binder: PodBinder
+) -> SchedulingSimulation:
+    """Return the simulation with the plan's machines ready and the pods bound."""
+    view, placed = simulation.state.view, binder.placements
+    state_nodes = (
+        *simulation.state.nodes,
+        *(build_expected_node(simulation, machine) for machine in plan.machines),
+    )
+    incoming: dict[str, list[Pod]] = {}
+    for key, to in placed.items():
+        incoming.setdefault(to, []).append(view.all(kinds.PODS)[key])
+    return simulation.with_nodes(
+        replace(
+            state_node,
+            pods=(
+                *(pod for pod in state_node.pods if pod.key not in placed),
+                *incoming.get(state_node.name, ()),
+            ),
+        )
+        for state_node in state_nodes
+    )
+
+
+def with_cordon(state_node: StateNode) -> StateNode:
+    """Return the node as kube-scheduler sees it after a cordon."""
+    return replace(state_node, is_cordoned=True, taints=(*state_node.taints, taint.CORDON))
+
+
+def _is_deadline_near(ctx: DisruptionContext, name: str) -> bool:
+    view, node = ctx.view, ctx.view.node(name)
+    if node is None:
+        return False
+    return drain.is_deadline_near(
+        view, view.pods_on(name), drain.get_allowed_duration_s(view, node, ctx.moment)
+    )
+
+
+def is_down(node: Node) -> bool:
+    """Return whether a node is NotReady and not deleted. Pods bound to it never start."""
+    return not (node.is_ready or node.is_deleting)
+
+
+def _as_during_drain(
+    view: View, state_node: StateNode, node_names: Container[str], tainted: Container[str]
+) -> StateNode:
+    if (
+        (node := view.node(state_node.name)) is not None
+        and is_down(node)
+        and node.name not in node_names
+    ):
+        state_node = replace(state_node, is_marked_for_deletion=False, taints=node.spec.taints)
+    if not state_node.is_up and any(not pod.node_name for pod in state_node.pods):
+        # Capacity reserved for pending pods does not count for spread or affinity yet.
+        state_node = replace(
+            state_node, pods=tuple(pod for pod in state_node.pods if pod.node_name)
+        )
+    if state_node.name in node_names:
+        return with_cordon(state_node)
+    is_tainted = state_node.name in tainted
+    return (
+        replace(state_node, taints=(*state_node.taints, taint.SOFT_TAINT))
+        if is_tainted
+        else state_node
+    )
+
+
+def _as_seen_by_scheduler(view: View, state_node: StateNode, launched: Container[str]) -> StateNode:
+    """Return the node as kube-scheduler sees it.
+
+    A Ready node accepts pods before it is initialized, and nothing is reserved for missing
+    DaemonSet pods.
+    """
+    node = view.node(state_node.name)
+    if node is None or state_node.name in launched:
+        return state_node
+    if not state_node.is_initialized and node.is_ready and not node.is_deleting:
+        actual = build_state_node(NodeSources(node, None, ()), ()).state_node
+        state_node = replace(
+            state_node,
+            is_marked_for_deletion=False,
+            labels=actual.labels,
+            allocatable=actual.allocatable if state_node.allocatable else {},
+            taints=node.spec.taints,
+        )
+    return replace(state_node, daemon_reserved={}) if state_node.daemon_reserved else state_node

@@ -1,0 +1,172 @@
+"""Searches for an eviction order that leaves no pod Pending.
+
+kube-scheduler binds one pod at a time, so a pod that could run anywhere may take the only node that
+fits another. The drain is simulated with default scoring. Owners of pods that stay Pending get
+eviction priority, and the drain is simulated again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Sequence
+from enum import Enum, auto
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.engine.results import SchedulingResult
+from unmoor.model import kinds
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import EvictionPriority
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import is_reschedulable
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.rescheduling import drain_simulation
+from unmoor.policy.rescheduling.drain_simulation import (
+    DrainSimulation,
+    SimulationResult,
+    build_eviction_waves,
+    build_planned_nodes,
+)
+from unmoor.policy.termination import drain
+
+MAX_ORDER_SEARCH_NODES = 500
+"""Scoring each pod on more nodes would take longer than the rest of the pass."""
+MAX_SCORES = 300_000
+"""Orders times pods times nodes: a few seconds. Up to 100 nodes, each order runs twice."""
+SETUP_COST_PODS = 10
+"""Setting up a simulation costs as much as binding this many pods."""
+MAX_ATTEMPTS = 4
+"""Number of orders simulated, including the default one."""
+
+
+class OrderSearchMode(Enum):
+    """When to try eviction orders other than the default."""
+
+    NEVER = auto()
+    """The drain belongs to no command, as after ``kubectl delete node``."""
+    IF_UNSCHEDULABLE = auto()
+    IF_AT_RISK = auto()
+    """Also when a pod stays Pending only after an unlucky tie-break."""
+
+
+class EvictionOrder(NamedTuple):
+    """The owners to evict first, the simulated result, and the pods that may stay Pending."""
+
+    evict_first: tuple[EvictionPriority, ...]
+    result: SimulationResult
+    unschedulable: tuple[Pod, ...]
+
+
+def find_eviction_priorities(
+    ctx: DisruptionContext, node_names: Sequence[str], *, largest_first: bool
+) -> tuple[EvictionPriority, ...]:
+    """Return the owners to evict first if these nodes are drained now, replacements ready."""
+    view = ctx.view
+    moved = [pod.key for name in node_names for pod in view.pods_on(name) if is_reschedulable(pod)]
+    if get_max_attempts(view, len(moved)) == 1 or ctx.simulation is None:
+        return ()
+    tainted = {node.name for node in view.sorted(kinds.NODES) if node.has_soft_taint}
+    drain_sim = DrainSimulation(ctx, node_names, tainted, ctx.usage, largest_first=largest_first)
+    return find_best_order(drain_sim, moved).evict_first
+
+
+def simulate_best_order(
+    ctx: DisruptionContext,
+    node_names: Sequence[str],
+    plan: SchedulingResult,
+    tainted: Container[str] = (),
+    *,
+    largest_first: bool = False,
+    check_all_types: bool = False,
+) -> SimulationResult | None:
+    """Simulate a command's drain in the best order found.
+
+    Return None if simulation is disabled, the cluster exceeds ``MAX_FULLY_SCORED_NODES``, the pass
+    has spent its budget, or nodes are assumed removed. With ``check_all_types``, a pod must fit on
+    every instance type of its replacement.
+    """
+    nodes = len(ctx.view.all(kinds.NODES))
+    cost = nodes * (len(plan.placements) + SETUP_COST_PODS)
+    is_enabled = ctx.view.settings.rehearsal and plan.placements and not ctx.assumed_removed
+    if (
+        not is_enabled
+        or nodes > drain_simulation.MAX_FULLY_SCORED_NODES
+        or cost > ctx.scores_left
+        or not ctx.simulation
+    ):
+        return None
+    additions = build_planned_nodes(ctx.simulation, plan, check_all_types=check_all_types)
+    drain_sim = DrainSimulation(
+        ctx, node_names, tainted, ctx.usage, additions, largest_first=largest_first
+    )
+    result = find_best_order(drain_sim, plan.placements, OrderSearchMode.IF_UNSCHEDULABLE).result
+    ctx.scores_left -= cost * drain_sim.run_count
+    return result
+
+
+def find_best_order(
+    drain_sim: DrainSimulation,
+    moved: Collection[Key],
+    search: OrderSearchMode = OrderSearchMode.IF_AT_RISK,
+) -> EvictionOrder:
+    """Return the order that leaves the fewest pods Pending. The earliest wins a tie."""
+    view, largest_first = drain_sim.view, drain_sim.largest_first
+    is_fixed = search is OrderSearchMode.NEVER or drain_sim.is_deadline_near
+    attempts = 1 if is_fixed else get_max_attempts(view, len(moved))
+    # Ties between nodes, and between pods evicted together, are broken at random.
+    is_small = (
+        attempts > 1 and len(view.all(kinds.NODES)) <= drain_simulation.MAX_FULLY_SCORED_NODES
+    )
+    priorities: tuple[EvictionPriority, ...] = ()
+    tried: list[EvictionOrder] = []
+    while len(tried) < attempts:
+        waves = partial(
+            build_eviction_waves,
+            view,
+            drain_sim.node_names,
+            moved,
+            largest_first=largest_first,
+            priorities=priorities,
+        )
+        result = drain_sim.run(waves())
+        if search is OrderSearchMode.IF_UNSCHEDULABLE and not result.unschedulable:
+            return EvictionOrder(priorities, result, ())
+        unschedulable = {pod.key: pod for pod in result.unschedulable}
+        if is_small:
+            reversed_result = drain_sim.run(waves(is_reversed=True), is_reversed=True)
+            unschedulable |= {pod.key: pod for pod in reversed_result.unschedulable}
+        tried.append(EvictionOrder(priorities, result, tuple(unschedulable.values())))
+        priorities = _promote_owners(priorities, tried[-1].unschedulable)
+        if any(priorities == order.evict_first for order in tried):
+            break
+    return min(tried, key=lambda order: (len(order.result.unschedulable), len(order.unschedulable)))
+
+
+def get_max_attempts(view: View, pods: int) -> int:
+    """Return how many orders may be simulated for this many pods, at least 1."""
+    nodes = len(view.all(kinds.NODES))
+    if pods <= 1 or nodes > MAX_ORDER_SEARCH_NODES or not view.settings.rehearsal:
+        return 1
+    return min(max(MAX_SCORES // (nodes * pods), 1), MAX_ATTEMPTS)
+
+
+def _promote_owners(
+    priorities: tuple[EvictionPriority, ...], unschedulable: Sequence[Pod]
+) -> tuple[EvictionPriority, ...]:
+    """Skip critical pods, which always go last (R19), and pods that may keep returning."""
+    promoted = {
+        owner.uid: EvictionPriority(
+            kind=owner.kind, namespace=pod.namespace, name=owner.name, uid=owner.uid
+        )
+        for pod in unschedulable
+        if (owner := pod.metadata.controller) and not (drain.get_tier(pod) or tolerates_cordon(pod))
+    }
+    others = [priority for priority in priorities if priority.uid not in promoted]
+    if not promoted:
+        return priorities
+    groups = sorted({priority.batch for priority in others})
+    demoted = (replace(priority, batch=groups.index(priority.batch) + 1) for priority in others)
+    return (*(promoted[uid] for uid in sorted(promoted)), *demoted)

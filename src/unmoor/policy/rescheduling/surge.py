@@ -1,0 +1,125 @@
+"""Adds surge machines to a rolling replacement.
+
+If kube-scheduler is expected to leave a pod Pending in every eviction order, provisioning would
+launch a machine for it after the eviction. That machine is launched beforehand instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
+from unmoor.engine.scheduling.nodes import ZONE_AND_CAPACITY_TYPE, available_offerings
+from unmoor.model import resources
+from unmoor.model.core.meta import Key
+from unmoor.model.kinds import PODS
+from unmoor.model.requirement import Requirements
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.provisioning import reservations
+from unmoor.policy.rescheduling import drain_simulation, order_search
+from unmoor.policy.rescheduling.drain_simulation import SimulationResult
+
+MAX_ROUNDS = 2
+"""Machines are added in rounds, since an empty one attracts pods and may displace others."""
+
+
+def add_surge_machines(
+    ctx: DisruptionContext,
+    node_names: Sequence[str],
+    outcome: SchedulingOutcome,
+    tainted: Container[str],
+) -> SchedulingOutcome:
+    """Return the outcome with a machine for each pod that would otherwise stay Pending.
+
+    The outcome is unchanged if no machine helps or limits allow none. ``tainted`` are the nodes
+    that will have the soft taint.
+    """
+    plan = outcome.plan
+    result = order_search.simulate_best_order(ctx, node_names, plan, tainted, check_all_types=True)
+    for _ in range(MAX_ROUNDS):
+        if (
+            result is None
+            or not result.unschedulable
+            or (extended := _add_machines(ctx, node_names, plan, result)) is None
+        ):
+            break
+        plan, result = (
+            extended,
+            order_search.simulate_best_order(
+                ctx, node_names, extended, tainted, check_all_types=True
+            ),
+        )
+        if result is not None and not result.unschedulable:
+            return SchedulingOutcome(_apply_placements(ctx, plan, result))
+    return outcome
+
+
+def _add_machines(
+    ctx: DisruptionContext,
+    node_names: Sequence[str],
+    plan: SchedulingResult,
+    result: SimulationResult,
+) -> SchedulingResult | None:
+    """Add the machines that provisioning would launch once the other pods are bound."""
+    simulation = ctx.simulation
+    assert simulation is not None, "it was rehearsed"
+    remainder = drain_simulation.apply_bindings(simulation, plan, result.binder).simulate_removal(
+        node_names
+    )
+    extra = (
+        replace(machine, name=placeholder_name(index))
+        for index, machine in enumerate(remainder.machines, len(plan.machines))
+    )
+    machines = (*plan.machines, *extra)
+    if not (remainder.is_feasible and remainder.machines) or reservations.find_over_limits(
+        ctx.view, node_names, machines
+    ):
+        return None
+    return replace(plan, machines=machines)
+
+
+def _apply_placements(
+    ctx: DisruptionContext, plan: SchedulingResult, result: SimulationResult
+) -> SchedulingResult:
+    """Use the simulated placements, and drop machines that received no pod."""
+    planned = {
+        drain_simulation.get_expected_name(machine): machine.name for machine in plan.machines
+    }
+    placements = {pod: planned.get(to, to) for pod, to in result.binder.placements.items()}
+    machines = (
+        _pin_machine(ctx, machine, pods)
+        for machine in plan.machines
+        if (pods := tuple(pod for pod, to in placements.items() if to == machine.name))
+    )
+    return SchedulingResult(
+        placements=placements, machines=tuple(machines), relaxed=result.binder.relaxed
+    )
+
+
+def _pin_machine(ctx: DisruptionContext, machine: NewMachine, pods: tuple[Key, ...]) -> NewMachine:
+    """Pin the zone and capacity type, since the drain simulation assumed them."""
+    simulation = ctx.simulation
+    assert simulation is not None, "it was rehearsed"
+    labels = drain_simulation.build_expected_node(simulation, machine).labels
+    pinned = Requirements.from_labels({key: labels[key] for key in ZONE_AND_CAPACITY_TYPE})
+    requirements = machine.requirements.intersection(pinned)
+    old, new = (
+        resources.total(simulation.get_requests(ctx.view.all(PODS)[key]) for key in keys)
+        for keys in (machine.pods, pods)
+    )
+    types = simulation.get_instance_types(machine.provisioner)
+    by_type = {
+        name: available_offerings(types[name], requirements) for name in machine.instance_types
+    }
+    prices = [offering.price_usd_per_h for group in by_type.values() for offering in group]
+    return replace(
+        machine,
+        pods=pods,
+        requirements=requirements,
+        instance_types=tuple(name for name in by_type if by_type[name]),
+        price_usd_per_h=min(filter(None, prices), default=None),
+        requests=resources.add(resources.subtract(machine.requests, old), new),
+    )

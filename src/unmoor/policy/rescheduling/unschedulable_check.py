@@ -1,0 +1,374 @@
+"""Rejects removals that pass bin packing but would leave a pod Pending in practice.
+
+kube-scheduler binds one pod at a time. It may put a required affinity peer where the dependent pod
+cannot follow, or fill the capacity next to it, so such removals are simulated again with default
+scoring and without soft taints, up to ``MAX_FULLY_SCORED_NODES`` nodes. Also, a PDB may keep the
+peer on its cordoned node, a pending pod that the eviction unblocks may take the capacity first, and
+a pod that tolerates every taint may be bound to a NotReady node.
+
+Cost-driven removals are simulated whatever their pods require.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.cache import Cache
+from unmoor.engine.kube_scheduler.schedule_one import build_required_pod_info
+from unmoor.engine.pods.affinity_terms import PodSelector, build_term
+from unmoor.model import kinds
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import PodAffinityTerm
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import Removal, RemovalRejection
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.provisioning import pending_pods
+from unmoor.policy.rescheduling import order_search
+from unmoor.policy.rescheduling.drain_simulation import (
+    MAX_FULLY_SCORED_NODES,
+    DrainSimulation,
+    PodBinder,
+    SimulationResult,
+    apply_bindings,
+    build_eviction_waves,
+    build_expected_node,
+    build_planned_nodes,
+    has_ephemeral_volume,
+    is_down,
+    with_cordon,
+)
+from unmoor.policy.rescheduling.order_search import OrderSearchMode
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Reason
+
+_EVICTED_NODE = "evicted pods"
+"""A name that no real node can have."""
+
+
+def check_reschedulable(
+    ctx: DisruptionContext, removal: Removal, *, is_cost_driven: bool
+) -> RemovalRejection | None:
+    """Return a rejection if a moved pod would stay Pending.
+
+    Unless the removal ``is_cost_driven``, a pod counts only if it also fits on no new machine.
+    """
+    view, simulation = ctx.view, ctx.simulation
+    if simulation is None:
+        return None
+    moved = [view.all(kinds.PODS)[key] for key in removal.plan.placements]
+    is_small = len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
+    if is_small and (message := _check_pending_competitors(ctx, simulation, removal, moved)):
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+    node_names, plan = [candidate.node.name for candidate in removal.nodes], removal.plan
+    has_peers = any(map(_get_required_affinity, moved))
+    if has_peers:
+        waves = build_eviction_waves(
+            view, node_names, plan.placements, largest_first=is_cost_driven
+        )
+        if message := _check_affinity_deadlock(
+            view, simulation, removal, [pod for wave in waves for pod in wave]
+        ):
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+    result = (
+        order_search.simulate_best_order(ctx, node_names, plan, largest_first=True)
+        if is_cost_driven
+        else None
+    )
+    if is_small and (has_peers or _may_bind_to_down_node(view, moved)):
+        forced = result or _simulate_drain(ctx, simulation, removal, largest_first=is_cost_driven)
+        if message := _check_separated_peers(
+            simulation, removal, forced, is_cost_driven=is_cost_driven
+        ):
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+        if forced.binder.on_down_node and view.settings.rehearsal:
+            return RemovalRejection(
+                Reason.PODS_UNSCHEDULABLE,
+                _describe_down_node(*min(forced.binder.on_down_node.items())),
+            )
+    if result is not None and result.unschedulable:
+        return RemovalRejection(
+            Reason.PODS_UNSCHEDULABLE, _describe_fragmentation(result.unschedulable[0])
+        )
+    if pinned := next(filter(has_ephemeral_volume, result.binder.returned if result else ()), None):
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, _describe_pinned_volume(pinned))
+    return None
+
+
+def _simulate_drain(
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    removal: Removal,
+    *,
+    largest_first: bool,
+) -> SimulationResult:
+    """Simulate regardless of the pass's budget; in default order if the order search is off."""
+    node_names, additions = (
+        [candidate.node.name for candidate in removal.nodes],
+        build_planned_nodes(simulation, removal.plan),
+    )
+    drain_sim = DrainSimulation(
+        ctx, node_names, (), ctx.usage, additions, largest_first=largest_first
+    )
+    return order_search.find_best_order(
+        drain_sim, removal.plan.placements, OrderSearchMode.IF_UNSCHEDULABLE
+    ).result
+
+
+def _may_bind_to_down_node(view: View, moved: Sequence[Pod]) -> bool:
+    return any(map(tolerates_cordon, moved)) and any(map(is_down, view.all(kinds.NODES).values()))
+
+
+def _describe_down_node(pod: Key, node: str) -> str:
+    return (
+        f"pod {'/'.join(pod)} would not start again: it tolerates the taints of node {node}, which "
+        "is not Ready, and kube-scheduler is expected to bind it there; repair or delete that "
+        "node, or narrow the pod's tolerations"
+    )
+
+
+def _describe_fragmentation(pod: Pod) -> str:
+    return (
+        f"pod {'/'.join(pod.key)} would stay Pending: all pods fit if they are packed, "
+        "but kube-scheduler, which binds one at a time, is expected to leave it no place in any "
+        "order of eviction that was tried; more free room on nodes that are up would allow this, "
+        "or unmoor.rehearsal off if your scheduler packs"
+    )
+
+
+def _describe_pinned_volume(pod: Pod) -> str:
+    """The volume is provisioned for the selected node, even if that node is being drained."""
+    return (
+        f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so "
+        "kube-scheduler is expected to have its new ephemeral volume made for a node that "
+        "goes; remove its toleration of node.kubernetes.io/unschedulable"
+    )
+
+
+def _check_pending_competitors(
+    ctx: DisruptionContext, simulation: SchedulingSimulation, removal: Removal, moved: Sequence[Pod]
+) -> str:
+    """Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue."""
+    view = ctx.view
+    competitors = _find_competitors(ctx, simulation, moved)
+    if not competitors:
+        return ""
+    node_names, usage = [candidate.node.name for candidate in removal.nodes], ctx.usage
+    state_nodes = [
+        *simulation.state.nodes,
+        *(build_expected_node(simulation, machine) for machine in removal.plan.machines),
+    ]
+    remaining = [state_node for state_node in state_nodes if state_node.name not in node_names]
+    drained = [
+        with_cordon(state_node) for state_node in state_nodes if state_node.name in node_names
+    ]
+    # If a sibling takes the capacity after the eviction, the workload is no worse off.
+    owners = [pod.metadata.controller for pod in moved if not pod.is_unmanaged]
+    other_workloads = [pod for pod in competitors if pod.metadata.controller not in owners]
+    for nodes, pods in (([*remaining, *drained], competitors), (remaining, other_workloads)):
+        binder = PodBinder(
+            Cache.from_nodes(view, nodes, usage), Cache.from_nodes(view, nodes, usage), {}
+        )
+        binder.bind_all([pods])
+        if not (bound := [pod for pod in pods if pod.key in binder.placements]):
+            continue
+        if (
+            unschedulable := apply_bindings(simulation, removal.plan, binder)
+            .simulate_removal(node_names)
+            .unschedulable
+        ):
+            return (
+                f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
+                f"{'/'.join(bound[0].key)}, which podAntiAffinity or topology spread keeps Pending "
+                "now, would be bound first and leave it no place; relax that constraint, or remove "
+                "the pending pods"
+            )
+    return ""
+
+
+def _find_competitors(
+    ctx: DisruptionContext, simulation: SchedulingSimulation, moved: Sequence[Pod]
+) -> list[Pod]:
+    """Return the unplaced pending pods that repel a moved pod or are repelled by one."""
+    view = ctx.view
+    pending = pending_pods.get_pending_pods(view, ctx.moment).unschedulable if moved else ()
+    if not pending:
+        return []
+    placed = {pod.key for state_node in simulation.state.nodes for pod in state_node.pods}
+    repelled = [selector for pod in moved for selector in _get_repelled_selectors(view, pod)]
+    return [
+        pod
+        for pod in pending
+        if pod.key not in placed
+        and (
+            any(selector.matches_pod(pod) for selector in repelled)
+            or any(
+                selector.matches_pod(other)
+                for selector in _get_repelled_selectors(view, pod)
+                for other in moved
+            )
+        )
+    ]
+
+
+def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
+    """Return the selectors of the pod's required anti-affinity and hard topology spread."""
+    pod_info = build_required_pod_info(pod, view)
+    return [
+        *(term.pod_selector for term in pod_info.pod_anti_affinity),
+        *(term.pod_selector for term in pod_info.spreads),
+    ]
+
+
+def _check_affinity_deadlock(
+    view: View, simulation: SchedulingSimulation, removal: Removal, moved: Sequence[Pod]
+) -> str:
+    """Detect a PDB that blocks a peer until a pod is ready which cannot bind before it."""
+    node_names = {candidate.node.name for candidate in removal.nodes}
+    state_nodes = {state_node.name: state_node for state_node in simulation.state.nodes}
+    state_nodes |= {
+        machine.name: build_expected_node(simulation, machine) for machine in removal.plan.machines
+    }
+    covered: dict[Key, list[Pod]] = {}
+    for pod in (pod for pod in moved if pod.is_ready and pod.node_name in node_names):
+        for pdb in drain.get_pdbs(view, pod):
+            covered.setdefault(pdb.key, []).append(pod)
+    for key, pods in covered.items():
+        allowed = max(view.all(kinds.PDBS)[key].status.disruptions_allowed, 1)
+        # Pods that wait for the last one may exhaust the PDB before it is evicted.
+        *earlier, last = pods
+        waiting = [
+            pod.key
+            for pod in earlier
+            if _find_peers(view, pod, [last])
+            and not _has_peers_in_domain(
+                view,
+                pod,
+                state_nodes.get(removal.plan.placements[pod.key]),
+                _get_nodes_while_blocked(state_nodes, node_names, last),
+            )
+        ]
+        if len(waiting) < allowed:
+            continue
+        stuck = _find_unschedulable(
+            simulation, state_nodes.values(), node_names, [pod for pod in moved if pod is not last]
+        )
+        if len(waiting := [pod for pod in waiting if pod in stuck]) >= allowed:
+            return (
+                f"pod {'/'.join(waiting[0])} would stay Pending: its required podAffinity selects "
+                f"pod {'/'.join(last.key)}, which PodDisruptionBudget {'/'.join(key)} would keep "
+                f"on the cordoned node {last.node_name} meanwhile; let the budget allow "
+                f"{len(waiting) + 1} disruptions, or make the affinity preferred"
+            )
+    return ""
+
+
+def _get_nodes_while_blocked(
+    state_nodes: Mapping[str, StateNode], node_names: Collection[str], last: Pod
+) -> list[StateNode]:
+    """Return the nodes and pods that are certain to exist while ``last`` is blocked."""
+    remaining = (state_node for name, state_node in state_nodes.items() if name not in node_names)
+    return [replace(state_nodes[last.node_name], pods=(last,)), *remaining]
+
+
+def _has_peers_in_domain(
+    view: View, pod: Pod, target: StateNode | None, state_nodes: Sequence[StateNode]
+) -> bool:
+    """Return whether each required term matches a pod in the topology domain of ``target``."""
+    if target is None:
+        return False
+    for term in _get_required_affinity(pod):
+        key, selection = term.topology_key, build_term(pod, term, view).pod_selector
+        in_domain = (
+            state_node
+            for state_node in state_nodes
+            if state_node.labels.get(key) == target.labels.get(key)
+        )
+        if not any(
+            selection.matches_pod(other) for state_node in in_domain for other in state_node.pods
+        ):
+            return False
+    return True
+
+
+def _find_unschedulable(
+    simulation: SchedulingSimulation,
+    original: Iterable[StateNode],
+    node_names: Collection[str],
+    evicted: Sequence[Pod],
+) -> Collection[Key]:
+    """Return the evicted pods that do not fit while the others remain on cordoned nodes.
+
+    New machines do not count: provisioning assumes that those pods have left, and launches none.
+    """
+    keys = {pod.key for pod in evicted}
+    state_nodes = [
+        replace(
+            state_node,
+            is_cordoned=True,
+            pods=tuple(pod for pod in state_node.pods if pod.key not in keys),
+        )
+        if state_node.name in node_names
+        else state_node
+        for state_node in original
+    ]
+    state_nodes.append(
+        StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=tuple(evicted))
+    )
+    outcome = simulation.with_nodes(state_nodes).simulate_removal([_EVICTED_NODE])
+    return {*outcome.unschedulable, *(pod for machine in outcome.machines for pod in machine.pods)}
+
+
+def _check_separated_peers(
+    simulation: SchedulingSimulation,
+    removal: Removal,
+    result: SimulationResult,
+    *,
+    is_cost_driven: bool,
+) -> str:
+    view, binder = simulation.state.view, result.binder
+    unbound = [pod for pod in result.unschedulable if _get_required_affinity(pod)]
+    bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
+    separated = [pod for pod in unbound if is_cost_driven and _find_peers(view, pod, bound)]
+    if unbound and not separated:
+        after_binding = apply_bindings(simulation, removal.plan, binder)
+        unschedulable = after_binding.simulate_removal(
+            [candidate.node.name for candidate in removal.nodes]
+        ).unschedulable
+        separated = [pod for pod in unbound if pod.key in unschedulable]
+    if not separated:
+        return ""
+    pod = min(separated, key=lambda pod: pod.key)
+    prefix = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
+    if not (peers := _find_peers(view, pod, bound)):
+        return (
+            f"{prefix} pods on nodes that kube-scheduler is expected to fill with other moved "
+            "pods first; make room there, or make the affinity preferred"
+        )
+    to = binder.placements[peers[0]]
+    return (
+        f"{prefix} pod {'/'.join(peers[0])}, which kube-scheduler is expected to move to "
+        f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow; "
+        "restrict both to nodes that take them together, or make the affinity preferred"
+    )
+
+
+def _get_required_affinity(pod: Pod) -> Sequence[PodAffinityTerm]:
+    affinity = pod.spec.affinity
+    return affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
+
+
+def _find_peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
+    """Return the other pods that a required affinity term of the pod selects."""
+    selectors = (build_term(pod, term, view).pod_selector for term in _get_required_affinity(pod))
+    return [
+        other.key
+        for selector in selectors
+        for other in others
+        if other is not pod and selector.matches_pod(other)
+    ]

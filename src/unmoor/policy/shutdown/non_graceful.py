@@ -1,0 +1,268 @@
+"""Describes the pods and volumes stuck on a lost node, and what happens to them next.
+
+This models kube-controller-manager with default flags (R25, R26). The controller, ``unmoor rescue``
+and ``unmoor explain`` all use it. It does not decide whether the machine is powered off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime
+from enum import StrEnum
+
+import msgspec
+
+from unmoor.engine.pods.volumes import get_claim_names
+from unmoor.model.cluster import SIMULATED_SCHEME
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.storage import VolumeAttachment
+from unmoor.model.core.taint import NO_EXECUTE, Taint, tolerates
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import VOLUMES
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import get_scheme
+from unmoor.policy.shutdown.attach_detach import from_unique_name, to_attachable
+from unmoor.policy.shutdown.out_of_service_taint import TAINT, get_out_of_service_taints
+
+MAX_LISTED_ITEMS = 3
+"""Number of pods or volumes named in one message."""
+
+
+class StuckPodState(StrEnum):
+    """Why a pod is still on the node."""
+
+    TERMINATING = "terminating"
+    """Deleted, and no kubelet has confirmed it."""
+    BOUND = "bound"
+    """Not deleted yet; an out-of-service taint with effect NoExecute deletes it."""
+    TOLERATING = "tolerating"
+    """It tolerates that taint without a time limit."""
+
+
+class StuckPod(msgspec.Struct, frozen=True):
+    """A pod by ``namespace/name``. ``deleted_at`` is when the current taints delete it."""
+
+    name: str
+    state: StuckPodState
+    deleted_at: datetime | None = None
+
+
+class StuckVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """An attached volume and the pods that use it. ``stays``: one of them is not deleted."""
+
+    name: str
+    attachment: str
+    pods: tuple[str, ...]
+    stays: bool
+    is_mounted: bool
+    is_detaching: bool
+
+
+class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """A node's out-of-service taint effects, volumes and pods (not finished or static)."""
+
+    node: str
+    rescue_command: str
+    is_ready: bool
+    effects: tuple[str, ...]
+    pods: tuple[StuckPod, ...]
+    volumes: tuple[StuckVolume, ...]
+
+    @property
+    def pods_left(self) -> tuple[str, ...]:
+        """The pods that have yet to leave."""
+        return tuple(pod.name for pod in self.pods if not _remains_on_node(pod, self.effects))
+
+    @property
+    def volumes_left(self) -> tuple[str, ...]:
+        """The volumes that have yet to be detached."""
+        return tuple(volume.name for volume in self.volumes if not volume.stays)
+
+    @property
+    def is_clean(self) -> bool:
+        """Nothing is left that the taint would remove."""
+        return not self.pods_left and not self.volumes_left
+
+
+def get_lost_node_status(view: View, node: Node, moment: Moment) -> LostNodeStatus:
+    """Derive a node's status from its pods, VolumeAttachments, PVCs and volumes."""
+    effects = tuple(taint.effect for taint in get_out_of_service_taints(node))
+    pods = [
+        (pod, _build_stuck_pod(node, pod, moment))
+        for pod in sorted(view.pods_on(node.name), key=lambda pod: pod.key)
+        if not pod.is_terminal and not pod.is_static
+    ]
+    unreadable = (
+        StuckPod("/".join(key), StuckPodState.BOUND)
+        for key, _ in view.unreadable_pods_on(node.name)
+    )
+    volumes = (
+        _build_stuck_volume(view, node, attachment, pods, effects)
+        for attachment in view.attachments_on(node.name)
+    )
+    return LostNodeStatus(
+        node=node.name,
+        rescue_command=format_rescue_command(node),
+        is_ready=node.is_ready,
+        effects=effects,
+        pods=(*(stuck_pod for _, stuck_pod in pods), *unreadable),
+        volumes=tuple(sorted(volumes, key=lambda volume: volume.name)),
+    )
+
+
+def describe_next_steps(status: LostNodeStatus) -> tuple[str, ...]:
+    """Describe what happens next and when. Return () for a Ready, untainted node."""
+    if status.is_ready and not status.effects:
+        return ()
+    return (*_describe_pods(status), *_describe_volumes(status))
+
+
+def format_rescue_command(node: Node) -> str:
+    """Return the command that taints this node, with a source of proof that suits it."""
+    is_simulated = get_scheme(node.provider_id) == SIMULATED_SCHEME
+    source = "--cloud simulated" if is_simulated else "--fencing exec:PROGRAM"
+    return f"unmoor rescue node/{node.name} {source}"
+
+
+def is_mounted(view: View, node: Node, volume: str, attachment: str) -> bool:
+    """Return whether the node last reported this PersistentVolume in ``volumesInUse``.
+
+    A deleted or in-tree migrated volume is identified by the name of its VolumeAttachment.
+    """
+    csi_volume, in_use = to_attachable(view.get(VOLUMES, volume)), node.status.volumes_in_use
+    if csi_volume is not None:
+        return csi_volume.unique_name in in_use
+    if not attachment.startswith("csi-"):
+        return bool(in_use)  # it may be any of them
+    listed = map(from_unique_name, in_use)
+    return any(
+        entry is None or entry.get_attachment_name(node.name) == attachment for entry in listed
+    )
+
+
+def format_items(items: Sequence[str], noun: str) -> str:
+    """Return ``4 pods (a, b, c, ...)``."""
+    shown = [*items[:MAX_LISTED_ITEMS], *(["..."] if len(items) > MAX_LISTED_ITEMS else [])]
+    return f"{pluralize(len(items), noun)} ({', '.join(shown)})"
+
+
+def _remains_on_node(pod: StuckPod, effects: tuple[str, ...]) -> bool:
+    if pod.state is StuckPodState.TERMINATING or pod.deleted_at is not None:
+        return False
+    return pod.state is StuckPodState.TOLERATING or (bool(effects) and NO_EXECUTE not in effects)
+
+
+def _build_stuck_pod(node: Node, pod: Pod, moment: Moment) -> StuckPod:
+    name = "/".join(pod.key)
+    if pod.is_deleting:
+        return StuckPod(name, StuckPodState.TERMINATING)
+    evicting = [no_execute for no_execute in node.spec.taints if no_execute.effect == NO_EXECUTE]
+    times = [
+        add_seconds(
+            max(no_execute.time_added or moment.wall, pod.metadata.creation_timestamp or MIN_TIME),
+            toleration_s,
+        )
+        for no_execute in evicting
+        if (toleration_s := _get_toleration_s(pod, no_execute)) is not None
+    ]
+    taint = next((no_execute for no_execute in evicting if no_execute.key == TAINT.key), TAINT)
+    state = (
+        StuckPodState.TOLERATING if _get_toleration_s(pod, taint) is None else StuckPodState.BOUND
+    )
+    return StuckPod(name, state, min(times, default=None))
+
+
+def _get_toleration_s(pod: Pod, taint: Taint) -> int | None:
+    """The first matching toleration counts. None: without a limit."""
+    for toleration in pod.spec.tolerations:
+        if tolerates(toleration, taint):
+            return (
+                None
+                if toleration.toleration_seconds is None
+                else max(toleration.toleration_seconds, 0)
+            )
+    return 0
+
+
+def _build_stuck_volume(
+    view: View,
+    node: Node,
+    attachment: VolumeAttachment,
+    pods: list[tuple[Pod, StuckPod]],
+    effects: tuple[str, ...],
+) -> StuckVolume:
+    volume = attachment.spec.source.persistent_volume_name or ""
+    claims = {claim.key for claim in view.claims_by_volume(volume)}
+    users = [
+        stuck_pod
+        for pod, stuck_pod in pods
+        if any((pod.namespace, name) in claims for name in get_claim_names(pod))
+    ]
+    return StuckVolume(
+        name=volume or attachment.name,
+        attachment=attachment.name,
+        pods=tuple(user.name for user in users),
+        stays=any(_remains_on_node(user, effects) for user in users),
+        is_mounted=is_mounted(view, node, volume, attachment.name),
+        is_detaching=attachment.is_deleting,
+    )
+
+
+def _describe_pods(status: LostNodeStatus) -> list[str]:
+    by_state = {
+        state: [pod.name for pod in status.pods if pod.state is state] for state in StuckPodState
+    }
+    messages = []
+    if terminating := by_state[StuckPodState.TERMINATING]:
+        if status.is_ready:
+            next_step = "left to the kubelet, as the node is Ready"
+        elif status.effects:
+            next_step = "force deleted at the pod garbage collector's next pass (every 20 s)"
+        else:
+            next_step = "stuck until the node returns or is tainted out-of-service"
+        messages.append(f"{format_items(terminating, 'terminating pod')}: {next_step}")
+    for at in sorted({pod.deleted_at for pod in status.pods if pod.deleted_at is not None}):
+        due = [pod.name for pod in status.pods if pod.deleted_at == at]
+        messages.append(
+            f"{format_items(due, 'pod')}: due for deletion by a NoExecute taint at {rfc3339(at)}"
+        )
+    if (
+        (bound := by_state[StuckPodState.BOUND])
+        and status.effects
+        and NO_EXECUTE not in status.effects
+    ):
+        messages.append(
+            f"{format_items(bound, 'pod')}: not deleted by effect {status.effects[0]}, which only "
+            "frees pods that are terminating already; use NoExecute, or delete the pods"
+        )
+    if tolerating := by_state[StuckPodState.TOLERATING]:
+        messages.append(
+            f"{format_items(tolerating, 'pod')}: tolerating the out-of-service taint, so not "
+            "deleted by it"
+        )
+    return messages
+
+
+def _describe_volumes(status: LostNodeStatus) -> list[str]:
+    by_outcome: dict[str, list[str]] = {}
+    for volume in status.volumes:
+        by_outcome.setdefault(_describe_detach(status, volume), []).append(volume.name)
+    return [
+        f"{format_items(volumes, 'volume')}: {outcome}" for outcome, volumes in by_outcome.items()
+    ]
+
+
+def _describe_detach(status: LostNodeStatus, volume: StuckVolume) -> str:
+    if volume.is_detaching:
+        return "being detached by the CSI attacher"
+    if volume.stays:
+        return "attached for a pod that stays"
+    if status.effects or not volume.is_mounted:
+        return "detached as soon as the pod is gone"
+    return (
+        "detached by force 6 minutes after the pod is gone, which can corrupt data if the machine "
+        "still runs; with disable-force-detach-on-timeout, only by the out-of-service taint "
+        f"(`{status.rescue_command}`)"
+    )

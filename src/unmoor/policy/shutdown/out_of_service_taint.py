@@ -1,0 +1,90 @@
+"""Ownership of the out-of-service taint, and whether the controller may set it (R75).
+
+The taint has the documented value, so that tolerations match it. An annotation written in the same
+patch names the cluster and repeats the taint's ``timeAdded``; a manually set taint has another time
+or none. In doubt, a taint is not considered managed.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Literal
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.config.settings import METHODS
+from unmoor.model.core.node import Node
+from unmoor.model.core.taint import NO_EXECUTE, Taint
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import observe_mode, ownership, pause
+
+TAINT = Taint(key=names.OUT_OF_SERVICE, value="nodeshutdown", effect=NO_EXECUTE)
+
+
+class TaintRecord(msgspec.Struct, frozen=True):
+    """Who set the taint, when, and with what proof of power-off.
+
+    ``workloads`` holds (kind, namespace, name) of the ReplicaSets and StatefulSets with pods on the
+    node. ``cluster`` distinguishes installations.
+    """
+
+    by: Literal["controller", "rescue"]
+    at: datetime
+    proof: str
+    workloads: tuple[tuple[str, str, str], ...] = ()
+    cluster: str = ""
+
+
+def get_out_of_service_taints(node: Node) -> tuple[Taint, ...]:
+    """Return the node's out-of-service taints, whatever their value and effect (R25)."""
+    return tuple(taint for taint in node.spec.taints if taint.key == names.OUT_OF_SERVICE)
+
+
+def read_taint_record(node: Node) -> TaintRecord | None:
+    """Return the node's record; None when it has none, or it cannot be read."""
+    text = node.metadata.annotations.get(names.OUT_OF_SERVICE_RECORD)
+    try:
+        return msgspec.json.decode(text, type=TaintRecord) if text else None
+    except (msgspec.DecodeError, RecursionError):
+        return None
+
+
+def get_managed_taint(view: View, node: Node) -> Taint | None:
+    """Return the taint that this installation's controller has set."""
+    record, cluster = read_taint_record(node), view.identity.cluster
+    return get_controller_taint(node) if record and cluster and record.cluster == cluster else None
+
+
+def get_controller_taint(node: Node) -> Taint | None:
+    """Return the taint set by any controller. One from ``unmoor rescue`` counts as manual."""
+    record = read_taint_record(node)
+    if record is None or record.by != "controller":
+        return None
+    recorded = msgspec.structs.replace(TAINT, time_added=record.at)
+    return recorded if recorded in node.spec.taints else None
+
+
+def is_taint_managed(view: View, node: Node) -> bool:
+    """Return whether the node is managed, or is annotated and has no Machine, in any cloud."""
+    if view.machines_by_provider_id(node.provider_id):
+        return ownership.is_managed_node(view, node)
+    return ownership.has_managed_by_annotation(node.metadata.annotations, view.identity)
+
+
+def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
+    """Return the user action or setting that blocks tainting the node, or ""."""
+    provisioner = view.provisioner(node.provisioner_name)
+    if view.identity.is_observing:
+        return "unmoor runs with --observe"
+    if view.settings.observe == METHODS:
+        return "the setting unmoor.observe names all methods"
+    if provisioner is not None and observe_mode.has_observe_annotation(provisioner):
+        return f'provisioner {provisioner.name} carries the annotation "{names.OBSERVE}"'
+    if read_taint_record(node) is not None and not get_out_of_service_taints(node):
+        return (
+            f'somebody removed the taint; remove the annotation "{names.OUT_OF_SERVICE_RECORD}" '
+            "to have it set again"
+        )
+    return pause.explain_pause(view, node, provisioner, moment)

@@ -1,0 +1,150 @@
+"""Decides whether a node's machine is proven to be powered off (R74).
+
+Proof is a recent response about this machine, requested after its kubelet stopped heartbeating:
+"stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either source
+reports the machine as on, there is no proof. A list result, an error, "not found" or a missing
+response is never proof.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import CloudInstance
+from unmoor.model.core.meta import find_condition
+from unmoor.model.core.node import Node
+from unmoor.model.fencing import PowerState
+from unmoor.model.kinds import LEASES
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.ownership import is_managed_scheme
+
+LEASE_DURATION_S = 40.0
+"""A kubelet that has not renewed its Lease for this long is silent (the kubelet's default)."""
+
+
+class LeaseHeartbeat(msgspec.Struct, frozen=True):
+    """The observed Lease of a NotReady node.
+
+    ``silent_at`` is the monotonic time from which the kubelet counts as silent. ``has_renewed``
+    means that a renewal was observed, which does not depend on the node's clock.
+    """
+
+    renew_time: datetime | None
+    silent_at: float
+    has_renewed: bool = False
+
+    def is_renewing(self, moment: Moment) -> bool:
+        """True when the kubelet was seen to run, and has not fallen silent since."""
+        return self.has_renewed and moment.mono < self.silent_at
+
+
+class PowerReading(msgspec.Struct, frozen=True):
+    """A power state, how it is known, and its source: "cloud", "fencing" or "".
+
+    ``is_terminating`` machines do not start again. "Off" is proof until ``expires_at`` (monotonic).
+    """
+
+    state: PowerState
+    detail: str
+    source: str = ""
+    is_terminating: bool = False
+    expires_at: float = 0.0
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the machine is on. A stopped machine only appears so while it terminates."""
+        return self.state is PowerState.ON and not self.is_terminating
+
+
+def update_heartbeat(
+    view: View, node: Node, previous: LeaseHeartbeat | None, moment: Moment
+) -> LeaseHeartbeat:
+    """Update ``previous``. The Lease's timestamp is used once; later only changes count."""
+    lease = view.get(LEASES, node.name, names.NODE_LEASES)
+    renew_time = None if lease is None else lease.spec.renew_time
+    if previous is not None:
+        if renew_time in {None, previous.renew_time}:
+            return previous
+        return LeaseHeartbeat(renew_time, moment.after(LEASE_DURATION_S), has_renewed=True)
+    last = renew_time or node.metadata.creation_timestamp or moment.wall
+    ready = find_condition(node.status.conditions, "Ready")
+    lost_at = ready.last_transition_time if ready and ready.status == "Unknown" else None
+    if lost_at is not None and last <= lost_at:  # the control plane has waited already
+        return LeaseHeartbeat(renew_time, moment.mono)
+    age_s = min(max(moment.since_s(last), 0.0), LEASE_DURATION_S)
+    return LeaseHeartbeat(renew_time, moment.after(LEASE_DURATION_S - age_s))
+
+
+def list_power_queries(view: View, node: Node) -> tuple[tuple[QueryKind, str], ...]:
+    """Return (query kind, subject) for each source that may know the node's machine."""
+    is_in_cloud = bool(node.provider_id) and is_managed_scheme(node.provider_id, view.identity)
+    return (
+        *(((QueryKind.INSTANCE, node.provider_id),) if is_in_cloud else ()),
+        *(((QueryKind.POWER, node.uid),) if view.identity.has_fencing else ()),
+    )
+
+
+def read_power_state(view: View, node: Node, since: float, moment: Moment) -> PowerReading | None:
+    """Combine the responses to queries sent at or after ``since`` (monotonic).
+
+    Return None until every source has responded to such a query.
+    """
+    readings = []
+    for kind, subject in list_power_queries(view, node):
+        observation = view.observation(kind, subject)
+        if observation is None or observation.requested_at < since:
+            return None
+        reading = (
+            _from_cloud(node, observation)
+            if kind is QueryKind.INSTANCE
+            else _from_fencing(observation)
+        )
+        max_age_s = view.settings.cadence.power_proof_s
+        if reading.state is PowerState.OFF and moment.mono - observation.requested_at > max_age_s:
+            stale = f"{reading.detail}, but was asked over {max_age_s:g} s ago (cadence.powerProof)"
+            reading = PowerReading(PowerState.UNKNOWN, stale)
+        readings.append(
+            msgspec.structs.replace(reading, expires_at=observation.requested_at + max_age_s)
+        )
+    for state in (PowerState.ON, PowerState.OFF):
+        for reading in readings:
+            if reading.state is state:
+                return reading
+    no_source = (
+        f'no configured cloud knows providerID "{node.provider_id}", and there is no fencing '
+        "plug-in (give --cloud or --fencing)"
+    )
+    return PowerReading(
+        PowerState.UNKNOWN, "; ".join(reading.detail for reading in readings) or no_source
+    )
+
+
+def _from_cloud(node: Node, observation: Observation[CloudInstance]) -> PowerReading:
+    instance = observation.result
+    if observation.problem is not None and not observation.is_not_found:
+        return PowerReading(
+            PowerState.UNKNOWN, f"the cloud did not answer: {observation.problem.message}"
+        )
+    if instance is None or instance.provider_id != node.provider_id:
+        return PowerReading(
+            PowerState.UNKNOWN,
+            f"the cloud does not find {node.provider_id}, which it would also say of a running "
+            "machine in another account or region",
+        )
+    state = PowerState.OFF if instance.state.is_powered_off else PowerState.ON
+    detail = f"the cloud reports {node.provider_id} as {instance.state}"
+    return PowerReading(state, detail, "cloud", instance.state.is_terminating)
+
+
+def _from_fencing(observation: Observation[PowerState]) -> PowerReading:
+    if observation.problem is not None:
+        return PowerReading(
+            PowerState.UNKNOWN, f"the fencing plug-in failed: {observation.problem.message}"
+        )
+    state = observation.result or PowerState.UNKNOWN
+    return PowerReading(state, f"the fencing plug-in reports the power as {state}", "fencing")

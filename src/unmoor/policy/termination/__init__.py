@@ -1,0 +1,1 @@
+"""Drain order and deadlines."""

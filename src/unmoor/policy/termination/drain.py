@@ -1,0 +1,251 @@
+"""Drain planning: which pods to evict next, drain deadlines, and PDB lookups.
+
+A drain proceeds in tiers: workloads, then system-cluster-critical, then system-node-critical pods
+(R19). A tier starts when every pod of the previous one is gone or stuck. A pod is evicted early
+only if its grace period would no longer fit before the deadline. With a deadline, the longest grace
+period in a tier goes first.
+
+PDB checks here are advisory; the Eviction API decides.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+import msgspec
+
+from unmoor.model import duration, names
+from unmoor.model.core.label_selector import SelectorError, matches
+from unmoor.model.core.meta import with_meta
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import EvictionPriority
+from unmoor.model.formatting import pluralize
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy import pods
+
+TIERS = ("", names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
+"""By ``priorityClassName``, regardless of the priority value. "" is every other pod."""
+DEADLINE_SLACK_S = 2.0
+"""A pod that ends this much after the deadline is on time: the API uses whole seconds."""
+MIN_GRACE_S = 1
+
+
+class DrainDeadline(msgspec.Struct, frozen=True):
+    """When a drain is forced to end. ``problem`` describes an ignored invalid value.
+
+    ``length_s`` is the time from the node's deletion timestamp. The deadline does not expire before
+    ``not_before`` on the local clock.
+    """
+
+    at: datetime | None = None
+    problem: str = ""
+    length_s: float | None = None
+    not_before: datetime = MIN_TIME
+
+    def get_remaining_s(self, now: datetime) -> float | None:
+        """Return the seconds until the deadline, negative if past, or None without one."""
+        return None if self.at is None else (max(self.at, self.not_before) - now).total_seconds()
+
+    def with_min_duration(self, min_s: float, started_at: float, moment: Moment) -> DrainDeadline:
+        """Return a deadline that expires no sooner than ``min_s`` after ``started_at`` (monotonic).
+
+        A shorter deadline keeps its own length. Pods are force-deleted at the deadline, so a skewed
+        wall clock must not make it expire immediately.
+        """
+        if self.at is None or self.length_s is None:
+            return self
+        not_before = add_seconds(moment.wall, started_at + min(self.length_s, min_s) - moment.mono)
+        return msgspec.structs.replace(self, not_before=not_before)
+
+
+def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
+    """Return the earlier of the setting and the node's annotation, counted from its deletion.
+
+    The annotation is a duration ("10m") or an RFC 3339 time. By default there is no deadline (R6).
+    """
+    since = node.metadata.deletion_timestamp
+    times = [] if since is None or default_s is None else [add_seconds(since, default_s)]
+    text = node.metadata.annotations.get(names.DRAIN_DEADLINE, "")
+    at, problem = _parse_deadline(text, since) if text else (None, "")
+    earliest = min([*times, *([at] if at else [])], default=None)
+    length_s = None if earliest is None or since is None else (earliest - since).total_seconds()
+    return DrainDeadline(earliest, problem, length_s)
+
+
+def get_allowed_duration_s(view: View, node: Node, moment: Moment) -> float | None:
+    """Return how long a drain of the node may take if it begins now, or None if unlimited."""
+    deleted = with_meta(node, deletion_timestamp=moment.wall)
+    return get_deadline(deleted, view.settings.drain_deadline_s).length_s
+
+
+def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None, str]:
+    try:
+        at = datetime.fromisoformat(text)
+    except ValueError:
+        at = None
+    if at is not None and at.tzinfo is not None:
+        return to_utc(at), ""
+    try:
+        after_s = duration.parse(text)
+    except duration.DurationError:
+        return None, (
+            f'annotation {names.DRAIN_DEADLINE} is "{truncate_text(text)}": write a duration such '
+            'as "10m" or a time such as "2024-05-01T12:00:00Z"'
+        )
+    if after_s < 0:
+        return None, f'annotation {names.DRAIN_DEADLINE} is "{text}": it must not be negative'
+    return (None if since is None else add_seconds(since, after_s)), ""
+
+
+class DrainPlan(msgspec.Struct, frozen=True):
+    """A node's pods by next action. The three action lists are disjoint."""
+
+    waiting: tuple[Pod, ...] = ()
+    """All pods that the drain still waits for, in any tier, terminating or not."""
+    to_evict: tuple[Pod, ...] = ()
+    """Pods to evict now, in this order."""
+    to_shorten: tuple[Pod, ...] = ()
+    """Terminating pods whose grace period must be shortened to meet the deadline (E10)."""
+    to_force_delete: tuple[Pod, ...] = ()
+    """Pods not terminating at the deadline: deleted regardless of PDBs, and reported (E12)."""
+    stuck: tuple[Pod, ...] = ()
+    """Stuck terminating pods, which are no longer waited for (T078)."""
+    waiting_for: EvictionPriority | None = None
+    """The owner whose pods must be rescheduled before some of these are evicted."""
+
+
+def get_tier(pod: Pod) -> int:
+    """Return the pod's index in :data:`TIERS`."""
+    name = pod.spec.priority_class_name
+    return TIERS.index(name) if name in TIERS else 0
+
+
+def plan_drain(
+    node_pods: Iterable[Pod],
+    moment: Moment,
+    *,
+    timeouts: pods.StuckPodTimeouts,
+    deadline: DrainDeadline = DrainDeadline(),
+    abandoned: frozenset[str] = frozenset(),
+    returning: frozenset[str] = frozenset(),
+) -> DrainPlan:
+    """Sort a node's pods by next action.
+
+    ``returning`` are UIDs of pods that keep coming back; they delay the end of the drain but no
+    tier (R1). ``abandoned`` are those among them that are no longer waited for.
+    """
+    all_pods = tuple(node_pods)
+    now = moment.wall
+    waiting = tuple(
+        pod for pod in pods.filter_awaited(all_pods, moment, timeouts) if pod.uid not in abandoned
+    )
+    left_s = deadline.get_remaining_s(now)
+    running = [pod for pod in waiting if not pod.is_deleting]
+    stuck = pods.filter_stuck(all_pods, moment, timeouts)
+    if left_s is not None and left_s <= 0:
+        return DrainPlan(
+            waiting, (), _find_overrunning(waiting, deadline, left_s), tuple(running), stuck
+        )
+    tier = min((get_tier(pod) for pod in waiting if pod.uid not in returning), default=0)
+    to_evict = [
+        pod
+        for pod in running
+        if get_tier(pod) == tier or pod.uid in returning or _is_urgent(pod, left_s)
+    ]
+    if left_s is not None:
+        to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
+    return DrainPlan(
+        waiting, tuple(to_evict), _find_overrunning(waiting, deadline, left_s), (), stuck
+    )
+
+
+def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None) -> bool:
+    """Return whether the deadline is too near for these pods to wait for eviction ordering.
+
+    They wait up to ``cadence.movedPodsLimit``, and as much time again must remain for PDBs.
+    """
+    if left_s is None:
+        return False
+    grace_s = max((pod.grace_s for pod in node_pods), default=0)
+    return left_s <= grace_s + 2 * view.settings.cadence.moved_pods_limit_s
+
+
+def _is_urgent(pod: Pod, left_s: float | None) -> bool:
+    """Evict a pod at once if its grace period exceeds the remaining time (E10)."""
+    return left_s is not None and pod.grace_s >= left_s
+
+
+def _find_overrunning(
+    waiting: tuple[Pod, ...], deadline: DrainDeadline, left_s: float | None
+) -> tuple[Pod, ...]:
+    if deadline.at is None or left_s is None:
+        return ()
+    limit = add_seconds(deadline.at, DEADLINE_SLACK_S)
+    return tuple(
+        pod
+        for pod in waiting
+        if pod.gone_by is not None and pod.gone_by > limit and _can_shorten(left_s, pod)
+    )
+
+
+def get_shortened_grace_s(left_s: float) -> int:
+    """Return the grace period to request. 0 would delete the pod while containers still run."""
+    return max(int(left_s), MIN_GRACE_S)
+
+
+def _can_shorten(left_s: float, pod: Pod) -> bool:
+    """The API server only ever shortens a grace period."""
+    current_s = pod.metadata.deletion_grace_period_seconds
+    return current_s is None or get_shortened_grace_s(left_s) < current_s
+
+
+def get_pdbs(view: View, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+    """Return the PDBs that select a pod.
+
+    An empty selector matches all pods in the namespace, and a missing one matches none. An invalid
+    selector is assumed to match.
+    """
+    return tuple(pdb for pdb in view.candidate_pdbs(pod) if _selects(pdb, pod))
+
+
+def _selects(pdb: PodDisruptionBudget, pod: Pod) -> bool:
+    try:
+        return matches(pdb.spec.selector, pod.metadata.labels)
+    except SelectorError:
+        return True
+
+
+def is_pdb_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> bool:
+    """Return whether the PDB would reject the pod's eviction now (C01)."""
+    if pdb.spec.unhealthy_pod_eviction_policy == "AlwaysAllow" and not pod.is_ready:
+        return False
+    return pdb.status.disruptions_allowed <= 0
+
+
+def is_blocked_by_pdbs(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> bool:
+    """Return whether the PDBs would reject the eviction now. Multiple PDBs always do."""
+    return len(pdbs) > 1 or any(is_pdb_exhausted(pdb, pod) for pdb in pdbs)
+
+
+def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
+    """Describe the PDB that blocks a pod, with its status and the remedy."""
+    name = f"{pod.namespace}/{pod.name}"
+    listed = ", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
+    if len(pdbs) > 1:
+        # The Eviction API returns 500 as long as both exist (E01).
+        return (
+            f"pod {name} is under {len(pdbs)} disruption budgets ({listed}), and the Eviction "
+            "API refuses such pods: delete a budget, or narrow its selector"
+        )
+    status = pdbs[0].status
+    return (
+        f"pod {name} is held by disruption budget {listed}: "
+        f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "
+        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); more ready "
+        "pods or a wider budget would let it go"
+    )

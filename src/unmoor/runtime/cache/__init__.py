@@ -1,0 +1,1 @@
+"""Informers and the object store."""

@@ -1,0 +1,338 @@
+"""List and watch: keeps a sink in sync with the API server, like client-go's reflector.
+
+Each kind has one task. It lists, watches from the list's version, and relists on 410 Gone. Other
+failures are retried from the last version with jittered exponential backoff, and cause a relist
+after a few attempts, so no change is missed.
+
+A connection can die silently. The server sends a bookmark about once a minute, so a watch that is
+silent for ``watch_silence_s`` is reopened, and a second silent one causes a relist.
+
+Undecodable objects are passed on as such. An event without a readable UID may have been a deletion,
+so it schedules a relist.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Protocol
+
+from unmoor.model.config.timing import Timing
+from unmoor.model.kinds import Resource
+from unmoor.model.state.observations import MAX_RETRY_AFTER_S
+from unmoor.runtime.ports import (
+    ALL,
+    Api,
+    ApiError,
+    Bookmark,
+    Clock,
+    ListPage,
+    ObjectChange,
+    PortError,
+    Query,
+    Undecodable,
+    Unreachable,
+)
+
+PAGE_SIZE = 500
+"""The page size of client-go's pager."""
+HEALTHY_WATCH_S = 5.0
+"""A watch that lasted this long counts as a success, even without events."""
+MAX_WATCH_FAILURES = 5
+"""Consecutive watch failures before a relist. The server may have been restored from a backup that
+has not reached this version yet.
+"""
+MAX_PAGE_FAILURES = 5
+"""Consecutive failures to fetch a page before the list is restarted."""
+MAX_IDLE_WATCHES = 2
+"""Consecutive silent watches before a relist."""
+RELIST_DELAY_S = 60.0
+"""The delay from an event without a readable UID until the relist."""
+_GONE = 410
+
+
+class Sink(Protocol):
+    """The cache that an informer keeps in sync, such as the Store."""
+
+    def begin_list(self, resource: Resource[Any]) -> None:
+        """Note that a list request is about to be sent."""
+        ...
+
+    def replace_steps(
+        self,
+        resource: Resource[Any],
+        objects: Sequence[Any],
+        version: str,
+        undecodable: Sequence[Undecodable] = (),
+    ) -> Iterator[None]:
+        """Replace the contents with a complete list, one batch per iteration.
+
+        ``undecodable`` are the listed objects that failed to decode.
+        """
+        ...
+
+    def put(self, resource: Resource[Any], obj: Any) -> None:
+        """Add or update an object."""
+        ...
+
+    def drop(self, resource: Resource[Any], obj: Any) -> None:
+        """Remove a deleted object, given its last state."""
+        ...
+
+    def mark_undecodable(self, resource: Resource[Any], undecodable: Undecodable) -> None:
+        """Record an object that failed to decode."""
+        ...
+
+
+Jitter = Callable[[], float]
+"""A number from 0 to 1; seeded in the simulator."""
+ErrorHandler = Callable[[Resource[Any], str], None]
+"""Called with a kind and an error message, for logs and metrics."""
+
+
+def ignore_error(_resource: Resource[Any], _problem: str) -> None:
+    """Discard the error."""
+
+
+class _PagesExpired(ApiError):
+    """The continue token of a list has expired (410)."""
+
+
+class _Cursor:
+    """The sync progress of one kind. An empty ``version`` means that a list is needed."""
+
+    __slots__ = ("failures", "idle_watches", "relist_at", "retry_after_s", "version")
+
+    def __init__(self) -> None:
+        self.version = ""
+        self.failures = 0
+        self.idle_watches = 0
+        self.relist_at: float | None = None
+        self.retry_after_s = 0.0
+
+
+class Informer:
+    """Keeps a sink in sync with the API server for some kinds."""
+
+    def __init__(
+        self,
+        api: Api,
+        sink: Sink,
+        clock: Clock,
+        *,
+        jitter: Jitter,
+        report: ErrorHandler = ignore_error,
+        timing: Callable[[], Timing] = Timing,
+    ) -> None:
+        """``timing`` returns the current intervals, so that changed settings apply at once."""
+        self._api = api
+        self._sink = sink
+        self._clock = clock
+        self._jitter = jitter
+        self._report = report
+        self._timing = timing
+        self._unsynced: set[str] = set()
+        self._synced = asyncio.Event()
+
+    @property
+    def is_synced(self) -> bool:
+        """Every kind has been listed at least once."""
+        return self._synced.is_set()
+
+    async def wait_synced(self) -> None:
+        """Wait until every kind has been listed at least once."""
+        await self._synced.wait()
+
+    async def run(
+        self, resources: Sequence[Resource[Any]], queries: Mapping[str, Query] | None = None
+    ) -> None:
+        """Sync these kinds until cancelled; ``queries`` holds optional filters by kind name."""
+        self._unsynced |= {resource.kind for resource in resources}
+        if self._unsynced:
+            self._synced.clear()
+        else:
+            self._synced.set()
+        async with asyncio.TaskGroup() as tasks:
+            for resource in resources:
+                query = (queries or {}).get(resource.kind, ALL)
+                tasks.create_task(
+                    self._run_kind(resource, query), name=f"informer of {resource.plural}"
+                )
+
+    async def _run_kind(self, resource: Resource[Any], query: Query) -> None:
+        cursor = _Cursor()
+        while True:
+            try:
+                await self._list_and_watch(resource, query, cursor)
+            except PortError as error:
+                cursor.failures += 1
+                if isinstance(error, ApiError):
+                    cursor.retry_after_s = error.retry_after_s or 0.0
+                    if error.code == _GONE:
+                        cursor.version = ""
+                self._report(resource, str(error))
+            if cursor.failures and cursor.failures % MAX_WATCH_FAILURES == 0:
+                cursor.version = ""
+            await self._back_off(cursor)
+
+    async def _list_and_watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
+        """List if needed, then watch until the server closes the watch or a relist is due."""
+        if not cursor.version:
+            cursor.relist_at = None
+            cursor.version = await self._list(resource, query)
+            self._mark_synced(resource)
+        opened_at, before = self._clock.now().mono, cursor.version
+        is_healthy = False
+        try:
+            await self._watch(resource, query, cursor)
+        finally:
+            is_healthy = self._clock.now().mono >= opened_at + HEALTHY_WATCH_S
+            # A list alone does not reset the backoff, which must grow if every watch is rejected.
+            if is_healthy or cursor.version != before:
+                cursor.failures = 0
+        if not is_healthy:
+            # The server closes watches periodically, but not this quickly.
+            cursor.failures += 1
+
+    async def _watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
+        timeout = asyncio.timeout_at(cursor.relist_at)
+        idle_timer = _IdleTimer(self._timing().watch_silence_s, timeout)
+        try:
+            async with timeout:
+                async for event in self._api.watch(resource, query, since=cursor.version):
+                    idle_timer.reset()
+                    cursor.idle_watches = 0
+                    cursor.version = self._handle_event(resource, event, cursor.version)
+                    if _needs_relist(event) and cursor.relist_at is None:
+                        cursor.relist_at = self._clock.now().mono + RELIST_DELAY_S
+                        timeout.reschedule(cursor.relist_at)
+        except TimeoutError:
+            if not idle_timer.has_fired:
+                cursor.version = ""
+                return
+            cursor.idle_watches += 1
+            if cursor.idle_watches >= MAX_IDLE_WATCHES:
+                cursor.idle_watches = 0
+                cursor.version = ""
+        finally:
+            idle_timer.cancel()
+
+    def _mark_synced(self, resource: Resource[Any]) -> None:
+        self._unsynced.discard(resource.kind)
+        if not self._unsynced:
+            self._synced.set()
+
+    async def _list(self, resource: Resource[Any], query: Query) -> str:
+        try:
+            return await self._list_pages(resource, query, PAGE_SIZE)
+        except _PagesExpired as error:
+            # The continue token expired, so fall back to an unpaginated list.
+            self._report(resource, str(error))
+            return await self._list_pages(resource, query, 0)
+
+    async def _list_pages(self, resource: Resource[Any], query: Query, limit: int) -> str:
+        self._sink.begin_list(resource)
+        page = await self._api.list(resource, query, limit=limit)
+        objects, undecodable = list(page.items), list(page.undecodable)
+        while page.next:
+            before, page = page, await self._next_page(resource, query, limit, page.next)
+            if page.next == before.next:
+                raise Unreachable(
+                    f"the list of {resource.plural} has the same page again and again"
+                )
+            if page.resource_version != before.resource_version:
+                # Watching from the later version would miss the changes in between.
+                raise Unreachable(
+                    f"the list of {resource.plural} has pages of version "
+                    f"{before.resource_version} and of {page.resource_version}"
+                )
+            objects += page.items
+            undecodable += page.undecodable
+        for _ in self._sink.replace_steps(resource, objects, page.resource_version, undecodable):
+            await asyncio.sleep(0)  # A long list must not delay lease renewal and probes.
+        for item in undecodable:
+            self._report(resource, f"{item.ref} cannot be read: {item.problem}")
+        return page.resource_version
+
+    async def _next_page(
+        self, resource: Resource[Any], query: Query, limit: int, after: str
+    ) -> ListPage[Any]:
+        """Retry each page a few times, or a list of hundreds of pages would rarely finish."""
+        failures = 0
+        while True:
+            try:
+                return await self._api.list(resource, query, limit=limit, continue_token=after)
+            except PortError as error:
+                failures += 1
+                retry_after_s = 0.0
+                if isinstance(error, ApiError):
+                    if error.code == _GONE:
+                        raise _PagesExpired(error.code, error.reason, error.message) from error
+                    retry_after_s = error.retry_after_s or 0.0
+                if failures == MAX_PAGE_FAILURES:
+                    raise
+                self._report(resource, str(error))
+            await self._clock.sleep(self._backoff_s(failures, retry_after_s))
+
+    def _handle_event(self, resource: Resource[Any], event: Any, version: str) -> str:
+        match event:
+            case ObjectChange():  # The most frequent case comes first.
+                apply = self._sink.drop if event.type == "DELETED" else self._sink.put
+                apply(resource, event.object)
+                return _resource_version(event.object) or version
+            case Undecodable():
+                self._sink.mark_undecodable(resource, event)
+                self._report(resource, f"{event.ref} cannot be read: {event.problem}")
+                return event.resource_version or version
+            case _:
+                bookmark: Bookmark = event
+                return bookmark.resource_version
+
+    async def _back_off(self, cursor: _Cursor) -> None:
+        retry_after_s, cursor.retry_after_s = cursor.retry_after_s, 0.0
+        if cursor.failures:
+            await self._clock.sleep(self._backoff_s(cursor.failures, retry_after_s))
+
+    def _backoff_s(self, failures: int, retry_after_s: float) -> float:
+        """Return the jittered backoff, or the server's capped Retry-After if that is longer."""
+        timing = self._timing()
+        backoff_s: float = timing.watch_retry_s * 2 ** min(failures - 1, 10)
+        capped_s = min(backoff_s, timing.watch_retry_most_s)
+        return max(capped_s * (0.5 + 0.5 * self._jitter()), min(retry_after_s, MAX_RETRY_AFTER_S))
+
+
+class _IdleTimer:
+    """Expires ``timeout`` after ``idle_s`` without an event. A reset does not touch the timer."""
+
+    def __init__(self, idle_s: float, timeout: asyncio.Timeout) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._idle_s = idle_s
+        self._timeout = timeout
+        self._last_event_at = self._loop.time()
+        self._timer = self._loop.call_later(idle_s, self._check)
+        self.has_fired = False
+
+    def reset(self) -> None:
+        self._last_event_at = self._loop.time()
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+
+    def _check(self) -> None:
+        due = self._last_event_at + self._idle_s
+        if self._loop.time() < due:
+            self._timer = self._loop.call_at(due, self._check)
+        elif not self._timeout.expired():
+            self.has_fired = True
+            self._timeout.reschedule(self._loop.time())
+
+
+def _needs_relist(event: Any) -> bool:
+    return isinstance(event, Undecodable) and not event.ref.uid
+
+
+def _resource_version(obj: Any) -> str:
+    """The resourceVersion of a struct or of plain JSON."""
+    if isinstance(obj, dict):
+        return str(obj.get("metadata", {}).get("resourceVersion", ""))
+    return str(obj.metadata.resource_version)

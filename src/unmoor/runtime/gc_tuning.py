@@ -1,0 +1,85 @@
+"""Keeps Python's cyclic garbage collector from stalling the controller.
+
+The initial list creates hundreds of thousands of live objects, and scanning them repeatedly costs
+more than creating them, so the collector is off until then. Do not use that in a process that runs
+many clusters.
+
+A full collection stops all threads for most of a second and finds almost nothing. So during a pass
+only the young generations are collected, and the survivors are frozen afterwards (``gc.freeze``).
+To bound memory, a full collection runs whenever the heap has doubled since the last one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from unmoor.runtime.cache.informer import Informer
+
+INITIAL_SYNC_TIMEOUT_S = 120.0
+"""The collector is re-enabled after this long even if the lists keep failing."""
+
+
+async def pause_gc_until_synced(informer: Informer) -> None:
+    """Disable the collector until the informer has synced, then freeze the listed objects."""
+    gc.disable()
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(INITIAL_SYNC_TIMEOUT_S):
+                await informer.wait_synced()
+        gc.freeze()
+    finally:
+        gc.enable()
+
+
+DISABLED_THRESHOLD = 2**31 - 1
+"""An oldest-generation threshold that is never reached."""
+GROWTH_FACTOR = 2
+"""A full collection runs when the heap has grown by this factor since the last one."""
+MIN_FROZEN_OBJECTS = 200_000
+"""Below this many objects, a full collection is not worth scheduling."""
+
+
+class GcTuner:
+    """Keeps full garbage collections out of passes."""
+
+    def __init__(self, min_frozen: int = MIN_FROZEN_OBJECTS) -> None:
+        """``min_frozen``: how many objects may always be frozen before a full collection."""
+        self._min_frozen = min_frozen
+        self._max_frozen: int | None = None
+        self._lock = threading.Lock()
+        self._passes = 0
+        self._thresholds = gc.get_threshold()
+
+    @contextmanager
+    def during_pass(self) -> Iterator[None]:
+        """Collect only young objects inside, and freeze the survivors. Passes may overlap."""
+        with self._lock:
+            if not self._passes:
+                self._thresholds = gc.get_threshold()
+                gc.set_threshold(*self._thresholds[:2], DISABLED_THRESHOLD)
+            self._passes += 1
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._passes -= 1
+                if not self._passes:
+                    gc.set_threshold(*self._thresholds)
+                # Do this after every pass: with overlapping passes, the count may never reach zero.
+                self._freeze()
+
+    def _freeze(self) -> None:
+        gc.freeze()
+        # gc.get_freeze_count() would walk every frozen object, and stop all threads meanwhile.
+        if self._max_frozen is not None and sys.getallocatedblocks() <= self._max_frozen:
+            return
+        if self._max_frozen is not None:
+            gc.unfreeze()
+            gc.collect()
+            gc.freeze()
+        self._max_frozen = max(self._min_frozen, GROWTH_FACTOR * sys.getallocatedblocks())

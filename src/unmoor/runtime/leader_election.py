@@ -1,0 +1,207 @@
+"""Leader election on a Lease, compatible with client-go's.
+
+A candidate takes over when the Lease has not changed for its duration, measured on the candidate's
+own monotonic clock; wall clocks are never compared. The holder stops starting work earlier, at
+``renew_deadline_s``. Requests already in flight may still arrive, which is safe because every
+effect carries preconditions.
+
+The elector cancels nothing. Callers check ``may_act`` before each step and each effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable
+from datetime import datetime
+
+import msgspec
+
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import LEASES
+from unmoor.model.moment import rfc3339_micro
+from unmoor.runtime.ports import Api, ApiError, Clock, PortError
+
+LEASE_NAME = "unmoor"
+OBSERVER_LEASE_NAME = "unmoor-observe"
+"""Observe mode uses its own Lease, so it can run beside an active controller."""
+MAX_TRANSITIONS = 2**31 - 1
+"""leaseTransitions is an int32; the server rejects larger values."""
+RELEASE_TIMEOUT_S = 1.0
+"""How long a clean stop tries to release the Lease; shorter than the process's grace period."""
+_FORBIDDEN = 403
+_CONFLICT = 409
+
+
+class LeaseTimes(msgspec.Struct, frozen=True):
+    """Seconds. A holder that could not renew for ``renew_deadline_s`` stops acting."""
+
+    duration_s: float = 15.0
+    renew_deadline_s: float = 10.0
+    retry_s: float = 2.0
+
+    def __post_init__(self) -> None:
+        """Reject times that would allow two leaders at once."""
+        if not 0 < self.retry_s <= self.renew_deadline_s <= self.duration_s:
+            raise ValueError(f"{self}: keep 0 < retry_s <= renew_deadline_s <= duration_s")
+
+
+class LeaderElector:
+    """Acquires and renews one Lease."""
+
+    def __init__(
+        self,
+        api: Api,
+        clock: Clock,
+        *,
+        identity: str,
+        namespace: str,
+        name: str = LEASE_NAME,
+        times: LeaseTimes = LeaseTimes(),
+    ) -> None:
+        """``identity`` must differ between instances."""
+        assert identity, "who has no name cannot be told from the others"
+        self._api = api
+        self._clock = clock
+        self._identity = identity
+        self._ref = LEASES.ref(name, namespace)
+        self._times = times
+        self._renewed_at: float | None = None
+        self._has_written = False
+        self._has_other_holder = False
+        self._observed: tuple[str, float] = ("", 0.0)
+
+    def may_act(self) -> bool:
+        """True while this process holds the Lease and is within its renew deadline."""
+        if self._renewed_at is None:
+            return False
+        return self._clock.now().mono < self._renewed_at + self._times.renew_deadline_s
+
+    async def run(
+        self,
+        on_change: Callable[[bool], None] = lambda _: None,
+        on_problem: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        """Acquire and renew until cancelled.
+
+        ``on_change`` is called when leadership changes, ``on_problem`` when a request fails.
+        """
+        was_leading = False
+        while True:
+            started_at = self._clock.now().mono
+            try:
+                # A later response would be useless.
+                async with asyncio.timeout(self._times.renew_deadline_s / 2):
+                    self._renewed_at = started_at if await self._try_acquire_or_renew() else None
+            except (PortError, TimeoutError) as error:
+                # A held Lease stays valid until its renew deadline.
+                on_problem(self._describe_error(error))
+            is_leading = self.may_act()
+            if is_leading != was_leading:
+                was_leading = is_leading
+                on_change(is_leading)
+            await self._clock.sleep(self._times.retry_s)
+
+    def _describe_error(self, error: PortError | TimeoutError) -> str:
+        message = f"{self._ref} is not held: {str(error) or 'no answer in time'}"
+        if isinstance(error, ApiError) and error.code == _FORBIDDEN:
+            message += (
+                '; without it nothing is done. Let this service account "get", "create" and '
+                f'"patch" leases of coordination.k8s.io in namespace {self._ref.namespace}, as '
+                "deploy/rbac.yaml has it"
+            )
+        return message
+
+    async def release(self) -> None:
+        """Release the Lease on a clean stop, so that the next instance need not wait."""
+        self._renewed_at = None
+        if not self._has_written:
+            return
+        try:
+            async with asyncio.timeout(RELEASE_TIMEOUT_S):
+                lease = await self._api.get(self._ref)
+                if _lease_spec(lease).get("holderIdentity") == self._identity:
+                    await self._write(lease, {"holderIdentity": "", "leaseDurationSeconds": 1})
+        except (PortError, TimeoutError):
+            return
+
+    async def _try_acquire_or_renew(self) -> bool:
+        """Return whether the Lease is held now. After an error that is unknown."""
+        try:
+            lease = await self._api.get(self._ref)
+        except ApiError as error:
+            if not error.is_not_found(self._ref):
+                raise
+            # The Lease was deleted, and its holder may not have noticed yet.
+            if self._has_other_holder and not self._is_expired("", self._times.duration_s):
+                return False
+            return await self._try_write(self._create)
+        spec = _lease_spec(lease)
+        holder = spec.get("holderIdentity") or ""
+        if holder == self._identity:
+            # A conflict does not mean lost leadership: others may edit labels, and only the holder
+            # counts.
+            await self._write(lease, {})
+            return True
+        version = str(lease["metadata"]["resourceVersion"])
+        self._has_other_holder = bool(holder)
+        duration_s = float(spec.get("leaseDurationSeconds") or self._times.duration_s)
+        if holder and not self._is_expired(version, duration_s):
+            return False
+        acquisition = {
+            "acquireTime": rfc3339_micro(self._clock.now().wall),
+            "leaseTransitions": min(int(spec.get("leaseTransitions") or 0) + 1, MAX_TRANSITIONS),
+        }
+        return await self._try_write(lambda: self._write(lease, acquisition))
+
+    def _is_expired(self, version: str, duration_s: float) -> bool:
+        """True if this version has been unchanged for ``duration_s`` on the local clock."""
+        now = self._clock.now().mono
+        if self._observed[0] != version:
+            self._observed = (version, now)
+        return now >= self._observed[1] + duration_s
+
+    async def _try_write(self, write: Callable[[], Awaitable[None]]) -> bool:
+        try:
+            await write()
+        except ApiError as error:
+            if error.code == _CONFLICT:  # another candidate won
+                return False
+            raise
+        return True
+
+    async def _create(self) -> None:
+        now = self._clock.now().wall
+        self._has_written = True
+        body = {
+            "apiVersion": LEASES.api_version,
+            "kind": LEASES.kind,
+            "metadata": {"name": self._ref.name, "namespace": self._ref.namespace},
+            "spec": {
+                "acquireTime": rfc3339_micro(now),
+                "leaseTransitions": 0,
+                **self._holder_fields(now),
+            },
+        }
+        await self._api.create(self._ref, body)
+
+    async def _write(self, lease: JSON, spec: JSON) -> None:
+        self._has_written = True
+        body = {
+            "metadata": {"resourceVersion": lease["metadata"]["resourceVersion"]},
+            "spec": {**self._holder_fields(self._clock.now().wall), **spec},
+        }
+        await self._api.patch(self._ref, body)
+
+    def _holder_fields(self, now: datetime) -> JSON:
+        return {
+            "holderIdentity": self._identity,
+            # Round up, so that the Lease outlasts the renew deadline.
+            "leaseDurationSeconds": math.ceil(self._times.duration_s),
+            "renewTime": rfc3339_micro(now),
+        }
+
+
+def _lease_spec(lease: JSON) -> JSON:
+    spec: JSON = lease.get("spec") or {}
+    return spec

@@ -1,0 +1,250 @@
+"""Assembles one unmoor process: store, informers, leader election, loop and recorder.
+
+The same reconcilers run against a real cluster and in the simulator. The caller supplies the ports.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from unmoor.model import kinds, names
+from unmoor.model.config import settings as config_settings
+from unmoor.model.config.settings import Settings
+from unmoor.model.kinds import Resource
+from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.runtime.cache.informer import ErrorHandler, Informer, ignore_error
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.leader_election import (
+    LEASE_NAME,
+    OBSERVER_LEASE_NAME,
+    LeaderElector,
+    LeaseTimes,
+)
+from unmoor.runtime.ports import (
+    Api,
+    Clock,
+    Cloud,
+    Executor,
+    Fencing,
+    Interruptions,
+    Query,
+    Recorder,
+)
+from unmoor.runtime.reconcile.interpreter import Interpreter
+from unmoor.runtime.reconcile.loop import ReconcileLoop
+from unmoor.runtime.reconcile.reconciler import ExecutionMode, Reconciler
+from unmoor.runtime.trace import Observer, Trace
+
+SETTINGS_DELETED_MESSAGE = (
+    "it is gone, and what it said stays in force; make it again without the keys that are to "
+    "return to their defaults"
+)
+"""Logged because a user may delete the ConfigMap expecting to lift a pause."""
+
+WATCHED_KINDS: tuple[Resource[Any], ...] = (
+    kinds.NODES,
+    kinds.PODS,
+    kinds.MACHINES,
+    kinds.PROVISIONERS,
+    kinds.NODE_TEMPLATES,
+    kinds.PDBS,
+    kinds.DISRUPTIONS,
+    kinds.CONFIG_MAPS,
+    kinds.REPLICA_SETS,
+    kinds.STATEFUL_SETS,
+    kinds.DAEMON_SETS,
+    kinds.JOBS,
+    kinds.ATTACHMENTS,
+    kinds.CLAIMS,
+    kinds.VOLUMES,
+    kinds.STORAGE_CLASSES,
+    kinds.CSI_NODES,
+    kinds.NAMESPACES,
+    kinds.LEASES,
+)
+"""The kinds that the operator watches. Anything else is read on demand."""
+
+
+OnLeadership = Callable[[bool], None]
+"""Called with the leadership state after the initial sync, and on every change."""
+
+
+class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
+    """The ports of one process. ``jitter`` returns numbers from 0 to 1, seeded in simulations."""
+
+    api: Api
+    clock: Clock
+    executor: Executor
+    recorder: Recorder
+    cloud: Cloud | None = None
+    fencing: Fencing | None = None
+    interruptions: Interruptions | None = None
+    urgent_executor: Executor | None = None
+    """For provisioning. None: it shares ``executor``."""
+    jitter: Callable[[], float]
+
+
+class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Per-process options. ``cluster`` overrides the cluster name in the settings.
+
+    ``is_observing``: observe mode, which changes no nodes and uses its own Lease.
+    """
+
+    identity: str = "unmoor"
+    namespace: str = config_settings.NAMESPACE
+    settings_name: str = config_settings.CONFIG_MAP_NAME
+    cluster: str = ""
+    lease: LeaseTimes | None = LeaseTimes()
+    """None disables leader election, for one-shot commands and single-process simulations."""
+    watched: tuple[Resource[Any], ...] = WATCHED_KINDS
+    settings: Settings = Settings()
+    is_observing: bool = False
+
+
+class Operator:
+    """One controller process, which can be run once."""
+
+    def __init__(
+        self,
+        ports: OperatorPorts,
+        options: OperatorOptions,
+        *,
+        observers: Sequence[Observer] = (),
+        report: ErrorHandler | None = None,
+        on_leadership: OnLeadership | None = None,
+        on_lease_problem: Callable[[str], None] | None = None,
+    ) -> None:
+        """Assemble the components without calling any port.
+
+        ``report`` receives informer errors and rejected settings; ``on_lease_problem`` receives
+        leader election errors.
+        """
+        self.ports = ports
+        self.options = options
+        self.store = Store(options.settings, _build_identity(ports, options))
+        self.trace = Trace()
+        self.leader: LeaderElector | None = None
+        if options.lease is not None:
+            self.leader = LeaderElector(
+                ports.api,
+                ports.clock,
+                identity=options.identity,
+                namespace=options.namespace,
+                name=OBSERVER_LEASE_NAME if options.is_observing else LEASE_NAME,
+                times=options.lease,
+            )
+        self._report = report or ignore_error
+        self._on_leadership = on_leadership or _noop
+        self._on_lease_problem = on_lease_problem or _noop
+        self.informer = Informer(
+            ports.api,
+            self.store,
+            ports.clock,
+            jitter=ports.jitter,
+            report=self._report,
+            timing=lambda: self.store.settings.cadence,
+        )
+        self.loop = ReconcileLoop(
+            self.store,
+            _build_interpreter(ports, self.store),
+            ports.clock,
+            executor=ports.executor,
+            observers=(self.trace, *observers),
+            may_act=self.leader.may_act if self.leader is not None else lambda: True,
+        )
+        self.loop.executors[ExecutionMode.URGENT_WORKER] = ports.urgent_executor or ports.executor
+
+    @property
+    def is_ready(self) -> bool:
+        """True once every kind has been listed, whether or not this process leads."""
+        return self.informer.is_synced
+
+    async def run(self, reconcilers: Sequence[Reconciler]) -> None:
+        """Run until cancelled; a clean stop releases the Lease."""
+        self.store.subscribe(self._reload_settings)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self.informer.run(self.options.watched, self._watch_queries()))
+                await self.informer.wait_synced()
+                # Campaign only after the sync, so that a replica that cannot list never holds the
+                # Lease.
+                self._on_leadership(self.leader is None)
+                if self.leader is not None:
+                    tasks.create_task(
+                        self.leader.run(self._on_leader_change, self._on_lease_problem)
+                    )
+                await self.loop.run(reconcilers)
+        finally:
+            if self.leader is not None:
+                await self.leader.release()
+
+    def _watch_queries(self) -> Mapping[str, Query]:
+        """Watch only the settings ConfigMap and the node Leases."""
+        return {
+            "ConfigMap": Query(
+                namespace=self.options.namespace,
+                fields=f"metadata.name={self.options.settings_name}",
+            ),
+            "Lease": Query(namespace=names.NODE_LEASES),
+        }
+
+    def _on_leader_change(self, is_leading: bool) -> None:  # noqa: FBT001 - a state, not an option
+        self._on_leadership(is_leading)
+        if is_leading:
+            self.loop.start_leading()
+
+    def _reload_settings(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Apply changed settings; an invalid value keeps the last valid one.
+
+        Deleting the ConfigMap changes nothing, so that it can be re-created without a gap.
+        """
+        key = (self.options.namespace, self.options.settings_name)
+        config_map = new if new is not None else old
+        if kind != "ConfigMap" or config_map is None or config_map.key != key:
+            return
+        if new is None:
+            self._report(kinds.CONFIG_MAPS, f"configmap/{key[1]}: {SETTINGS_DELETED_MESSAGE}")
+            return
+        parsed, errors = config_settings.read(new.data, self.store.settings, name=new.name)
+        for error in errors:
+            self._report(kinds.CONFIG_MAPS, str(error))
+        if parsed == self.store.settings:
+            return
+        if not self.options.cluster and parsed.aws.cluster_name:
+            identity = self.store.identity
+            self.store.identity = msgspec.structs.replace(identity, cluster=parsed.aws.cluster_name)
+        self.store.configure(parsed)
+        self.loop.enqueue_all()
+
+
+def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorIdentity:
+    return OperatorIdentity(
+        cluster=options.cluster or options.settings.aws.cluster_name,
+        scheme=ports.cloud.scheme if ports.cloud is not None else "",
+        is_observing=options.is_observing,
+        namespace=options.namespace,
+        settings_name=options.settings_name,
+        has_fencing=ports.fencing is not None,
+        has_interruptions=ports.interruptions is not None,
+    )
+
+
+def _build_interpreter(ports: OperatorPorts, store: Store) -> Interpreter:
+    interpreter = Interpreter(
+        ports.api,
+        store,
+        ports.clock,
+        cloud=ports.cloud,
+        recorder=ports.recorder,
+        fencing=ports.fencing,
+    )
+    interpreter.use_interruptions(ports.interruptions)
+    return interpreter
+
+
+def _noop(_value: bool | str) -> None:  # noqa: FBT001 - as above
+    ...

@@ -1,0 +1,1 @@
+"""Work queue, reconcile loop, reconciler table and effect interpreter."""

@@ -1,0 +1,77 @@
+"""Runs passes over the whole cluster on a daemon thread.
+
+This keeps the event loop free for leases, probes, interruptions and SIGTERM. Passes run one at a
+time, on a frozen View, and never touch the Store. A pass cannot be cancelled, so at exit its result
+is dropped. ThreadPoolExecutor is unsuitable, because Python joins its threads at exit.
+
+Every system call releases the GIL and then waits one switch interval for it. At Python's default of
+5 ms, a few dozen requests during a pass would stall the loop for a third of a second, so the
+interval is lowered.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from queue import SimpleQueue
+from typing import Any, TypeAlias, TypeVar
+
+from unmoor.runtime.gc_tuning import GcTuner
+
+R = TypeVar("R")
+
+SWITCH_INTERVAL_S = 0.0001
+"""How long a pass may hold the GIL while the event loop waits."""
+
+_Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.AbstractEventLoop]"
+
+
+class ThreadExecutor:
+    """Runs work on one daemon thread, which starts with the first work."""
+
+    def __init__(self, name: str = "unmoor-pass", gc_tuner: GcTuner | None = None) -> None:
+        """``name`` is the thread's name; ``gc_tuner`` keeps full collections out of passes."""
+        self._name = name
+        self._gc_context = nullcontext if gc_tuner is None else gc_tuner.during_pass
+        self._jobs: SimpleQueue[_Job] = SimpleQueue()
+        self._thread: threading.Thread | None = None
+
+    async def run(self, work: Callable[[], R]) -> R:
+        """Run ``work`` on the thread; if the caller is cancelled, the result is dropped."""
+        event_loop = asyncio.get_running_loop()
+        result: asyncio.Future[R] = event_loop.create_future()
+        self._jobs.put((work, result, event_loop))
+        if self._thread is None:
+            sys.setswitchinterval(min(SWITCH_INTERVAL_S, sys.getswitchinterval()))
+            self._thread = threading.Thread(target=self._serve, name=self._name, daemon=True)
+            self._thread.start()
+        return await result
+
+    def _serve(self) -> None:
+        while True:
+            work, result, event_loop = self._jobs.get()
+            if result.cancelled():
+                continue
+            value: Any = None
+            error: BaseException | None = None
+            try:
+                with self._gc_context():
+                    value = work()
+            except BaseException as raised:  # noqa: BLE001  # re-raised in the caller
+                error = raised
+            with suppress(RuntimeError):  # the event loop is closed
+                event_loop.call_soon_threadsafe(_deliver, result, value, error)
+            # Otherwise the last pass's View would stay alive until the next pass.
+            del work, result, event_loop, value, error
+
+
+def _deliver(result: asyncio.Future[Any], value: Any, error: BaseException | None) -> None:
+    if result.done():
+        return
+    if error is not None:
+        result.set_exception(error)
+    else:
+        result.set_result(value)

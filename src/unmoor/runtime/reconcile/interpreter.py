@@ -1,0 +1,492 @@
+"""Executes effects through the ports and stores the responses.
+
+Each effect becomes one port call, and each port error one ``Problem``. Responses reach the Store
+before the key is reconciled again. A write with an unknown outcome (timeout, broken connection) is
+followed by a live read, unless the server sent Retry-After, so no step acts on an assumed result.
+
+The interpreter never retries. A cancelled request may still have been executed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
+
+from unmoor.lifecycle import event_dedupe
+from unmoor.lifecycle.effects import (
+    Acknowledge,
+    AnyEffect,
+    Avoid,
+    Create,
+    Delete,
+    Evict,
+    Launch,
+    Nominate,
+    Observe,
+    Patch,
+    Publish,
+    Suppose,
+    Terminate,
+)
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.fencing import FencingTarget
+from unmoor.model.karpenter.discovery import decode_selectors
+from unmoor.model.kinds import NODES, PODS
+from unmoor.model.state.observations import (
+    API_SERVER_QUERIES,
+    Observation,
+    Problem,
+    ProblemKind,
+    QueryKind,
+)
+from unmoor.policy.provisioning import offerings
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.errors import should_read_back, to_problem, with_retry_after
+from unmoor.runtime.ports import (
+    Api,
+    ApiError,
+    Clock,
+    Cloud,
+    DeleteOptions,
+    Fencing,
+    Interruptions,
+    PortError,
+    Query,
+    Recorder,
+    Unreachable,
+)
+from unmoor.runtime.reconcile.interruption_inbox import InterruptionInbox
+from unmoor.runtime.trace import EffectOutcome
+
+T = TypeVar("T")
+
+
+async def call_with_deadline(
+    expires_at: float | None, clock: Clock, call: Callable[[], Awaitable[T]]
+) -> T:
+    """Make the call, raising Unreachable at ``expires_at`` (monotonic; None: no deadline).
+
+    This keeps a request from being sent after its evidence has expired. The deadline also covers
+    the client's waits for its rate limiter, credentials and a connection.
+    """
+    if expires_at is None:
+        return await call()
+    remaining_s = expires_at - clock.now().mono
+    if remaining_s <= 0:
+        raise Unreachable("the request expired before it was sent")
+    try:
+        async with asyncio.timeout(remaining_s):
+            return await call()
+    except TimeoutError:
+        raise Unreachable("the request expired before it was answered") from None
+
+
+MayAct: TypeAlias = Callable[[], bool]
+"""Returns False when another instance may be leading; no effect is started then."""
+
+MAX_CONCURRENT_REQUESTS = 100
+"""Across all steps: the limit for API requests, and separately for fencing calls."""
+MAX_CONCURRENT_CLOUD_CALLS = 200
+"""The same for cloud reads and terminations, which a provider can merge into batches."""
+MAX_CONCURRENT_LAUNCHES = 50
+"""Launches have their own limit, so that they never queue behind reads."""
+NODE_PAGE_SIZE = 500
+
+_REJECTIONS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID, ProblemKind.FAILED})
+"""Errors that mean a rejected write, including a failing admission webhook."""
+_NO_CAPACITY = frozenset({ProblemKind.INSUFFICIENT_CAPACITY})
+_CLOUD_QUERIES: dict[QueryKind, Callable[[Cloud, str], Awaitable[Any]]] = {
+    QueryKind.INSTANCE: lambda cloud, provider_id: cloud.get(provider_id),
+    QueryKind.INSTANCES: lambda cloud, cluster: cloud.list(cluster),
+    QueryKind.INSTANCE_TYPES: lambda cloud, _: cloud.instance_types(),
+    QueryKind.SELECTION: lambda cloud, subject: cloud.discover(decode_selectors(subject)),
+}
+_INTERNAL_ERROR = Problem(ProblemKind.UNKNOWN, "a bug of ours")
+_Call: TypeAlias = Callable[[], Awaitable[Any]]
+_AsyncEffect: TypeAlias = (
+    Patch
+    | Create
+    | Delete
+    | Evict
+    | Launch
+    | Terminate
+    | Observe
+    | Nominate
+    | Avoid
+    | Suppose
+    | Acknowledge
+)
+"""The effects that are awaited: all but Publish."""
+
+
+class Interpreter:
+    """Executes effects. Without a ``cloud``, every cloud effect fails."""
+
+    def __init__(
+        self,
+        api: Api,
+        store: Store,
+        clock: Clock,
+        *,
+        cloud: Cloud | None,
+        recorder: Recorder,
+        fencing: Fencing | None = None,
+    ) -> None:
+        """Store the ports."""
+        self._api = api
+        self._store = store
+        self._clock = clock
+        self._cloud = cloud
+        self._fencing = fencing
+        self._recorder = recorder
+        self._requests = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        self._low_priority_lock = asyncio.Lock()
+        self._cloud_calls = asyncio.Semaphore(MAX_CONCURRENT_CLOUD_CALLS)
+        self._launches = asyncio.Semaphore(MAX_CONCURRENT_LAUNCHES)
+        self._fencing_calls = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        self._node_list_lock = asyncio.Lock()
+        self._inbox = InterruptionInbox(None, store, clock)
+
+    def use_interruptions(self, interruptions: Interruptions | None) -> None:
+        """Receive and acknowledge interruption notices through this port."""
+        self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
+
+    async def execute(
+        self,
+        effects: tuple[AnyEffect, ...],
+        may_act: MayAct = lambda: True,
+        *,
+        is_urgent: bool = False,
+    ) -> tuple[EffectOutcome, ...]:
+        """Execute a step's effects concurrently and return their outcomes in the same order.
+
+        ``may_act`` is checked right before each effect. ``is_urgent``: API requests skip the queue.
+        """
+        awaited = [effect for effect in effects if not isinstance(effect, Publish)]
+        if len(awaited) == 1:
+            results = [await self._execute_one(awaited[0], may_act, is_urgent=is_urgent)]
+        else:
+            results = await asyncio.gather(
+                *(self._execute_one(effect, may_act, is_urgent=is_urgent) for effect in awaited)
+            )
+        outcomes = iter(results)
+        return tuple(
+            self._publish(effect, may_act) if isinstance(effect, Publish) else next(outcomes)
+            for effect in effects
+        )
+
+    def _publish(self, effect: Publish, may_act: MayAct) -> EffectOutcome:
+        """Publish inline: it never blocks, and a drain publishes too often for a task each."""
+        if not may_act():
+            return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
+        try:
+            repeat_s = event_dedupe.dedupe_interval_s(effect, self._store.settings.cadence)
+            self._recorder.publish(effect, self._clock.now().wall, repeat_s)
+        except Exception:  # noqa: BLE001  # a bug; reported as a crash
+            return EffectOutcome(effect, _INTERNAL_ERROR, traceback.format_exc())
+        return EffectOutcome(effect)
+
+    async def _execute_one(
+        self, effect: _AsyncEffect, may_act: MayAct, *, is_urgent: bool
+    ) -> EffectOutcome:
+        try:
+            async with self._limiter(effect, is_urgent=is_urgent):
+                if not may_act():
+                    return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
+                return EffectOutcome(effect, await self._dispatch(effect))
+        except Exception:  # noqa: BLE001  # a bug; the other effects still finish
+            return EffectOutcome(effect, _INTERNAL_ERROR, traceback.format_exc())
+
+    def _limiter(
+        self, effect: _AsyncEffect, *, is_urgent: bool
+    ) -> AbstractAsyncContextManager[None]:
+        match effect:
+            case Acknowledge():
+                return self._inbox.acknowledgements
+            case Observe(kind=QueryKind.MESSAGES):
+                return nullcontext()  # A spot warning must not queue behind other calls.
+            case Launch():
+                return self._launches
+            case Terminate():
+                return self._cloud_calls
+            case Observe() if effect.kind not in API_SERVER_QUERIES:
+                return self._fencing_calls if effect.kind is QueryKind.POWER else self._cloud_calls
+            case _:
+                return self._requests if is_urgent else self._low_priority_permit()
+
+    @asynccontextmanager
+    async def _low_priority_permit(self) -> AsyncIterator[None]:
+        """Only one of these queues for a permit at a time, so urgent requests overtake the rest."""
+        async with self._low_priority_lock:
+            await self._requests.acquire()
+        try:
+            yield
+        finally:
+            self._requests.release()
+
+    async def _dispatch(self, effect: _AsyncEffect) -> Problem | None:
+        match effect:
+            case Patch():
+                return await self._write(effect.ref, lambda: self._patch(effect))
+            case Create():
+                return await self._create(effect)
+            case Delete():
+                return await self._write(effect.ref, lambda: self._delete(effect))
+            case Evict():
+                return await self._evict(effect)
+            case Launch():
+                return await self._launch(effect)
+            case Terminate():
+                return await self._terminate(effect)
+            case Observe():
+                return await self._observe(effect)
+            case Acknowledge():
+                return await self._inbox.acknowledge(effect.notice)
+            case Nominate() | Avoid() | Suppose():
+                self._record_local(effect)
+                return None
+
+    def _record_local(self, effect: Nominate | Avoid | Suppose) -> None:
+        """Store locally generated state as observations."""
+        if isinstance(effect, Suppose):
+            self._record_result(
+                QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions, None
+            )
+            return
+        if isinstance(effect, Avoid):
+            self._record_result(effect.kind, effect.subject, effect.count, None)
+            return
+        for target, pods in effect.nominations.items():
+            self._record_result(QueryKind.NOMINATION, target, pods, None)
+        for uid, destination in effect.destinations.items():
+            self._record_result(QueryKind.DESTINATION, uid, destination, None)
+
+    # The API server.
+
+    async def _patch(self, effect: Patch) -> None:
+        preconditions = {"uid": effect.ref.uid}
+        if effect.resource_version:
+            preconditions["resourceVersion"] = effect.resource_version
+        body = {**effect.body, "metadata": {**effect.body.get("metadata", {}), **preconditions}}
+        send = partial(self._api.patch, effect.ref, body, subresource=effect.subresource)
+        self._store.ingest(
+            effect.ref.kind, await call_with_deadline(effect.expires_at, self._clock, send)
+        )
+
+    async def _delete(self, effect: Delete) -> None:
+        options = DeleteOptions(
+            uid=effect.ref.uid,
+            resource_version=effect.resource_version,
+            grace_s=effect.grace_s,
+            propagation="" if effect.ref.kind == "Pod" else "Background",
+        )
+        response = await self._api.delete(effect.ref, options)
+        if _is_gone(response):
+            self._store.forget(effect.ref.kind, effect.ref.key, effect.ref.uid)
+        else:
+            self._store.ingest(effect.ref.kind, response)
+
+    async def _evict(self, effect: Evict) -> Problem | None:
+        ref = effect.ref
+        body: JSON = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": ref.name, "namespace": ref.namespace},
+            "deleteOptions": {"preconditions": {"uid": ref.uid}},
+        }
+
+        async def evict() -> None:
+            await self._api.create(ref, body, subresource="eviction")
+
+        problem = await self._write(ref, evict)
+        self._record_result(QueryKind.EVICTION, ref.uid, True if problem is None else None, problem)
+        return problem
+
+    async def _write(self, ref: Ref, write: Callable[[], Awaitable[None]]) -> Problem | None:
+        """Write one object, and read it back if the write is rejected or its outcome unknown."""
+        if not ref.uid:
+            raise ValueError(f"{ref} has no uid: whoever bears the name now may be another")
+        try:
+            await write()
+        except PortError as error:
+            problem = to_problem(error, ref)
+            if problem.kind is ProblemKind.NOT_FOUND:
+                self._store.forget(ref.kind, ref.key, ref.uid)
+            elif should_read_back(problem):
+                problem = with_retry_after(await self._read(ref), problem)
+            if ref.kind != PODS.kind:
+                self._track_rejection(QueryKind.WRITE, ref.uid, problem)
+            return problem
+        self._track_rejection(QueryKind.WRITE, ref.uid, None)
+        return None
+
+    def _track_rejection(
+        self,
+        kind: QueryKind,
+        subject: str,
+        problem: Problem | None,
+        rejections: frozenset[ProblemKind] = _REJECTIONS,
+    ) -> None:
+        """Record a rejection, or a success that follows an earlier rejection."""
+        if problem is not None and problem.kind in rejections:
+            self._record_result(kind, subject, None, problem)
+        elif problem is None and self._store.observation(kind, subject) is not None:
+            self._record_result(kind, subject, True, None)
+
+    async def _create(self, effect: Create) -> Problem | None:
+        problem = await self._try_create(effect)
+        if effect.owner is not None:
+            self._track_rejection(QueryKind.CREATION, effect.owner.uid, problem)
+        return problem
+
+    async def _try_create(self, effect: Create) -> Problem | None:
+        try:
+            self._store.ingest(effect.ref.kind, await self._api.create(effect.ref, effect.body))
+        except PortError as error:
+            problem = to_problem(error, effect.ref)
+            if problem.retry_after_s is not None:
+                return problem
+            read_problem = await self._read(effect.ref)
+            # The name is deterministic, so an existing object is the intended one. The create
+            # counts as done only once that object has been read.
+            if isinstance(error, ApiError) and error.reason == "AlreadyExists":
+                return read_problem
+            return None if problem.kind is ProblemKind.UNKNOWN and read_problem is None else problem
+        return None
+
+    async def _read(self, ref: Ref) -> Problem | None:
+        """Read an object live and store it. The next step handles a failure."""
+        cached = self._store.get_by_ref(ref)
+        uid = ref.uid or (cached.uid if cached is not None else "")
+        try:
+            self._store.ingest(ref.kind, await self._api.get(ref))
+        except PortError as error:
+            problem = to_problem(error, ref)
+            if problem.kind is ProblemKind.NOT_FOUND:
+                self._store.forget(ref.kind, ref.key, uid)
+            return problem
+        return None
+
+    async def _list_node_pods(self, node: str) -> Problem | None:
+        """List a node's pods without a resourceVersion, which forces a consistent read."""
+        requested_at = self._clock.now().mono
+        try:
+            page = await self._api.list(PODS, Query(fields=f"spec.nodeName={node}"))
+        except PortError as error:
+            problem = to_problem(error)
+            self._record_result(QueryKind.PODS, node, None, problem)
+            return problem
+        self._store.ingest_node_pods(node, page)
+        self._record_result(QueryKind.PODS, node, requested_at, None)
+        return None
+
+    async def _list_nodes(self, subject: str) -> Problem | None:
+        """List all nodes with a consistent read; concurrent callers share the next result."""
+        requested_at = self._clock.now().mono
+        async with self._node_list_lock:
+            last = self._store.observation(QueryKind.NODES, subject)
+            if last is not None and last.result is not None and last.result >= requested_at:
+                return None
+            started_at, page = self._clock.now().mono, None
+            try:
+                while page is None or page.next:
+                    after = "" if page is None else page.next
+                    page = await self._api.list(NODES, limit=NODE_PAGE_SIZE, continue_token=after)
+                    self._store.ingest_page(NODES, page)
+            except PortError as error:
+                problem = to_problem(error)
+                self._record_result(QueryKind.NODES, subject, None, problem)
+                return problem
+            self._record_result(QueryKind.NODES, subject, started_at, None)
+            return None
+
+    # The cloud.
+
+    async def _launch(self, effect: Launch) -> Problem | None:
+        token = effect.request.token
+        problem = await self._query_cloud(
+            QueryKind.LAUNCH, token, lambda cloud: cloud.create(effect.request)
+        )
+        launch = self._store.observation(QueryKind.LAUNCH, token)
+        outcome = problem or (launch and launch.result)
+        for name in map(str, outcome.unavailable_offerings if outcome else ()):
+            times = offerings.count_capacity_errors(self._store, name, self._clock.now())
+            self._record_result(QueryKind.UNAVAILABLE_OFFERING, name, times, None)
+        if effect.owner is not None:
+            self._track_rejection(QueryKind.CAPACITY, effect.owner.uid, problem, _NO_CAPACITY)
+        return problem
+
+    async def _terminate(self, effect: Terminate) -> Problem | None:
+        async def terminate(cloud: Cloud) -> bool:
+            await cloud.terminate(effect.provider_id)
+            return True
+
+        return await self._query_cloud(QueryKind.TERMINATION, effect.provider_id, terminate)
+
+    async def _observe(self, effect: Observe) -> Problem | None:
+        kind, subject = effect.kind, effect.subject
+        match kind:
+            case _ if kind in _CLOUD_QUERIES:  # of the cloud
+                query = _CLOUD_QUERIES[kind]
+                return await self._query_cloud(kind, subject, lambda cloud: query(cloud, subject))
+            case QueryKind.OBJECT if effect.ref is not None:
+                problem = await self._read(effect.ref)
+                self._record_result(kind, subject, True if problem is None else None, problem)
+                return problem
+            case QueryKind.POWER:
+                return await self._run_query(kind, subject, lambda: self._power_state(effect.ref))
+            case QueryKind.MESSAGES | QueryKind.SCHEDULED_EVENTS:
+                return await self._run_query(
+                    kind, subject, lambda: self._inbox.fetch(kind, subject)
+                )
+            case QueryKind.PODS:
+                return await self._list_node_pods(effect.subject)
+            case QueryKind.NODES:
+                return await self._list_nodes(effect.subject)
+            case _:
+                raise ValueError(f"{effect.kind} is answered by its own effect, not by Observe")
+
+    async def _query_cloud(
+        self, kind: QueryKind, subject: str, query: Callable[[Cloud], Awaitable[Any]]
+    ) -> Problem | None:
+        return await self._run_query(kind, subject, lambda: query(self._require_cloud()))
+
+    async def _run_query(self, kind: QueryKind, subject: str, call: _Call) -> Problem | None:
+        started_at, result, problem = self._clock.now().mono, None, None
+        try:
+            result = await call()
+        except PortError as error:
+            problem = to_problem(error)
+        self._store.record(
+            kind, subject, Observation(self._clock.now(), result, problem, started_at)
+        )
+        return problem
+
+    async def _power_state(self, ref: Ref | None) -> str:
+        node = None if ref is None else self._store.get_by_ref(ref)
+        if node is None or self._fencing is None:
+            raise Unreachable(f"{ref} is gone, or no fencing plug-in is configured")
+        return await self._fencing.power_state(FencingTarget(node.name, node.uid, node.provider_id))
+
+    def _require_cloud(self) -> Cloud:
+        if self._cloud is None:
+            raise Unreachable("no cloud provider is configured; start with --cloud NAME")
+        return self._cloud
+
+    def _record_result(
+        self, kind: QueryKind, subject: str, result: Any, problem: Problem | None
+    ) -> None:
+        self._store.record(kind, subject, Observation(self._clock.now(), result, problem))
+
+
+def _is_gone(response: JSON) -> bool:
+    """An immediate deletion returns a Status or the object's last state."""
+    if response.get("kind") == "Status" or "metadata" not in response:
+        return True
+    meta = response["metadata"]
+    grace = meta.get("deletionGracePeriodSeconds")
+    return not meta.get("finalizers") and (not meta.get("deletionTimestamp") or grace == 0)

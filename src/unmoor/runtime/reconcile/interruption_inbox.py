@@ -1,0 +1,56 @@
+"""Receives interruption notices into the Store, and acknowledges them."""
+
+from __future__ import annotations
+
+import asyncio
+
+from unmoor.model.cloudprovider.interruption import Interruption
+from unmoor.model.state.observations import Observation, Problem, QueryKind
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.errors import to_problem
+from unmoor.runtime.ports import Clock, Interruptions, PortError, Unreachable
+
+MAX_CONCURRENT_ACKNOWLEDGEMENTS = 20
+
+
+class InterruptionInbox:
+    """The part of the interpreter that uses the interruptions port."""
+
+    def __init__(self, port: Interruptions | None, store: Store, clock: Clock) -> None:
+        """Without a port, every call fails."""
+        self._port = port
+        self._store = store
+        self._clock = clock
+        self.acknowledgements = asyncio.Semaphore(MAX_CONCURRENT_ACKNOWLEDGEMENTS)
+
+    async def fetch(self, kind: QueryKind, subject: str) -> int:
+        """Store queue messages or scheduled events as observations, and return their number."""
+        timing = self._store.settings.cadence
+        if kind is QueryKind.SCHEDULED_EVENTS:
+            notices = await self._require_port().scheduled()
+        else:
+            notices = await self._require_port().receive(
+                subject,
+                wait_s=timing.interruption_wait_s,
+                visibility_s=timing.interruption_visibility_s,
+            )
+        for notice in notices:
+            self._store.record(
+                QueryKind.INTERRUPTION, notice.id, Observation(self._clock.now(), notice)
+            )
+        return len(notices)
+
+    async def acknowledge(self, notice: Interruption) -> Problem | None:
+        """Try once. After a failure the queue delivers the message again, which is the retry."""
+        self._store.forget_observation(QueryKind.INTERRUPTION, notice.id)
+        try:
+            if notice.receipt:
+                await self._require_port().acknowledge(notice)
+        except PortError as error:
+            return to_problem(error)
+        return None
+
+    def _require_port(self) -> Interruptions:
+        if self._port is None:
+            raise Unreachable("the cloud provider sends no interruption notices")
+        return self._port

@@ -1,0 +1,70 @@
+"""The declaration of a reconciler: its name, watches and step function."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable
+from enum import Enum
+from typing import Any, TypeAlias
+
+import msgspec
+
+from unmoor.lifecycle.step import Step
+from unmoor.model.core.meta import Object
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+
+Key: TypeAlias = Hashable
+"""What is reconciled, such as a node's name, a Machine's name or :data:`SINGLETON_KEY`."""
+
+StepFunction: TypeAlias = Callable[[View, Any, Any, Moment], Step[Any]]
+"""``step(view, key, memory, moment) -> Step``; memory is None the first time and whenever lost."""
+
+SINGLETON_KEY = "the cluster"
+"""The only key of a singleton reconciler."""
+
+
+class ExecutionMode(Enum):
+    """Where a step runs."""
+
+    LOOP = "loop"
+    """A single key, on the live view, in under 5 ms."""
+    WORKER = "worker"
+    """A pass over the cluster, on a frozen view, off the loop."""
+    URGENT_WORKER = "urgent worker"
+    """The same, on a second thread, so that it never waits for a long pass."""
+
+
+class WatchSpec(msgspec.Struct, frozen=True):
+    """Maps a change of an object of ``kind`` to the keys to enqueue.
+
+    ``map_fn`` gets the View, the old object (None if created) and the new one (None if deleted).
+    """
+
+    kind: str
+    map_fn: Callable[[View, Any | None, Any | None], Iterable[Key]]
+    at_start: bool = True
+    """False if another watch already yields all these keys, so full scans can skip this kind."""
+
+
+class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
+    """One controller. ``resync_s`` is the period at which all keys are requeued; None: never."""
+
+    name: str
+    step: StepFunction
+    watches: tuple[WatchSpec, ...] = ()
+    triggered_by: QueryKind | None = None
+    """Each observation of this kind enqueues its subject as a key."""
+    resync_s: Callable[[View], float] | None = None
+    is_singleton: bool = False
+    """Its only key is SINGLETON_KEY, which is enqueued at start."""
+    mode: ExecutionMode = ExecutionMode.LOOP
+    is_urgent: bool = False
+    """Its API requests go first, and other reconcilers wait while it has a backlog."""
+    observations_expire: bool = False
+    """After a query, the key is requeued at the front without backoff; the step paces itself."""
+
+
+def new_or_old(old: Object | None, new: Object | None) -> Any:
+    """Return the new object, or the old one if it was deleted."""
+    return new if new is not None else old

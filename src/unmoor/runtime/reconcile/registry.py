@@ -1,0 +1,516 @@
+"""The registry of all reconcilers, and the functions that map object changes to their keys.
+
+The operator and the simulator run the same registry. A reconciler's memory is None or its own
+``Memory`` type, and may be lost at any time.
+
+Map functions run on every change in the cluster, so each does only a lookup or two and ignores the
+heartbeats of healthy nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle.disruption import controller as disruption_controller
+from unmoor.lifecycle.disruption import observe_mode, soft_taint
+from unmoor.lifecycle.interruption import controller as interruption_controller
+from unmoor.lifecycle.interruption import polling
+from unmoor.lifecycle.machine import (
+    consistency,
+    disruption_conditions,
+    garbage_collection,
+    lease_gc,
+)
+from unmoor.lifecycle.machine import controller as machine_controller
+from unmoor.lifecycle.provisioning import controller as provisioning_controller
+from unmoor.lifecycle.shutdown import forced_detach, out_of_service, pod_cleanup
+from unmoor.lifecycle.status import node_template, provisioner, settings, undecodable
+from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.termination import controller as termination_controller
+from unmoor.model.cluster import ConfigMap, Lease
+from unmoor.model.core.meta import Key as ObjectKey
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.storage import VolumeAttachment
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_template import AWSNodeTemplate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.moment import Moment
+from unmoor.model.names import NODE_LEASES, PROVISIONER_HASH
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.orchestration import eviction_order
+from unmoor.runtime.reconcile.reconciler import (
+    SINGLETON_KEY,
+    ExecutionMode,
+    Reconciler,
+    StepFunction,
+    WatchSpec,
+    new_or_old,
+)
+
+
+def map_out_of_service_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """A node with the out-of-service taint; with the automation on, also one that is not Ready."""
+    return [node.name for node in (old, new) if node and out_of_service.is_relevant(view, node)][:1]
+
+
+def map_unready_node_with_volumes(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """A node that is not Ready and has volumes mounted, or was so."""
+    del view
+    return [node.name for node in (old, new) if node and forced_detach.is_relevant(node)][:1]
+
+
+def map_attachment_to_unready_node(
+    view: View, old: VolumeAttachment | None, new: VolumeAttachment | None
+) -> Iterable[str]:
+    """The node that a volume is attached to, when it is not Ready."""
+    return map_unready_node_with_volumes(view, None, view.node(new_or_old(old, new).spec.node_name))
+
+
+def map_shutdown_pod_to_owner(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """If cleanup is enabled, the controller of a pod that a node shutdown terminated."""
+    return (
+        ()
+        if view.settings.kept_shutdown_pods is None
+        else _shutdown_pod_owners((new_or_old(old, new),))
+    )
+
+
+def map_node_to_shutdown_pod_owners(
+    view: View, old: Node | None, new: Node | None
+) -> Iterable[str]:
+    """The same for all pods of a node, when it is first seen."""
+    if view.settings.kept_shutdown_pods is None or old is not None or new is None:
+        return ()
+    return _shutdown_pod_owners(view.pods_on(new.name))
+
+
+def _shutdown_pod_owners(pods: Iterable[Pod]) -> list[str]:
+    owners = (pod.metadata.controller for pod in pods if pod_cleanup.is_ended_by_shutdown(pod))
+    return [owner.uid for owner in owners if owner is not None]
+
+
+SHUTDOWN_RECONCILERS: tuple[Reconciler, ...] = (
+    Reconciler(
+        name="out-of-service",
+        step=out_of_service.reconcile,
+        watches=(WatchSpec("Node", map_out_of_service_node),),
+        observations_expire=True,
+    ),
+    Reconciler(
+        name="forced-detach",
+        step=forced_detach.reconcile,
+        watches=(
+            WatchSpec("Node", map_unready_node_with_volumes),
+            WatchSpec("VolumeAttachment", map_attachment_to_unready_node, at_start=False),
+        ),
+    ),
+    Reconciler(
+        name="shutdown-cleanup",
+        step=pod_cleanup.reconcile,
+        watches=(
+            WatchSpec("Pod", map_shutdown_pod_to_owner, at_start=False),
+            WatchSpec("Node", map_node_to_shutdown_pod_owners),
+        ),
+    ),
+)
+
+
+# Termination.
+
+
+def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """The node itself, once it is being deleted."""
+    del view, old
+    return (new.name,) if new is not None and new.is_deleting else ()
+
+
+def map_pod_to_deleting_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """The node that a pod is on, or was on, when that node is being deleted."""
+    return _filter_deleting(view, {pod.spec.node_name for pod in (old, new) if pod is not None})
+
+
+def map_pod_to_later_nodes(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """When a pod starts terminating, the command's later nodes, whose evictions wait for that."""
+    if old is None or new is None or old.is_deleting or not new.is_deleting:
+        return ()
+    return eviction_order.get_adjacent_nodes(view, new.node_name)[1]
+
+
+def map_machine_to_deleting_nodes(
+    view: View, old: Machine | None, new: Machine | None
+) -> Iterable[str]:
+    """A Machine's deleting nodes, whose ownership may have changed."""
+    ids = {obj.provider_id for obj in (old, new) if obj is not None}
+    return _filter_deleting(
+        view, {node.name for id_ in ids for node in view.nodes_by_provider_id(id_)}
+    )
+
+
+def map_attachment_to_deleting_node(
+    view: View, old: VolumeAttachment | None, new: VolumeAttachment | None
+) -> Iterable[str]:
+    """The node that a volume is attached to."""
+    return _filter_deleting(view, {obj.spec.node_name for obj in (old, new) if obj is not None})
+
+
+def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
+    return sorted(name for name in names if (node := view.node(name)) and node.is_deleting)
+
+
+# Machines.
+
+
+def map_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """The Machine itself, and other Machines with the same instance."""
+    machines = [obj for obj in (old, new) if obj is not None]
+    ids = {id_ for obj in machines for id_ in obj.provider_ids}
+    others = {obj.name for id_ in ids for obj in view.machines_claiming(id_)}
+    return sorted(others | {obj.name for obj in machines})
+
+
+def map_node_to_machine(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """The machine behind a node."""
+    return _machine_names(view, {obj.provider_id for obj in (old, new) if obj is not None})
+
+
+def map_pod_to_machine(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """The Machine of the node that a pod is or was bound or nominated to."""
+    names = {pod.spec.node_name or pod.nominated_to for pod in (old, new) if pod is not None}
+    nodes = [node for name in names if (node := view.node(name)) is not None]
+    return _machine_names(view, {node.spec.provider_id for node in nodes})
+
+
+def map_provisioner_to_machines(
+    view: View, old: Provisioner | None, new: Provisioner | None
+) -> Iterable[str]:
+    """All Machines of a Provisioner, unless only its status changed."""
+    if old is not None and new is not None and _provisioner_state(old) == _provisioner_state(new):
+        return ()
+    names = {obj.name for obj in (old, new) if obj is not None}
+    return [obj.name for name in sorted(names) for obj in view.machines_launched_by(name)]
+
+
+def _provisioner_state(provisioner: Provisioner) -> tuple[object, ...]:
+    """Includes the hash annotation, without which static drift is not detected (T106)."""
+    stamp = provisioner.metadata.annotations.get(PROVISIONER_HASH)
+    return (provisioner.uid, provisioner.spec, provisioner.is_deleting, stamp)
+
+
+def _machine_names(view: View, provider_ids: set[str]) -> Iterable[str]:
+    return [obj.name for id_ in sorted(provider_ids) for obj in view.machines_by_provider_id(id_)]
+
+
+# Singleton reconcilers, and the rest.
+
+
+def map_unschedulable_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """Trigger provisioning when a pod becomes unschedulable without a nominated node."""
+    del view
+    return (SINGLETON_KEY,) if _needs_capacity(new) and not _needs_capacity(old) else ()
+
+
+def _needs_capacity(pod: Pod | None) -> bool:
+    if pod is None or pod.node_name or pod.nominated_to:
+        return False
+    return pod.is_unschedulable
+
+
+def map_departing_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Trigger provisioning when a node starts deleting, or disappears with nominated pods."""
+    if new is None:
+        return (SINGLETON_KEY,) if old is not None and view.pods_nominated_to(old.name) else ()
+    is_deleting = new.is_deleting
+    return (SINGLETON_KEY,) if is_deleting and (old is None or not old.is_deleting) else ()
+
+
+def map_reclaimed_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """Trigger provisioning at once when a Machine is deleted after a spot warning."""
+    del view
+    return (SINGLETON_KEY,) if _is_reclaimed(new) and not _is_reclaimed(old) else ()
+
+
+def _is_reclaimed(obj: Machine | None) -> bool:
+    return obj is not None and obj.is_deleting and obj.reclaim_at is not None
+
+
+def map_disruption(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
+    """Trigger on any change of a Disruption."""
+    del view, old, new
+    return (SINGLETON_KEY,)
+
+
+def map_disrupted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Trigger on a node that has or had the disruption annotation."""
+    del view
+    return (SINGLETON_KEY,) if any(obj is not None and obj.disruption for obj in (old, new)) else ()
+
+
+def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Trigger on a node that has or had the soft taint."""
+    del view
+    return (
+        (SINGLETON_KEY,)
+        if any(obj is not None and obj.has_soft_taint for obj in (old, new))
+        else ()
+    )
+
+
+def map_replacement_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """Trigger on a Machine that is or was a command's replacement."""
+    del view
+    return (
+        (SINGLETON_KEY,)
+        if any(obj is not None and obj.replacement_for for obj in (old, new))
+        else ()
+    )
+
+
+def map_provisioner(view: View, old: Provisioner | None, new: Provisioner | None) -> Iterable[str]:
+    """The provisioner itself."""
+    del view
+    return (new_or_old(old, new).name,)
+
+
+def map_template(
+    view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
+) -> Iterable[str]:
+    """The node template itself."""
+    del view
+    return (new_or_old(old, new).name,)
+
+
+def map_provisioner_to_template(
+    view: View, old: Provisioner | None, new: Provisioner | None
+) -> Iterable[str]:
+    """The node template that a provisioner names, when that has changed."""
+    del view
+    before, after = (None if obj is None else obj.spec.provider_ref for obj in (old, new))
+    return (after.name,) if after is not None and after != before else ()
+
+
+def map_template_to_machines(
+    view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
+) -> Iterable[str]:
+    """All machines of the provisioners that name a template."""
+    name = new_or_old(old, new).name
+    users = [
+        obj.name
+        for obj in view.sorted(PROVISIONERS)
+        if obj.spec.provider_ref is not None and obj.spec.provider_ref.name == name
+    ]
+    return [obj.name for user in users for obj in view.machines_launched_by(user)]
+
+
+def map_machine_to_provisioner(
+    view: View, old: Machine | None, new: Machine | None
+) -> Iterable[str]:
+    """A Machine's Provisioner, when its contribution to the usage has changed."""
+    if old is not None and new is not None and _usage_state(old) == _usage_state(new):
+        return ()
+    return _existing_provisioners(
+        view, {obj.provisioner_name for obj in (old, new) if obj is not None}
+    )
+
+
+def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """A node's Provisioner, when its contribution to the usage has changed."""
+    if old is not None and new is not None and _usage_state(old) == _usage_state(new):
+        return ()
+    nodes = [obj for obj in (old, new) if obj is not None]
+    machines = [
+        machine for node in nodes for machine in view.machines_by_provider_id(node.provider_id)
+    ]
+    names = {node.provisioner_name for node in nodes}
+    return _existing_provisioners(view, names | {machine.provisioner_name for machine in machines})
+
+
+def _usage_state(obj: Machine | Node) -> tuple[object, ...]:
+    """The fields that affect a Provisioner's resource usage."""
+    return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity)
+
+
+def _existing_provisioners(view: View, names: set[str]) -> Iterable[str]:
+    return sorted(name for name in names if view.provisioner(name) is not None)
+
+
+def map_unowned_lease(view: View, old: Lease | None, new: Lease | None) -> Iterable[str]:
+    """A node Lease without owner references; the heartbeats of other Leases are ignored."""
+    del view, old
+    if new is None or new.namespace != NODE_LEASES or new.metadata.owner_references:
+        return ()
+    return (new.name,)
+
+
+def map_deleted_node_to_lease(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """The lease of a node that is gone."""
+    del view
+    return (old.name,) if old is not None and new is None else ()
+
+
+def map_settings(view: View, old: ConfigMap | None, new: ConfigMap | None) -> Iterable[ObjectKey]:
+    """The settings ConfigMap, which is the only one that is watched."""
+    del view, old
+    return (new.key,) if new is not None else ()
+
+
+def _observe_only(step: StepFunction) -> StepFunction:
+    def observe(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
+        return observe_mode.drop_writes(step(view, key, memory, moment))
+
+    return observe
+
+
+RECONCILERS: tuple[Reconciler, ...] = (
+    Reconciler(
+        name="termination",
+        step=termination_controller.reconcile,
+        watches=(
+            WatchSpec("Node", map_deleting_node),
+            WatchSpec("Pod", map_pod_to_deleting_node, at_start=False),
+            WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
+            WatchSpec("Machine", map_machine_to_deleting_nodes),
+            WatchSpec("VolumeAttachment", map_attachment_to_deleting_node),
+        ),
+    ),
+    Reconciler(
+        name="machine",
+        step=machine_controller.reconcile,
+        watches=(
+            WatchSpec("Machine", map_machine),
+            WatchSpec("Node", map_node_to_machine),
+            WatchSpec("Provisioner", map_provisioner_to_machines),
+        ),
+    ),
+    Reconciler(
+        name="disruption-conditions",
+        step=disruption_conditions.reconcile,
+        watches=(
+            WatchSpec("Machine", map_machine),
+            WatchSpec("Node", map_node_to_machine),
+            WatchSpec("Pod", map_pod_to_machine, at_start=False),
+            WatchSpec("Provisioner", map_provisioner_to_machines),
+            WatchSpec("AWSNodeTemplate", map_template_to_machines, at_start=False),
+        ),
+    ),
+    Reconciler(
+        name="deprovisioning",
+        step=disruption_controller.reconcile,
+        watches=(
+            WatchSpec("Disruption", map_disruption),
+            WatchSpec("Node", map_disrupted_node),
+            WatchSpec("Machine", map_replacement_machine),
+        ),
+        resync_s=lambda view: view.settings.cadence.deprovisioning_poll_s,
+        is_singleton=True,
+        mode=ExecutionMode.WORKER,
+    ),
+    Reconciler(
+        name="steering",
+        step=soft_taint.reconcile,
+        watches=(
+            WatchSpec("Disruption", map_disruption),
+            WatchSpec("Node", map_soft_tainted_node),
+        ),
+        is_singleton=True,
+        mode=ExecutionMode.WORKER,
+    ),
+    Reconciler(
+        name="provisioning",
+        step=provisioning_controller.reconcile,
+        watches=(
+            WatchSpec("Pod", map_unschedulable_pod),
+            WatchSpec("Node", map_departing_node),
+            WatchSpec("Machine", map_reclaimed_machine, at_start=False),
+        ),
+        is_singleton=True,
+        mode=ExecutionMode.URGENT_WORKER,
+    ),
+    Reconciler(
+        name="interruption",
+        step=interruption_controller.reconcile,
+        triggered_by=QueryKind.INTERRUPTION,
+        is_urgent=True,
+    ),
+    Reconciler(
+        name="interruption-queue",
+        step=polling.receive,
+        is_singleton=True,
+        is_urgent=True,
+    ),
+    Reconciler(name="scheduled-events", step=polling.find_scheduled, is_singleton=True),
+    Reconciler(
+        name="garbage",
+        step=garbage_collection.reconcile,
+        resync_s=lambda view: view.settings.cadence.machine_gc_s,
+        is_singleton=True,
+        mode=ExecutionMode.WORKER,
+    ),
+    Reconciler(
+        name="leases",
+        step=lease_gc.reconcile,
+        watches=(
+            WatchSpec("Lease", map_unowned_lease),
+            WatchSpec("Node", map_deleted_node_to_lease),
+        ),
+    ),
+    Reconciler(
+        name="consistency",
+        step=consistency.reconcile,
+        watches=(WatchSpec("Machine", map_machine),),
+    ),
+    Reconciler(
+        name="provisioner",
+        step=provisioner.reconcile,
+        watches=(
+            WatchSpec("Provisioner", map_provisioner),
+            WatchSpec("Machine", map_machine_to_provisioner, at_start=False),
+            WatchSpec("Node", map_node_to_provisioner, at_start=False),
+        ),
+        resync_s=lambda view: view.settings.cadence.provisioner_metrics_s,
+        mode=ExecutionMode.WORKER,
+    ),
+    Reconciler(
+        name="node-template",
+        step=node_template.reconcile,
+        watches=(
+            WatchSpec("AWSNodeTemplate", map_template),
+            WatchSpec("Provisioner", map_provisioner_to_template),
+        ),
+    ),
+    Reconciler(
+        name="unreadable",
+        step=undecodable.reconcile,
+        resync_s=lambda view: view.settings.cadence.resync_s,
+        is_singleton=True,
+    ),
+    Reconciler(
+        name="settings",
+        step=settings.reconcile,
+        watches=(WatchSpec("ConfigMap", map_settings),),
+    ),
+    *SHUTDOWN_RECONCILERS,
+)
+"""Every reconciler, in the order of the controllers reference page."""
+
+OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
+    msgspec.structs.replace(entry, step=_observe_only(entry.step))
+    for entry in RECONCILERS
+    if entry.name
+    in {
+        "disruption-conditions",
+        "deprovisioning",
+        "node-template",
+        "unreadable",
+        "settings",
+        "out-of-service",
+        "forced-detach",
+    }
+)
+"""The reconcilers of observe mode, which never change a node, pod or Machine."""

@@ -1,0 +1,1 @@
+"""The graceful node shutdown driver and its ports."""

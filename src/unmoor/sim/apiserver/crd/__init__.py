@@ -1,0 +1,1 @@
+"""CustomResourceDefinition schemas and CEL validation."""

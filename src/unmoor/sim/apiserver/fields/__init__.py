@@ -1,1 +1,0 @@
-"""Field ownership and type checking, modelled on structured-merge-diff."""

@@ -1,0 +1,39 @@
+"""Kinds that the server stores but that no simulated controller acts on.
+
+They have discovery, schemas, defaults and all verbs, so that users' manifests apply unchanged. A
+Service has no endpoints, a ResourceQuota is not enforced and a Role grants nothing.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import KINDS, Resource
+
+RBAC_GROUP = "rbac.authorization.k8s.io"
+_NETWORKING_GROUP = "networking.k8s.io"
+_KINDS = (
+    ("Service", "services", "", True),
+    ("Secret", "secrets", "", True),
+    ("ServiceAccount", "serviceaccounts", "", True),
+    ("ResourceQuota", "resourcequotas", "", True),
+    ("LimitRange", "limitranges", "", True),
+    ("Role", "roles", RBAC_GROUP, True),
+    ("RoleBinding", "rolebindings", RBAC_GROUP, True),
+    ("ClusterRole", "clusterroles", RBAC_GROUP, False),
+    ("ClusterRoleBinding", "clusterrolebindings", RBAC_GROUP, False),
+    ("Ingress", "ingresses", _NETWORKING_GROUP, True),
+    ("IngressClass", "ingressclasses", _NETWORKING_GROUP, False),
+    ("NetworkPolicy", "networkpolicies", _NETWORKING_GROUP, True),
+    ("RuntimeClass", "runtimeclasses", "node.k8s.io", False),
+)
+
+PASSIVE_KINDS: dict[str, Resource[JSON]] = {
+    kind: Resource(kind, plural, group, "v1", is_namespaced, dict[str, Any])
+    for kind, plural, group, is_namespaced in _KINDS
+}
+"""Keyed by kind, which is unique across API groups."""
+
+SERVED_KINDS: dict[str, Resource[Any]] = {**KINDS, **PASSIVE_KINDS}
+"""All kinds served at startup, except CustomResourceDefinition."""

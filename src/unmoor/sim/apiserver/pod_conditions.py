@@ -1,0 +1,30 @@
+"""Sets the pod conditions that the API server itself writes."""
+
+from __future__ import annotations
+
+from unmoor.model.core.meta import JSON
+
+
+def set_pod_condition(
+    conditions: list[JSON], condition_type: str, now: str, **details: str
+) -> list[JSON]:
+    """Return the conditions with this one True; the same list if nothing changes."""
+    new: JSON = {
+        "type": condition_type,
+        "status": "True",
+        "lastProbeTime": None,
+        "lastTransitionTime": now,
+    }
+    new |= details
+    old = next(
+        (condition for condition in conditions if condition.get("type") == condition_type), None
+    )
+    if old is None:
+        return [*conditions, new]
+    if old.get("status") == "True":
+        new["lastTransitionTime"] = old.get("lastTransitionTime")
+        if {name: value for name, value in new.items() if value is not None} == {
+            name: value for name, value in old.items() if value is not None
+        }:
+            return conditions
+    return [new if condition is old else condition for condition in conditions]

@@ -1,0 +1,1 @@
+"""Simulated kube-controller-manager and kube-scheduler."""

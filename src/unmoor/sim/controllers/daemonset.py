@@ -1,0 +1,167 @@
+"""The DaemonSet controller: one pre-bound pod on every eligible node.
+
+Capacity and cordons are ignored, and a deleted pod is recreated while its node exists, which is why
+a drain skips these pods. After a template change, pods are deleted as ``maxUnavailable`` allows;
+there is no surge.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.engine.pods.affinity_terms import content_key
+from unmoor.engine.scheduling import filters
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import scale_int_or_percent
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.taint import NO_EXECUTE
+from unmoor.model.core.workload import DAEMON_TOLERATIONS, DaemonSet
+from unmoor.model.kinds import DAEMON_SETS, NODES, PODS, REVISIONS
+from unmoor.model.moment import Moment
+from unmoor.runtime.reconcile.reconciler import new_or_old
+from unmoor.sim.controller import ControllerContext, Key
+from unmoor.sim.controllers.controller_revision import (
+    REVISION_HASH_LABEL,
+    RevisionHistory,
+    RevisionStatus,
+)
+from unmoor.sim.controllers.pod_control import WorkloadController, build_pod, with_labels
+
+
+class DaemonSetController(WorkloadController):
+    """Manages the pods of each DaemonSet."""
+
+    owner = DAEMON_SETS
+    kinds: ClassVar[tuple[str, ...]] = (
+        DAEMON_SETS.kind,
+        NODES.kind,
+        PODS.kind,
+        REVISIONS.kind,
+    )
+
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._revisions = RevisionHistory(ctx, DAEMON_SETS)
+        self._last_status: dict[str, JSON] = {}
+        self._should_run_cache: dict[str, dict[bytes, bool]] = {}
+        """Whether a pod should run, by node and pod spec; invalidated when the node changes."""
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue every DaemonSet when a node is added, changed or deleted."""
+        if kind != NODES.kind:
+            super().on_event(kind, old, new)
+            return
+        self._should_run_cache.pop(new_or_old(old, new).name, None)
+        if old is None or new is None or _has_node_changed(old, new):
+            for key in sorted(self.store.all(DAEMON_SETS)):
+                self.enqueue(key)
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create missing pods, delete misplaced ones and update the status."""
+        del moment
+        owner = self.store.get(DAEMON_SETS, key[1], key[0])
+        if owner is None or owner.is_deleting:
+            return None
+        spec = await self.get_spec(owner)
+        revision = await self._revisions.sync_revision(owner, spec["template"])
+        template = with_labels(
+            _with_daemon_tolerations(spec["template"]),
+            {REVISION_HASH_LABEL: revision.update_revision},
+        )
+        probe = msgspec.convert(
+            build_pod(DAEMON_SETS, owner, "probe", template, None), Pod, strict=False
+        )
+        pods_by_node: dict[str, list[Pod]] = {}
+        for pod in self.store.pods_owned_by(owner.uid):
+            pods_by_node.setdefault(pod.node_name, []).append(pod)
+        desired, content = 0, content_key(probe.spec)
+        for node in self.store.sorted(NODES):
+            should_run = self._should_run(probe, content, node)
+            desired += should_run
+            pods = pods_by_node.get(node.name, [])
+            should_keep = should_run or (bool(pods) and _should_continue_running(probe, node))
+            await self._sync_node(owner, node, pods, template if should_keep else None)
+        await self._rolling_update(owner, spec, desired, revision)
+        await self._update_status(owner, desired, revision)
+        return None
+
+    def _should_run(self, probe: Pod, content: bytes, node: Node) -> bool:
+        is_current = self.store.node(node.name) is node  # It may have changed during a write.
+        cached = self._should_run_cache.setdefault(node.name, {}) if is_current else {}
+        if content not in cached:
+            cached[content] = not filters.filter_daemon_pod(probe, node)
+        return cached[content]
+
+    async def _rolling_update(
+        self, owner: DaemonSet, spec: JSON, desired: int, revision: RevisionStatus
+    ) -> None:
+        """Delete outdated pods; unready ones do not count against maxUnavailable."""
+        strategy = spec.get("updateStrategy") or {}
+        rolling = strategy.get("rollingUpdate") or {}
+        if strategy.get("type") == "OnDelete":
+            return
+        pods = self.active_pods(owner)
+        max_unavailable = max(scale_int_or_percent(rolling.get("maxUnavailable", 1), desired), 1)
+        unavailable = desired - sum(pod.is_ready for pod in pods)
+        outdated = sorted(
+            (pod for pod in pods if revision.is_outdated(pod)),
+            key=lambda pod: (pod.is_ready, pod.name),
+        )
+        for pod in outdated:
+            if not pod.is_ready or unavailable < max_unavailable:
+                unavailable += pod.is_ready
+                await self.ctx.delete(pod)
+
+    async def _sync_node(
+        self, owner: DaemonSet, node: Node, pods: list[Pod], template: JSON | None
+    ) -> None:
+        if template is not None and not pods:
+            overrides = {"nodeName": node.name}
+            await self.create_pod(owner, f"{owner.name}-{node.name}", template, overrides)
+        for pod in pods:
+            if not pod.is_deleting and (template is None or pod.is_terminal):
+                await self.ctx.delete(pod)
+
+    async def _update_status(
+        self, owner: DaemonSet, desired: int, revision: RevisionStatus
+    ) -> None:
+        pods = self.active_pods(owner)
+        ready = sum(pod.is_ready for pod in pods)
+        status = {
+            "desiredNumberScheduled": desired,
+            "currentNumberScheduled": len(pods),
+            "updatedNumberScheduled": sum(not revision.is_outdated(pod) for pod in pods),
+            "numberMisscheduled": 0,
+            "numberReady": ready,
+            "numberAvailable": ready,
+            "observedGeneration": owner.metadata.generation,
+        }
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
+
+
+def _should_continue_running(probe: Pod, node: Node) -> bool:
+    """A NoSchedule taint, as on a node that is shutting down, removes no running pod."""
+    taints = tuple(taint for taint in node.spec.taints if taint.effect == NO_EXECUTE)
+    return not filters.filter_daemon_pod(
+        probe, replace(node, spec=replace(node.spec, taints=taints))
+    )
+
+
+def _has_node_changed(old: Node, new: Node) -> bool:
+    return old.spec != new.spec or old.metadata.labels != new.metadata.labels
+
+
+def _with_daemon_tolerations(template: JSON) -> JSON:
+    spec = template.get("spec", {})
+    defaults = msgspec.to_builtins(DAEMON_TOLERATIONS)
+    return {
+        **template,
+        "spec": {**spec, "tolerations": [*(spec.get("tolerations") or []), *defaults]},
+    }

@@ -1,0 +1,404 @@
+"""The Deployment and ReplicaSet controllers.
+
+Pod names are never reused. A new template gets a new ReplicaSet, which grows within ``maxSurge``
+while the old ones shrink within ``maxUnavailable``, unready pods first. Each sync takes one step.
+
+Not simulated: minReadySeconds, progress deadlines and proportional scaling.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, ClassVar, NamedTuple
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pdb import scale_int_or_percent
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import Deployment, ReplicaSet
+from unmoor.model.kinds import DEPLOYMENTS, PODS, REPLICA_SETS
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.sim.controller import ControllerContext, Key
+from unmoor.sim.controllers.pod_control import (
+    WorkloadController,
+    controller_reference,
+    hash_template,
+    next_name_suffix,
+    with_labels,
+)
+
+DEFAULT_ROLLING_BOUND = "25%"
+"""The default of both maxSurge and maxUnavailable."""
+
+
+class RolloutBounds(NamedTuple):
+    """maxSurge and maxUnavailable, in pods."""
+
+    surge: int
+    unavailable: int
+    is_recreate: bool = False
+    """All old pods must be gone before the first new one is created."""
+
+
+class ReplicaSetState(NamedTuple):
+    """A ReplicaSet's desired size and its number of available pods."""
+
+    name: str
+    size: int
+    available: int
+
+
+def resolve_bounds(strategy: JSON, desired: int) -> RolloutBounds:
+    """Resolve a Deployment's ``spec.strategy`` for a replica count."""
+    if strategy.get("type") == "Recreate":
+        return RolloutBounds(0, desired, is_recreate=True)
+    rolling = strategy.get("rollingUpdate") or {}
+    surge = _resolve_bound(rolling.get("maxSurge"), desired, round_up=True)
+    unavailable = _resolve_bound(rolling.get("maxUnavailable"), desired, round_up=False)
+    if not surge and not unavailable:
+        unavailable = 1  # otherwise the rollout cannot progress
+    return RolloutBounds(surge, min(unavailable, desired))
+
+
+def new_replica_set_size(
+    desired: int, limits: RolloutBounds, size: int, old_sets: Sequence[ReplicaSetState]
+) -> int:
+    """Return the next size of the new ReplicaSet; ``size`` is 0 if it does not exist."""
+    if size >= desired:
+        return desired
+    headroom = desired + limits.surge - size - sum(old.size for old in old_sets)
+    return size + min(desired - size, max(headroom, 0))
+
+
+def old_replica_set_sizes(
+    desired: int,
+    limits: RolloutBounds,
+    newest: ReplicaSetState,
+    old_sets: Sequence[ReplicaSetState],
+) -> dict[str, int]:
+    """Return the next sizes of the old ReplicaSets that change; pass them oldest first."""
+    min_available = desired - limits.unavailable
+    total = newest.size + sum(old.size for old in old_sets)
+    removable = total - min_available - (newest.size - newest.available)
+    sizes = {old.name: old.size for old in old_sets}
+    for old in old_sets:
+        unavailable = min(old.size - old.available, max(removable, 0))
+        sizes[old.name] -= unavailable
+        removable -= unavailable
+    removable = min(
+        removable, newest.available + sum(old.available for old in old_sets) - min_available
+    )
+    for old in old_sets:
+        removed = min(sizes[old.name], max(removable, 0))
+        sizes[old.name] -= removed
+        removable -= removed
+    return {old.name: sizes[old.name] for old in old_sets if sizes[old.name] != old.size}
+
+
+def _resolve_bound(value: Any, desired: int, *, round_up: bool) -> int:
+    """Percentages round up for maxSurge and down for maxUnavailable."""
+    value = DEFAULT_ROLLING_BOUND if value is None else value
+    if round_up or isinstance(value, int):
+        return max(scale_int_or_percent(value, desired), 0)
+    return scale_int_or_percent(value, 100 * desired) // 100
+
+
+TEMPLATE_HASH = "pod-template-hash"
+REVISION = "deployment.kubernetes.io/revision"
+"""The ReplicaSet's revision number within its Deployment."""
+DESIRED_REPLICAS = "deployment.kubernetes.io/desired-replicas"
+MAX_REPLICAS = "deployment.kubernetes.io/max-replicas"
+_NOT_COPIED = {
+    REVISION,
+    DESIRED_REPLICAS,
+    MAX_REPLICAS,
+    "deployment.kubernetes.io/revision-history",
+    names.LAST_APPLIED,
+}
+"""Deployment annotations that are not copied to ReplicaSets."""
+
+
+class ReplicaSetController(WorkloadController):
+    """Creates and deletes pods to match each ReplicaSet's replica count."""
+
+    owner = REPLICA_SETS
+    kinds: ClassVar[tuple[str, ...]] = (REPLICA_SETS.kind, PODS.kind)
+
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._next_suffix: dict[str, int] = {}
+        self._last_status: dict[str, JSON] = {}
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Scale one ReplicaSet and update its status."""
+        del moment
+        owner = self.store.get(REPLICA_SETS, key[1], key[0])
+        if owner is None or owner.is_deleting:
+            return None
+        desired = owner.spec.desired
+        pods = self.active_pods(owner)
+        if len(pods) < desired:
+            await self._create_pods(owner, desired - len(pods))
+        elif len(pods) > desired:
+            for pod in sorted(pods, key=_deletion_order)[: len(pods) - desired]:
+                await self.ctx.delete(pod)
+        await self._update_status(owner)
+        return None
+
+    async def _create_pods(self, owner: ReplicaSet, count: int) -> None:
+        template = (await self.get_spec(owner))["template"]
+        if owner.uid not in self._next_suffix:
+            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
+        for _ in range(count):
+            await self.create_pod(owner, f"{owner.name}-{self._next_suffix[owner.uid]}", template)
+            self._next_suffix[owner.uid] += 1
+
+    async def _update_status(self, owner: ReplicaSet) -> None:
+        pods = self.active_pods(owner)
+        ready = sum(pod.is_ready for pod in pods)
+        status = {
+            "replicas": len(pods),
+            "fullyLabeledReplicas": len(pods),
+            "readyReplicas": ready,
+            "availableReplicas": ready,
+            "terminatingReplicas": self.count_terminating(owner),
+            "observedGeneration": owner.metadata.generation,
+        }
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
+
+
+class DeploymentController(WorkloadController):
+    """Keeps a ReplicaSet for each Deployment's template and scales down the old ones."""
+
+    owner = DEPLOYMENTS
+    kinds: ClassVar[tuple[str, ...]] = (DEPLOYMENTS.kind, REPLICA_SETS.kind)
+
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._last_status: dict[str, JSON] = {}
+        self._condition_times: dict[tuple[str, str], tuple[str, str]] = {}
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Scale one Deployment's ReplicaSets and update its status."""
+        owner = self.store.get(DEPLOYMENTS, key[1], key[0])
+        if owner is None or owner.is_deleting:
+            return None
+        spec = await self.get_spec(owner)
+        name = await (
+            self._sync_paused(owner) if spec.get("paused") else self._sync_rollout(owner, spec)
+        )
+        await self._update_status(owner, spec, name, moment)
+        return None
+
+    async def _sync_paused(self, owner: Deployment) -> str:
+        """Apply scaling without a rollout; return the name of the newest ReplicaSet.
+
+        A single active ReplicaSet gets all replicas. In the middle of a rollout, the newest one
+        absorbs the change.
+        """
+        sets = sorted(self._replica_sets(owner), key=_revision)
+        if not sets:
+            return ""
+        desired = owner.spec.desired
+        active = [rs for rs in sets if rs.spec.replicas != 0]
+        target = active[0] if len(active) == 1 else sets[-1]
+        size, rs_annotations = desired, {DESIRED_REPLICAS: str(desired)}
+        if len(active) > 1:
+            last_desired = sets[-1].metadata.annotations.get(DESIRED_REPLICAS, "")
+            delta = desired - int(last_desired) if last_desired.isdigit() else 0
+            size = max(target.spec.desired + delta, 0)
+        if target.spec.replicas != size:
+            body = {"metadata": {"annotations": rs_annotations}, "spec": {"replicas": size}}
+            await self.ctx.patch(target, body)
+        return sets[-1].name
+
+    async def _sync_rollout(self, owner: Deployment, spec: JSON) -> str:
+        """Scale the template's ReplicaSet, or else the old ones; return its name."""
+        template_hash = hash_template(spec["template"])
+        name = f"{owner.name}-{template_hash}"
+        desired = owner.spec.desired
+        current = self.store.get(REPLICA_SETS, name, owner.namespace)
+        if (
+            current is None
+            and (current := await self._find_by_template(owner, spec["template"])) is not None
+        ):
+            name = current.name
+        sets = sorted(self._replica_sets(owner), key=_revision)
+        newest = max((_revision(rs) for rs in sets), default=0)
+        limits = resolve_bounds(spec.get("strategy") or {}, desired)
+        old_sets = [rs for rs in sets if rs.name != name]
+        if limits.is_recreate and await self._scale_old_to_zero(old_sets):
+            return name
+        current_size = 0 if current is None else current.spec.desired
+        size = new_replica_set_size(
+            desired, limits, current_size, [_replica_set_state(rs) for rs in old_sets]
+        )
+        if current is None:
+            body = _build_replica_set(owner, name, template_hash, spec)
+            body["spec"]["replicas"] = size
+            body["metadata"]["annotations"] = _replica_set_annotations(owner, limits, newest + 1)
+            await self.ctx.create(REPLICA_SETS.ref(name, owner.namespace), body)
+            return name
+        # A reused template becomes the newest revision.
+        is_newest = newest and _revision(current) == newest
+        rs_annotations = _replica_set_annotations(
+            owner, limits, newest if is_newest else newest + 1
+        )
+        if current_size != size or rs_annotations.items() - current.metadata.annotations.items():
+            body = {"metadata": {"annotations": rs_annotations}, "spec": {"replicas": size}}
+            await self.ctx.patch(current, body)
+        else:
+            await self._scale_down_old(desired, limits, current, old_sets)
+        return name
+
+    async def _scale_old_to_zero(self, old_sets: list[ReplicaSet]) -> bool:
+        """Scale the old ReplicaSets to zero; return True while any of their pods is running."""
+        for old in old_sets:
+            if old.spec.replicas != 0:
+                await self.ctx.patch(old, {"spec": {"replicas": 0}})
+        pods = (pod for old in old_sets for pod in self.store.pods_owned_by(old.uid))
+        return any(not pod.is_terminal for pod in pods)
+
+    async def _scale_down_old(
+        self, desired: int, limits: RolloutBounds, current: ReplicaSet, old_sets: list[ReplicaSet]
+    ) -> None:
+        old_states = [_replica_set_state(old) for old in old_sets]
+        sizes = old_replica_set_sizes(desired, limits, _replica_set_state(current), old_states)
+        for old in old_sets:
+            if old.name in sizes:
+                await self.ctx.patch(old, {"spec": {"replicas": sizes[old.name]}})
+
+    async def _find_by_template(self, owner: Deployment, template: JSON) -> ReplicaSet | None:
+        """Find a ReplicaSet that another controller created for this template."""
+        target = _without_hash_label(template)
+        for rs in self._replica_sets(owner):
+            if _without_hash_label((await self.get_spec(rs))["template"]) == target:
+                return rs
+        return None
+
+    def _replica_sets(self, owner: Deployment) -> list[ReplicaSet]:
+        owned = []
+        for rs in self.store.sorted(REPLICA_SETS):
+            controller = rs.metadata.controller
+            if controller is not None and controller.uid == owner.uid:
+                owned.append(rs)
+        return owned
+
+    async def _update_status(
+        self, owner: Deployment, spec: JSON, name: str, moment: Moment
+    ) -> None:
+        sets = self._replica_sets(owner)
+        ready = sum(rs.status.ready_replicas for rs in sets)
+        updated = sum(rs.status.replicas for rs in sets if rs.name == name)
+        status = {
+            "replicas": sum(rs.status.replicas for rs in sets),
+            "updatedReplicas": updated,
+            "readyReplicas": ready,
+            "availableReplicas": ready,
+            "unavailableReplicas": max(owner.spec.desired - ready, 0),
+            "observedGeneration": owner.metadata.generation,
+            "terminatingReplicas": sum(self.count_terminating(rs) for rs in sets),
+            "conditions": self._conditions(owner, spec, name, sets, moment),
+        }
+        revision = str(max((_revision(rs) for rs in sets), default=0))
+        body = {"metadata": {"annotations": {REVISION: revision}}, "status": status}
+        if self._last_status.get(owner.uid) != body:
+            await self.ctx.patch(owner, body, subresource="status")
+            self._last_status[owner.uid] = body
+
+    def _conditions(
+        self, owner: Deployment, spec: JSON, name: str, sets: list[ReplicaSet], moment: Moment
+    ) -> list[JSON]:
+        """Build the Available and Progressing conditions."""
+        desired = owner.spec.desired
+        ready = sum(rs.status.ready_replicas for rs in sets)
+        available = ("Available", "True", "MinimumReplicasAvailable")
+        verb = "has"
+        if ready < desired - resolve_bounds(spec.get("strategy") or {}, desired).unavailable:
+            available, verb = ("Available", "False", "MinimumReplicasUnavailable"), "does not have"
+        newest = [rs.status for rs in sets if rs.name == name]
+        is_done = [rs.ready_replicas for rs in newest] == [desired] and ready == desired
+        progress_text = "has successfully progressed." if is_done else "is progressing."
+        reason = "NewReplicaSetAvailable" if is_done else "ReplicaSetUpdated"
+        progress = ("Progressing", "True", reason, f'ReplicaSet "{name}" {progress_text}')
+        if spec.get("paused"):
+            progress = ("Progressing", "Unknown", "DeploymentPaused", "Deployment is paused")
+        return [
+            self._condition(owner, *available, f"Deployment {verb} minimum availability.", moment),
+            self._condition(owner, *progress, moment),
+        ]
+
+    def _condition(
+        self, owner: Deployment, kind: str, status: str, reason: str, message: str, moment: Moment
+    ) -> JSON:
+        """Build a condition, keeping its timestamp while the reason is unchanged."""
+        transition = self._condition_times.get((owner.uid, kind))
+        if transition is None or transition[0] != reason:
+            transition = self._condition_times[owner.uid, kind] = (reason, rfc3339(moment.wall))
+        return {
+            "type": kind,
+            "status": status,
+            "reason": reason,
+            "message": message,
+            "lastTransitionTime": transition[1],
+            "lastUpdateTime": transition[1],
+        }
+
+
+def _revision(rs: ReplicaSet) -> int:
+    text = rs.metadata.annotations.get(REVISION, "")
+    return int(text) if text.isdigit() else 0
+
+
+def _deletion_order(pod: Pod) -> tuple[bool, bool, int, str]:
+    """Sort key for scale-down: unbound, not ready, lowest deletion cost, then name."""
+    cost = pod.metadata.annotations.get(names.POD_DELETION_COST, "0")
+    parsed_cost = int(cost) if cost.lstrip("-").isdigit() else 0
+    return (bool(pod.node_name), pod.is_ready, parsed_cost, pod.name)
+
+
+def _replica_set_state(rs: ReplicaSet) -> ReplicaSetState:
+    """The status can be stale, so availability is capped at the desired size."""
+    size = rs.spec.desired
+    return ReplicaSetState(rs.name, size, min(size, rs.status.ready_replicas))
+
+
+def _replica_set_annotations(
+    owner: Deployment, limits: RolloutBounds, revision: int
+) -> dict[str, str]:
+    """Return the owner's annotations plus the revision and replica counts."""
+    desired = owner.spec.desired
+    copied = {k: v for k, v in owner.metadata.annotations.items() if k not in _NOT_COPIED}
+    sizes = {DESIRED_REPLICAS: str(desired), MAX_REPLICAS: str(desired + limits.surge)}
+    return {**copied, REVISION: str(revision), **sizes}
+
+
+def _without_hash_label(template: JSON) -> JSON:
+    metadata = template.get("metadata") or {}
+    labels = {k: v for k, v in (metadata.get("labels") or {}).items() if k != TEMPLATE_HASH}
+    return {**template, "metadata": {**metadata, "labels": labels}}
+
+
+def _build_replica_set(owner: Deployment, name: str, template_hash: str, spec: JSON) -> JSON:
+    hash_label = {TEMPLATE_HASH: template_hash}
+    template = with_labels(spec["template"], hash_label)
+    selector = spec["selector"]
+    match_labels = {**selector.get("matchLabels", {}), **hash_label}
+    return {
+        "apiVersion": REPLICA_SETS.api_version,
+        "kind": REPLICA_SETS.kind,
+        "metadata": {
+            "name": name,
+            "namespace": owner.namespace,
+            "labels": template["metadata"]["labels"],
+            "ownerReferences": [controller_reference(DEPLOYMENTS, owner)],
+        },
+        "spec": {
+            "selector": {**selector, "matchLabels": match_labels},
+            "template": template,
+        },
+    }

@@ -1,0 +1,139 @@
+"""Shared code of the workload controllers: mapping events to owners, and creating pods.
+
+Templates are read from the API, because the cache keeps only the fields that unmoor uses.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Any, ClassVar
+
+import msgspec
+
+from unmoor.model.core.meta import JSON, Object
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import PODS, Resource, object_ref
+from unmoor.sim.controller import ControllerContext, Key, SimController
+
+HASH_CHARS = 10
+
+
+class WorkloadController(SimController):
+    """A controller for one workload kind, keyed by (namespace, name)."""
+
+    owner: ClassVar[Resource[Any]]
+    kinds: ClassVar[tuple[str, ...]] = ()
+
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with an empty spec cache."""
+        super().__init__(ctx)
+        self._specs: dict[str, tuple[int, JSON]] = {}
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue a changed owner, or the owner of a changed dependent."""
+        if kind == self.owner.kind:
+            if new is not None:
+                self.enqueue(new.key)
+            elif old is not None:
+                self._specs.pop(old.uid, None)
+        else:
+            for key in self._owner_keys(old, new):
+                self.enqueue(key)
+
+    def _owner_keys(self, *objects: Object | None) -> list[Key]:
+        keys: list[Key] = []
+        for obj in objects:
+            controller = obj.metadata.controller if obj is not None else None
+            if obj is None or controller is None or controller.kind != self.owner.kind:
+                continue
+            key = (obj.namespace, controller.name)
+            if key not in keys:
+                keys.append(key)
+        return keys
+
+    def active_pods(self, owner: Object) -> list[Pod]:
+        """Return the owner's pods that are neither terminal nor terminating."""
+        return [
+            pod
+            for pod in self.store.pods_owned_by(owner.uid)
+            if not pod.is_terminal and not pod.is_deleting
+        ]
+
+    def count_terminating(self, owner: Object) -> int:
+        """Count the owner's terminating pods."""
+        pods = self.store.pods_owned_by(owner.uid)
+        return sum(pod.is_deleting and not pod.is_terminal for pod in pods)
+
+    async def get_spec(self, owner: Object) -> JSON:
+        """Return the owner's full spec, cached per generation."""
+        cached = self._specs.get(owner.uid)
+        if cached is not None and cached[0] == owner.metadata.generation:
+            return cached[1]
+        body = await self.api.get(object_ref(owner))
+        spec: JSON = body["spec"]
+        if body["metadata"].get("uid") == owner.uid:
+            self._specs[owner.uid] = (body["metadata"].get("generation", 0), spec)
+        return spec
+
+    async def create_pod(
+        self, owner: Object, name: str, template: JSON, overrides: JSON | None = None
+    ) -> None:
+        """Create a pod from a template; ``overrides`` replaces fields of its spec."""
+        await self.ctx.create(
+            PODS.ref(name, owner.namespace), build_pod(self.owner, owner, name, template, overrides)
+        )
+
+    async def patch_status(self, owner: Object, status: JSON) -> None:
+        """Patch the owner's status."""
+        await self.ctx.patch(owner, {"status": status}, subresource="status")
+
+
+def controller_reference(resource: Resource[Any], owner: Object) -> JSON:
+    """Build a controller owner reference to ``owner``."""
+    return {
+        "apiVersion": resource.api_version,
+        "kind": resource.kind,
+        "name": owner.name,
+        "uid": owner.uid,
+        "controller": True,
+        "blockOwnerDeletion": True,
+    }
+
+
+def build_pod(
+    resource: Resource[Any], owner: Object, name: str, template: JSON, overrides: JSON | None
+) -> JSON:
+    """Build a pod from a template; ``overrides`` replaces fields of its spec."""
+    template_meta = template.get("metadata", {})
+    spec: JSON = {**template.get("spec", {}), **(overrides or {})}
+    metadata: JSON = {
+        "name": name,
+        "generateName": f"{owner.name}-",
+        "namespace": owner.namespace,
+        "labels": dict(template_meta.get("labels", {})),
+        "annotations": dict(template_meta.get("annotations", {})),
+        "ownerReferences": [controller_reference(resource, owner)],
+    }
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+
+
+def with_labels(template: JSON, labels: dict[str, str]) -> JSON:
+    """Return the template with additional labels."""
+    metadata = template.get("metadata", {})
+    return {
+        **template,
+        "metadata": {**metadata, "labels": {**metadata.get("labels", {}), **labels}},
+    }
+
+
+def hash_template(template: JSON) -> str:
+    """Return a hash of the template that is short enough for a name."""
+    text = msgspec.json.encode(template, order="sorted")
+    return hashlib.sha256(text).hexdigest()[:HASH_CHARS]
+
+
+def next_name_suffix(pods: Iterable[Pod]) -> int:
+    """Return one more than the highest numeric suffix among the pod names."""
+    suffixes = (pod.name.rpartition("-")[2] for pod in pods)
+    return max((int(suffix) + 1 for suffix in suffixes if suffix.isdigit()), default=0)

@@ -1,0 +1,213 @@
+"""Controllers for a cluster restored from a dump.
+
+A dump can lack owners and templates, and no operators run. A deleted pod is therefore replaced by a
+copy of itself, whatever its controller. Restored pods and running nodes are never modified.
+
+Not simulated: rollouts, Job completion, owner status and volume attachment.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from typing import Any, ClassVar
+
+import msgspec
+
+from unmoor.analysis.plan.scale_up import get_ready_at
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import DaemonSet
+from unmoor.model.moment import Moment
+from unmoor.sim.controller import ControllerContext, Key, SimController
+from unmoor.sim.controllers.daemonset import DaemonSetController
+from unmoor.sim.controllers.pdb import PdbController
+from unmoor.sim.node.kubelet_status import ready_condition
+
+MAX_NAME_PREFIX_CHARS = 200
+_COPIED = ("namespace", "labels", "annotations", "ownerReferences")
+_NOT_COPIED = ("nodeName", "schedulerName", "ephemeralContainers")
+
+
+def workload_uid(pod: Pod) -> str:
+    """Return the UID of the controller that would recreate the pod elsewhere, or ""."""
+    owner = pod.metadata.controller
+    return "" if owner is None or pod.is_of_its_node else owner.uid
+
+
+def _keeps_name(pod: Pod) -> bool:
+    owner = pod.metadata.controller
+    return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
+
+
+class PodReplacer(SimController):
+    """Replaces a pod when it starts terminating; a StatefulSet pod once it is gone."""
+
+    kinds: ClassVar[tuple[str, ...]] = ("Pod",)
+
+    def __init__(self, ctx: ControllerContext, read: Callable[[Ref], JSON]) -> None:
+        """``read`` returns a full object synchronously."""
+        super().__init__(ctx)
+        self._read = read
+        self._bodies: dict[Key, JSON] = {}
+        self._to_replace: dict[str, Pod] = {}
+        self._handled: set[str] = set()
+        self._created_count = 0
+        self.origin: dict[Key, Key] = {}
+        """Maps each pod's key to the key of the original pod that it replaces."""
+        self.replicas: Counter[str] = Counter()
+        """Desired replicas by controller UID."""
+
+    def start(self) -> None:
+        """Take the existing pods as the desired state."""
+        for pod in self.store.sorted(kinds.PODS):
+            is_replaced = pod.is_deleting and not _keeps_name(pod)
+            if workload_uid(pod) and not pod.is_terminal and not is_replaced:
+                self._bodies[pod.key] = self._read(kinds.object_ref(pod))
+                self.origin[pod.key] = pod.key
+                self.replicas[workload_uid(pod)] += 1
+        super().start()
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue each deleted pod once."""
+        del kind
+        if old is None or old.key not in self._bodies or old.uid in self._handled:
+            return
+        if new is None or (new.is_deleting and not _keeps_name(old)):
+            self._handled.add(old.uid)
+            self._to_replace[old.uid] = old
+            self.enqueue((old.uid,))
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create one replacement pod."""
+        del moment
+        pod = self._to_replace[key[0]]
+        await self._create_copy(pod, self.origin[pod.key])
+        del self._to_replace[key[0]]
+        return None
+
+    async def scale_up(self, template_pod: Pod) -> None:
+        """Add a copy of a restored pod to its workload."""
+        self.replicas[workload_uid(template_pod)] += 1
+        await self._create_copy(template_pod, None)
+
+    async def scale_down(self, pod: Pod) -> None:
+        """Delete a pod without replacing it."""
+        self.replicas[workload_uid(pod)] -= 1
+        self._handled.add(pod.uid)
+        await self.ctx.delete(pod)
+
+    async def _create_copy(self, pod: Pod, origin: Key | None) -> None:
+        body = self._bodies[pod.key]
+        self._created_count += 1
+        name = body["metadata"]["name"]
+        name = (
+            name if _keeps_name(pod) else f"{name[:MAX_NAME_PREFIX_CHARS]}-r{self._created_count}"
+        )
+        ref = kinds.PODS.ref(name, pod.namespace)
+        self._bodies[ref.key], self.origin[ref.key] = body, origin or ref.key
+        meta = {key: value for key, value in body["metadata"].items() if key in _COPIED}
+        spec = {key: value for key, value in body.get("spec", {}).items() if key not in _NOT_COPIED}
+        await self.ctx.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
+
+
+class ReplayPdbController(PdbController):
+    """Also counts the pods of operators, as their scale subresource would."""
+
+    def __init__(self, replacer: PodReplacer) -> None:
+        """Use the replica counts of ``replacer`` for owners that have no known scale."""
+        super().__init__(replacer.ctx)
+        self._replicas = replacer.replicas
+
+    def _expected_pods(self, pods: list[Pod]) -> int:
+        custom_owners = {workload_uid(pod) for pod in pods if self._scale_owner(pod) is None}
+        return super()._expected_pods(pods) + sum(self._replicas[uid] for uid in custom_owners)
+
+
+class ReplayDaemonSetController(DaemonSetController):
+    """Creates DaemonSet pods on new nodes only."""
+
+    _restored: frozenset[str] = frozenset()
+
+    def start(self) -> None:
+        """Record the restored nodes, which already have their pods."""
+        self._restored = frozenset(node.uid for node in self.store.sorted(kinds.NODES))
+        super().start()
+
+    async def _sync_node(
+        self, owner: DaemonSet, node: Node, pods: list[Pod], template: JSON | None
+    ) -> None:
+        if node.uid not in self._restored:
+            await super()._sync_node(owner, node, pods, template)
+
+
+class StartingNodeController(SimController):
+    """Makes nodes that were starting in the dump ready at the time a plan expects."""
+
+    kinds: ClassVar[tuple[str, ...]] = ("Node", "Machine")
+
+    def start(self) -> None:
+        """Schedule each starting node."""
+        super().start()
+        for machine in self.store.sorted(kinds.MACHINES):
+            if (
+                machine.node_name
+                and (at := get_ready_at(machine, self.ctx.clock.now())) is not None
+            ):
+                self.enqueue_at((machine.node_name,), at)
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Ignore events: later nodes are started by their kubelets."""
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Finish the startup work of the kubelet and the cloud controller."""
+        if node := self.store.node(key[0]):
+            kept = [
+                taint for taint in node.spec.taints if taint.identity not in names.EPHEMERAL_TAINTS
+            ]
+            await self.ctx.patch(node, {"spec": {"taints": msgspec.to_builtins(kept)}})
+            body = {"status": {"conditions": [ready_condition(moment.wall, is_ready=True)]}}
+            await self.ctx.patch(node, body, how="strategic", subresource="status")
+        return None
+
+
+class NodeAgentController(SimController):
+    """Simulates CNI and CSI agents: removes startup taints and detaches volumes."""
+
+    kinds: ClassVar[tuple[str, ...]] = ("Node", "Pod", "Machine", "VolumeAttachment")
+
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue a node that is starting or has lost a pod with volumes."""
+        if kind == "Node" and new is not None and not new.is_initialized:
+            self.enqueue((new.name,))
+        elif kind == "Pod" and new is None and old is not None and old.spec.volumes:
+            self.enqueue((old.node_name,))
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Detach a node's unused volumes and remove its startup taints."""
+        del moment
+        await self._detach(key[0])
+        node = self.store.node(key[0])
+        if node and node.is_ready and (machine := self.store.machine_for_node(node)):
+            startup = {taint.identity for taint in machine.spec.startup_taints}
+            kept = [taint for taint in node.spec.taints if taint.identity not in startup]
+            if len(kept) < len(node.spec.taints):
+                body = {"spec": {"taints": msgspec.to_builtins(kept)}}
+                await self.ctx.patch(node, body, precondition="this version")
+        return None
+
+    async def _detach(self, node: str) -> None:
+        used = {
+            (pod.namespace, claim.claim_name if claim else f"{pod.name}-{volume.name}")
+            for pod in self.store.pods_on(node)
+            for volume in pod.spec.volumes
+            if (claim := volume.persistent_volume_claim) or volume.ephemeral
+        }
+        for attachment in self.store.attachments_on(node):
+            claims = self.store.claims_by_volume(
+                attachment.spec.source.persistent_volume_name or ""
+            )
+            if used.isdisjoint(claim.key for claim in claims):
+                await self.ctx.delete(attachment)

@@ -1,0 +1,182 @@
+"""The StatefulSet controller.
+
+A pod is recreated under the same name once the old one is gone, so a pod stuck on a dead node
+blocks its replacement. With OrderedReady, each ordinal waits for the previous one to be ready.
+After a template change, pods are replaced one at a time from the highest ordinal. Missing claims
+are created from the claim templates before the pod.
+
+Not simulated: the claim retention policy. A deleted claim is only recreated with the next pod.
+"""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import StatefulSet
+from unmoor.model.kinds import CLAIMS, PODS, REVISIONS, STATEFUL_SETS
+from unmoor.model.moment import Moment
+from unmoor.sim.controller import ControllerContext, Key
+from unmoor.sim.controllers.controller_revision import (
+    REVISION_HASH_LABEL,
+    RevisionHistory,
+    RevisionStatus,
+)
+from unmoor.sim.controllers.pod_control import WorkloadController, with_labels
+
+POD_NAME = "statefulset.kubernetes.io/pod-name"
+POD_INDEX = "apps.kubernetes.io/pod-index"
+
+
+class StatefulSetController(WorkloadController):
+    """Manages pods 0 to n-1 of each StatefulSet."""
+
+    owner = STATEFUL_SETS
+    kinds: ClassVar[tuple[str, ...]] = (STATEFUL_SETS.kind, PODS.kind, REVISIONS.kind)
+
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._revisions = RevisionHistory(ctx, STATEFUL_SETS)
+        self._last_status: dict[str, JSON] = {}
+
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create or delete the next pod in order, then update the status."""
+        del moment
+        owner = self.store.get(STATEFUL_SETS, key[1], key[0])
+        if owner is None or owner.is_deleting:
+            return None
+        spec = await self.get_spec(owner)
+        revision = await self._revisions.sync_revision(owner, spec["template"])
+        desired = owner.spec.desired
+        is_ordered = spec.get("podManagementPolicy", "OrderedReady") != "Parallel"
+        pods_by_name = {pod.name: pod for pod in self.store.pods_owned_by(owner.uid)}
+        labelled_spec = {
+            **spec,
+            "template": with_labels(
+                spec["template"], {REVISION_HASH_LABEL: revision.update_revision}
+            ),
+        }
+        is_complete = await self._ensure_pods(owner, labelled_spec, desired, is_ordered=is_ordered)
+        if is_complete and not await self._scale_down(owner, pods_by_name, desired):
+            await self._rolling_update(
+                spec,
+                [pods_by_name[f"{owner.name}-{ordinal}"] for ordinal in range(desired)],
+                revision,
+            )
+        await self._update_status(owner, desired, revision)
+        return None
+
+    async def _ensure_pods(
+        self, owner: StatefulSet, spec: JSON, desired: int, *, is_ordered: bool
+    ) -> bool:
+        """Create missing pods; return True if every ordinal has a ready pod."""
+        pods_by_name = {pod.name: pod for pod in self.store.pods_owned_by(owner.uid)}
+        is_complete = True
+        for ordinal in range(desired):
+            name = f"{owner.name}-{ordinal}"
+            pod = pods_by_name.get(name)
+            if pod is None:
+                await self._create_ordinal(owner, name, ordinal, spec)
+            elif pod.is_terminal and not pod.is_deleting:
+                await self.ctx.delete(pod)
+            elif pod.is_ready and not pod.is_deleting:
+                continue
+            is_complete = False
+            if is_ordered:
+                return False
+        return is_complete
+
+    async def _create_ordinal(
+        self, owner: StatefulSet, name: str, ordinal: int, spec: JSON
+    ) -> None:
+        template = with_labels(spec["template"], {POD_NAME: name, POD_INDEX: str(ordinal)})
+        overrides: JSON = {"hostname": name}
+        if spec.get("serviceName"):
+            overrides["subdomain"] = spec["serviceName"]
+        if claims := spec.get("volumeClaimTemplates"):
+            claims_by_name = {
+                claim_template["metadata"]["name"]: claim_template for claim_template in claims
+            }
+            for volume, claim in claims_by_name.items():
+                await self._create_claim(owner, f"{volume}-{name}", claim, spec)
+            template_volumes = template.get("spec", {}).get("volumes") or ()
+            overrides["volumes"] = [
+                *(
+                    {"name": volume_name, **_claim_source(f"{volume_name}-{name}")}
+                    for volume_name in claims_by_name
+                ),
+                *(
+                    template_volume
+                    for template_volume in template_volumes
+                    if template_volume["name"] not in claims_by_name
+                ),
+            ]
+        await self.create_pod(owner, name, template, overrides)
+
+    async def _create_claim(
+        self, owner: StatefulSet, name: str, template: JSON, spec: JSON
+    ) -> None:
+        """Create the claim unless it exists, so a recreated pod keeps its volume."""
+        template_meta = template["metadata"]
+        labels = {**template_meta.get("labels", {}), **spec["selector"].get("matchLabels", {})}
+        meta = {**template_meta, "name": name, "namespace": owner.namespace, "labels": labels}
+        kind = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.kind}
+        ref = CLAIMS.ref(name, owner.namespace)
+        await self.ctx.create(ref, {**kind, "metadata": meta, "spec": template.get("spec", {})})
+
+    async def _scale_down(
+        self, owner: StatefulSet, pods_by_name: dict[str, Pod], desired: int
+    ) -> bool:
+        """Delete the highest surplus ordinal, one at a time; return False if there is none."""
+        expected = {f"{owner.name}-{ordinal}" for ordinal in range(desired)}
+        surplus = sorted(
+            (pod for name, pod in pods_by_name.items() if name not in expected), key=_ordinal
+        )
+        if surplus and not surplus[-1].is_deleting:
+            await self.ctx.delete(surplus[-1])
+        return bool(surplus)
+
+    async def _rolling_update(self, spec: JSON, pods: list[Pod], revision: RevisionStatus) -> None:
+        """Delete the highest outdated pod. Called only when all pods are ready."""
+        strategy = spec.get("updateStrategy") or {}
+        partition = (strategy.get("rollingUpdate") or {}).get("partition", 0)
+        outdated = [pod for pod in pods[partition:] if revision.is_outdated(pod)]
+        if outdated and strategy.get("type") != "OnDelete":
+            await self.ctx.delete(outdated[-1])
+
+    async def _update_status(
+        self, owner: StatefulSet, desired: int, revision: RevisionStatus
+    ) -> None:
+        pods = self.active_pods(owner)
+        ready = sum(pod.is_ready for pod in pods)
+        updated = sum(not revision.is_outdated(pod) for pod in pods)
+        current = owner.status.current_revision
+        if not current or updated == len(pods) == desired:
+            current = revision.update_revision
+        status = {
+            "replicas": len(pods),
+            "readyReplicas": ready,
+            "availableReplicas": ready,
+            "currentReplicas": updated
+            if current == revision.update_revision
+            else len(pods) - updated,
+            "updatedReplicas": updated,
+            "currentRevision": current,
+            "updateRevision": revision.update_revision,
+            "collisionCount": 0,
+            "observedGeneration": owner.metadata.generation,
+        }
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
+
+
+def _claim_source(claim: str) -> JSON:
+    return {"persistentVolumeClaim": {"claimName": claim}}
+
+
+def _ordinal(pod: Pod) -> int:
+    suffix = pod.name.rpartition("-")[2]
+    return int(suffix) if suffix.isdigit() else -1

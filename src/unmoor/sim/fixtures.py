@@ -1,0 +1,128 @@
+"""Builders for manifests, as plain JSON that a real API server accepts."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.kinds import Resource
+
+Manifest = tuple[Ref, JSON]
+CSI_DRIVER = f"block.{names.SIM_GROUP}"
+
+
+def manifest(
+    resource: Resource[Any], name: str, spec: JSON | None = None, namespace: str = "", **meta: Any
+) -> Manifest:
+    """Build an object of any kind; ``meta`` adds metadata fields, omitting empty ones."""
+    metadata: JSON = {"name": name, **{key: value for key, value in meta.items() if value}}
+    if namespace:
+        metadata["namespace"] = namespace
+    body: JSON = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata}
+    if spec is not None:
+        body["spec"] = spec
+    return resource.ref(name, namespace), body
+
+
+def provisioner(name: str, *, annotations: dict[str, str] | None = None, **spec: Any) -> Manifest:
+    """Build a Provisioner; ``spec`` uses API field names."""
+    body = {"providerRef": {"name": "default"}, **spec}
+    return manifest(kinds.PROVISIONERS, name, body, annotations=annotations)
+
+
+def machine(name: str, provisioner: str, *, cluster: str, types: tuple[str, ...]) -> Manifest:
+    """Build a Machine; an empty ``cluster`` omits the managed-by annotation."""
+    spec = {
+        "requirements": [
+            {"key": names.INSTANCE_TYPE, "operator": "In", "values": list(types)},
+            {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]},
+        ],
+        "resources": {"requests": {"cpu": "500m", "memory": "256Mi"}},
+        "machineTemplateRef": {"name": "default"},
+    }
+    return manifest(
+        kinds.MACHINES,
+        name,
+        spec,
+        labels={names.PROVISIONER_NAME: provisioner},
+        annotations={names.MANAGED_BY: cluster} if cluster else {},
+    )
+
+
+def pod_spec(**overrides: Any) -> JSON:
+    """Build a small pod spec; ``overrides`` uses API field names."""
+    container = {
+        "name": "main",
+        "image": "registry.example/app:1",
+        "resources": {"requests": {"cpu": "200m", "memory": "128Mi"}},
+    }
+    return {"containers": [container], "terminationGracePeriodSeconds": 10, **overrides}
+
+
+def pod_template(app: str, annotations: dict[str, str], **overrides: Any) -> JSON:
+    """Build the pod template of one app."""
+    meta = {"labels": {"app": app}, "annotations": annotations}
+    return {"metadata": meta, "spec": pod_spec(**overrides)}
+
+
+def workload(resource: Resource[Any], app: str, namespace: str, pod: JSON, **spec: Any) -> Manifest:
+    """Build a Deployment, StatefulSet or DaemonSet."""
+    selector = {"matchLabels": {"app": app}}
+    return manifest(resource, app, {"selector": selector, "template": pod, **spec}, namespace)
+
+
+def job(name: str, namespace: str, pod: JSON, completions: int) -> Manifest:
+    """Build a Job."""
+    job_template = {**pod, "spec": {**pod["spec"], "restartPolicy": "Never"}}
+    spec = {
+        "template": job_template,
+        "completions": completions,
+        "parallelism": min(completions, 2),
+    }
+    return manifest(kinds.JOBS, name, spec, namespace)
+
+
+def pdb(name: str, namespace: str, app: str, **spec: Any) -> Manifest:
+    """Build a PodDisruptionBudget that selects one app."""
+    selector = {"matchLabels": {"app": app}}
+    return manifest(kinds.PDBS, name, {"selector": selector, **spec}, namespace)
+
+
+def bare_pod(app: str, namespace: str, spec: JSON, **meta: Any) -> Manifest:
+    """Build a pod without a controller."""
+    return manifest(kinds.PODS, app, spec, namespace, labels={"app": app}, **meta)
+
+
+def settings_config_map(name: str, namespace: str, data: dict[str, str]) -> Manifest:
+    """Build the settings ConfigMap."""
+    ref, body = manifest(kinds.CONFIG_MAPS, name, namespace=namespace)
+    return ref, {**body, "data": data}
+
+
+def storage_class(name: str = "block", *, is_zonal: bool = False) -> Manifest:
+    """Build a CSI StorageClass: zonal (WaitForFirstConsumer) or reachable from any zone."""
+    ref, body = manifest(kinds.STORAGE_CLASSES, name)
+    mode = "WaitForFirstConsumer" if is_zonal else "Immediate"
+    return ref, {**body, "provisioner": CSI_DRIVER, "volumeBindingMode": mode}
+
+
+def stateful_set(
+    app: str, namespace: str, replicas: int, pod: JSON | None = None, class_name: str = "block"
+) -> Manifest:
+    """Build a Parallel StatefulSet whose pods each have a ReadWriteOnce volume ``data``."""
+    claim = {
+        "accessModes": ["ReadWriteOnce"],
+        "storageClassName": class_name,
+        "resources": {"requests": {"storage": "1Gi"}},
+    }
+    return workload(
+        kinds.STATEFUL_SETS,
+        app,
+        namespace,
+        pod or pod_template(app, {}),
+        replicas=replicas,
+        serviceName=app,
+        podManagementPolicy="Parallel",
+        volumeClaimTemplates=[{"metadata": {"name": "data"}, "spec": claim}],
+    )

@@ -1,0 +1,1 @@
+"""Safety and liveness checks for simulated runs."""

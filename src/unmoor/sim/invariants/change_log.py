@@ -1,0 +1,185 @@
+"""Records when state that affects scheduling last changed.
+
+A nomination counts as a violation only if the process could have known the relevant state: the
+target node and, for a pod with topology constraints, the related pods and their nodes. Unrelated
+changes excuse nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from math import inf
+from typing import Any
+
+import msgspec
+
+from unmoor.engine.pods.pod_info import PodInfo, required_anti_affinity
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
+from unmoor.model.state.snapshot import View
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import GroundTruth
+
+NODE_LOCAL_CONSTRAINTS = frozenset(
+    (
+        Constraint.UNSCHEDULABLE,
+        Constraint.TAINT,
+        Constraint.NODE_SELECTOR,
+        Constraint.NODE_AFFINITY,
+        Constraint.RESOURCES,
+        Constraint.HOST_PORT,
+        Constraint.DISK,
+        Constraint.REQUIREMENTS,
+        Constraint.INSTANCE_TYPE,
+    )
+)
+"""Constraints that depend only on the node and its pods."""
+TOPOLOGY_CONSTRAINTS = frozenset(
+    (Constraint.SPREAD, Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY)
+)
+"""Constraints that also depend on pods elsewhere."""
+
+
+class ChangeLog:
+    """The times of the last changes, in simulated seconds."""
+
+    def __init__(self, truth: GroundTruth) -> None:
+        """Start with no changes."""
+        self._truth = truth
+        self._any_changed_at = -inf
+        self._changed_at: dict[str, float] = {}
+        """By name: the last change to a node or Machine, or to its pods."""
+        self._daemon_sets_changed_at = -inf
+        self._nodes_changed_at = -inf
+        """The last change to any node, Machine or Provisioner, which define the domains."""
+        self._signatures: dict[Hashable, tuple[Pod, float]] = {}
+        """By pod signature: a sample pod, and when such pods last changed."""
+
+    def observe(self, entry: WriteRecord) -> None:
+        """Record a write. unmoor's own Machine creations are ignored."""
+        old = None if entry.old is None else _scheduling_fields(entry.old)
+        new = None if entry.type == "DELETED" else _scheduling_fields(entry.obj)
+        is_irrelevant = old == new and not _is_pending_pod_deleted(entry)
+        if is_irrelevant or self._is_created_by_unmoor(entry):
+            return
+        now = self._any_changed_at = self._truth.time_s()
+        match entry.obj["kind"]:
+            case "Pod":
+                if node := entry.obj["spec"].get("nodeName"):
+                    self._changed_at[node] = now
+                self._record_signatures(entry, now)
+            case "DaemonSet":
+                self._daemon_sets_changed_at = now
+            case _:
+                self._changed_at[ground_truth.name(entry.obj)] = self._nodes_changed_at = now
+
+    def _record_signatures(self, entry: WriteRecord, now: float) -> None:
+        """Record a change for the pod's signature, and for its previous one if that differs."""
+        pods = [entry.obj]
+        if entry.old is not None and _pod_signature(entry.old) != _pod_signature(entry.obj):
+            pods.append(entry.old)
+        for pod in pods:
+            signature = _pod_signature(pod)
+            cached = self._signatures.get(signature)
+            self._signatures[signature] = (
+                ground_truth.typed(pod) if cached is None else cached[0],
+                now,
+            )
+
+    def _is_created_by_unmoor(self, entry: WriteRecord) -> bool:
+        is_new = entry.obj.get("kind") == "Machine" and entry.type == "ADDED"
+        return is_new and ground_truth.uid(entry.obj) in self._truth.created_machines
+
+    @property
+    def daemon_sets_changed_at(self) -> float:
+        """When a DaemonSet was last created, changed or deleted."""
+        return self._daemon_sets_changed_at
+
+    def target_changed_at(self, target: str) -> float:
+        """Return when a node or Machine, its pods or any DaemonSet last changed.
+
+        ``target`` is ``node/NAME`` or ``machine/NAME``.
+        """
+        times = (self._changed_at.get(name, -inf) for name in self._aliases(target))
+        return max(self._daemon_sets_changed_at, *times)
+
+    def _aliases(self, target: str) -> Iterable[str]:
+        """Return the target's name and that of its node or Machine."""
+        kind, _, name = target.partition("/")
+        if kind == "machine":
+            machine = self._truth.get("Machine", name) or {}
+            provider_id = (machine.get("status") or {}).get("providerID", "")
+            nodes = self._truth.all("Node") if provider_id else ()
+            counterparts = [
+                candidate
+                for candidate in nodes
+                if candidate["spec"].get("providerID") == provider_id
+            ]
+        else:
+            node = self._truth.get("Node", name) or {"spec": {}}
+            counterparts = self._truth.machines_for(node["spec"].get("providerID", ""))
+        return [name, *map(ground_truth.name, counterparts)]
+
+    def topology_changed_at(self, pod_info: PodInfo) -> float:
+        """Return when the nodes, or pods related to this one by a constraint, last changed."""
+        selections = [spread.pod_selector for spread in pod_info.spreads]
+        selections += [
+            term.pod_selector
+            for group in (*pod_info.pod_affinity, pod_info.pod_anti_affinity)
+            for term in group
+        ]
+        changed_at = self._nodes_changed_at
+        for pod, at in self._signatures.values():
+            anti_affinity = required_anti_affinity(pod, View.from_objects())
+            if any(selection.matches_pod(pod) for selection in selections) or any(
+                term.pod_selector.matches_pod(pod_info.pod) for term in anti_affinity
+            ):
+                changed_at = max(changed_at, at)
+        return changed_at
+
+    def failure_changed_at(self, failure: FilterFailure, target: str, pod_info: PodInfo) -> float:
+        """Return when the state behind this filter failure last changed."""
+        is_anti_affinity = failure.constraint is Constraint.POD_ANTI_AFFINITY
+        if failure.constraint in NODE_LOCAL_CONSTRAINTS or (
+            is_anti_affinity and failure.subject == names.HOSTNAME
+        ):
+            return self.target_changed_at(target)
+        if failure.constraint in TOPOLOGY_CONSTRAINTS:
+            return max(self.target_changed_at(target), self.topology_changed_at(pod_info))
+        return self._any_changed_at
+
+
+def _is_pending_pod_deleted(entry: WriteRecord) -> bool:
+    """Other pods' nominations may have depended on the deleted pod."""
+    obj = entry.obj
+    is_waiting = obj.get("kind") == "Pod" and not obj["spec"].get("nodeName")
+    return is_waiting and (entry.type == "DELETED" or ground_truth.is_deleting(obj))
+
+
+def _pod_signature(pod: JSON) -> Hashable:
+    """Return the fields that other pods' constraints depend on."""
+    meta = pod["metadata"]
+    anti = (pod["spec"].get("affinity") or {}).get("podAntiAffinity")
+    signature = (meta.get("namespace", ""), meta.get("labels"), anti)
+    return msgspec.json.encode(signature, order="sorted")
+
+
+def _scheduling_fields(obj: JSON) -> Any:
+    """Return the fields that affect scheduling, or None if there are none."""
+    meta, status = obj["metadata"], obj.get("status") or {}
+    match obj.get("kind"):
+        case "Pod" if obj["spec"].get("nodeName"):
+            is_terminal = status.get("phase") in ground_truth.TERMINAL_POD_PHASES
+            return [obj["spec"], meta.get("labels"), ground_truth.is_deleting(obj), is_terminal]
+        case "Node":
+            return ground_truth.node_scheduling_fields(obj)
+        case "Machine":
+            status_fields = {key: value for key, value in status.items() if key != "conditions"}
+            return [status_fields, ground_truth.is_deleting(obj)]
+        case "Provisioner" | "DaemonSet":
+            return [obj.get("spec"), ground_truth.is_deleting(obj)]
+        case _:
+            return None

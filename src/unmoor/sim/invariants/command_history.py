@@ -1,0 +1,131 @@
+"""The history of disruption commands, and which command deleted which node.
+
+A command has passed validation when its phase becomes ``Deleting``. It must have known any state
+that had been stable for long enough by then.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+
+
+class CommandHistory:
+    """``validated_at``: by command UID. ``deleted_for``: node UID to command UID."""
+
+    def __init__(self, truth: GroundTruth, tolerances: InvariantTolerances) -> None:
+        """Start with an empty history."""
+        self.truth = truth
+        self.tolerances = tolerances
+        self.validated_at: dict[str, float] = {}
+        self.deleted_for: dict[str, str] = {}
+        self._deleted_nodes: dict[str, tuple[JSON, float]] = {}
+        self.coverage: Counter[str] = Counter()
+        """Number of commands that reached each phase, keyed as ``METHOD/delete PHASE``."""
+
+    def deletions_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
+        """Yield (node, command) if unmoor's write deletes a node for a command.
+
+        A node deleted because its Machine or instance is terminating does not count.
+        """
+        node, truth = entry.old, self.truth
+        if node is None or node.get("kind") != "Node" or ground_truth.is_deleting(node):
+            return
+        if entry.type != "DELETED" and not ground_truth.is_deleting(entry.obj):
+            return
+        provider_id = node["spec"].get("providerID", "")
+        machines = truth.machines_for(provider_id)
+        instance = truth.instance_for(provider_id)
+        has_live_machine = machines and not any(
+            ground_truth.is_deleting(machine) for machine in machines
+        )
+        if has_live_machine and instance is not None and not ground_truth.is_terminating(instance):
+            commands = self.commands_for_node(node)
+            active = [command for command in commands if ground_truth.is_active(command)]
+            # Prefer the command named in the node's annotation to one that a user deleted.
+            annotated = truth.get(
+                "Disruption", ground_truth.get_annotations(node).get(names.DISRUPTION, "")
+            )
+            named = [
+                command
+                for command in active
+                if annotated is not None
+                and ground_truth.uid(command) == ground_truth.uid(annotated)
+            ]
+            yield from ((node, command) for command in named or active or commands)
+
+    def commands_for_node(self, node: JSON) -> list[JSON]:
+        """Return the commands that include the node, including recently deleted ones."""
+        commands = self.truth.commands_since(self.tolerances.staleness_s)
+        return [
+            command for command in commands if ground_truth.uid(node) in command_node_uids(command)
+        ]
+
+    def recent_node(self, name: str) -> JSON | None:
+        """Return a node, even if it was deleted too recently for a process to know."""
+        deleted, at_s = self._deleted_nodes.get(name, (None, 0.0))
+        is_recent = self.truth.time_s() - at_s < self.tolerances.watch_lag_s
+        return self.truth.get("Node", name) or (deleted if is_recent else None)
+
+    def knowledge_cutoff_s(self, command: JSON) -> float:
+        """Return the time after which changes may be unknown to the command."""
+        at_s = self.validated_at.get(ground_truth.uid(command), self.truth.time_s())
+        return at_s - self.tolerances.staleness_s
+
+    def known_pods(self, node: JSON, command: JSON) -> list[JSON]:
+        """Return the node's non-terminating workload pods that the command must have seen."""
+        cutoff_s = self.knowledge_cutoff_s(command)
+        return [
+            pod
+            for pod in self.truth.pods_on(ground_truth.name(node))
+            if ground_truth.is_workload(pod)
+            and not ground_truth.is_deleting(pod)
+            and self.truth.bound_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s
+        ]
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a write. ``writer`` is "" unless unmoor made it."""
+        obj = entry.obj
+        if obj.get("kind") == "Disruption" and entry.type != "DELETED":
+            self._record_phase(entry.old, obj)
+        if obj.get("kind") == "Node" and entry.type == "DELETED":
+            self._deleted_nodes[ground_truth.name(obj)] = (obj, self.truth.time_s())
+        for node, command in self.deletions_by_command(entry) if writer else ():
+            self.deleted_for[ground_truth.uid(node)] = ground_truth.uid(command)
+
+    def _record_phase(self, old: JSON | None, new: JSON) -> None:
+        phase = command_phase(new)
+        if phase == "Deleting":
+            self.validated_at.setdefault(ground_truth.uid(new), self.truth.time_s())
+        if old is None or phase != command_phase(old):
+            action = "replace" if new["spec"].get("replacements") else "delete"
+            self.coverage[f"{new['spec'].get('method', '')}/{action} {phase}"] += 1
+
+
+def command_node_uids(command: JSON) -> list[str]:
+    """Return the UIDs of a command's nodes."""
+    return [str(node["uid"]) for node in command["spec"].get("nodes") or ()]
+
+
+def command_phase(command: JSON) -> str:
+    """Return a command's phase."""
+    return str((command.get("status") or {}).get("phase", "Pending"))
+
+
+def evicting_command(truth: GroundTruth, pod: JSON) -> JSON | None:
+    """Return the command named in the annotation of the pod's node, if it has that node."""
+    node = truth.get("Node", pod["spec"].get("nodeName", ""))
+    name = ground_truth.get_annotations(node).get(names.DISRUPTION, "") if node is not None else ""
+    command = truth.get("Disruption", name) if name else None
+    owns_node = (
+        node is not None
+        and command is not None
+        and ground_truth.uid(node) in command_node_uids(command)
+    )
+    return command if owns_node else None

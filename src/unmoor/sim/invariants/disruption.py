@@ -1,0 +1,464 @@
+"""Invariants for voluntary disruption: cost, protection, workload cooldown and budgets.
+
+They read raw objects and share no code with the policy that they check.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterator
+from math import ceil, inf
+from typing import Any, Protocol
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import command_history, ground_truth
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
+
+
+class CostInvariant:
+    """Consolidation never raises cost.
+
+    When a command passes validation, its replacements exist and cost less than its nodes, at the
+    prices of the offerings actually launched.
+    """
+
+    name = "no-bill-rises"
+
+    def __init__(self, history: CommandHistory) -> None:
+        """Index the offering prices."""
+        self._truth = history.truth
+        self._prices = {
+            (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
+            for instance_type in self._truth.types
+            for offering in instance_type.offerings
+        }
+        self._node_prices: dict[str, float] = {}
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield a violation if a command proceeds although its replacements are not cheaper."""
+        del writer
+        command, old = entry.obj, entry.old
+        if command.get("kind") != "Disruption" or not is_cost_driven(command):
+            return
+        is_validated = (
+            command_history.command_phase(command)
+            == "Deleting"
+            != command_history.command_phase(old or {})
+        )
+        launched = (command.get("status") or {}).get("launched") or {}
+        if not is_validated or not launched:
+            return
+        left_out = (command.get("status") or {}).get("leftOut") or {}
+        candidates = [
+            candidate
+            for candidate in command["spec"].get("nodes") or ()
+            if candidate["name"] not in left_out
+        ]
+        nodes = (self._truth.get("Node", candidate["name"]) for candidate in candidates)
+        if all(node is None or ground_truth.is_deleting(node) for node in nodes):
+            return  # A user deleted the nodes, so their pods need the replacements at any price.
+        old_prices = [self._node_prices.get(candidate["uid"]) for candidate in candidates]
+        replacements = [
+            machine
+            for machine in self._truth.all("Machine")
+            if ground_truth.uid(machine) in launched.values()
+        ]
+        new_prices = [self._price(machine) for machine in replacements]
+        before, after = (
+            sum(price or 0.0 for price in old_prices),
+            sum(price or 0.0 for price in new_prices),
+        )
+        if None in old_prices or None in new_prices:
+            yield "nobody knows what it costs"
+        elif after >= before:
+            yield f"what goes costs {before:g} USD/h, and what comes {after:g}"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a node's price, which is needed even after the node is gone."""
+        del writer
+        if entry.obj.get("kind") == "Node" and entry.type != "DELETED":
+            price = self._price(entry.obj)
+            if price is not None:
+                self._node_prices[ground_truth.uid(entry.obj)] = price
+
+    def _price(self, obj: JSON) -> float | None:
+        """Return the price of the instance behind a Node or Machine."""
+        holder = obj["spec"] if obj["kind"] == "Node" else obj.get("status") or {}
+        instance = self._truth.instance_for(holder.get("providerID", ""))
+        spec = instance["spec"] if instance is not None else {}
+        keys = ("instanceType", "zone", "capacityType")
+        instance_type, zone, capacity_type = (spec.get(key, "") for key in keys)
+        return self._prices.get((instance_type, zone, capacity_type))
+
+
+class ProtectionInvariant:
+    """Commands do not disrupt protected pods or nodes.
+
+    A pod is protected by ``karpenter.sh/do-not-evict``, by an exhausted PDB while it is ready, or
+    by more than one PDB. A node is protected by ``do-not-disrupt``. Protection counts if it began
+    before validation and still holds when the node is deleted.
+    """
+
+    name = "what-is-protected-stays"
+
+    def __init__(self, history: CommandHistory) -> None:
+        """Start with no state."""
+        self._history = history
+        self._truth = history.truth
+        self._ready_at: dict[str, float] = {}
+        """By UID: since when a pod has been continuously ready."""
+        self._annotated_at: dict[str, float] = {}
+        """By UID: since when a pod or node has had its protecting annotation."""
+        self._pdb_changed_at: dict[str, float] = {}
+        """By UID: when a PDB's spec last changed."""
+        self._pdb_exhausted_at: dict[str, float] = {}
+        """By UID: since when a PDB has continuously allowed no disruptions."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield a violation for each protected object that a node deletion disrupts."""
+        del writer
+        for node, command in self._history.deletions_by_command(entry):
+            cutoff_s = self._history.knowledge_cutoff_s(command)
+            if self._annotated_at.get(ground_truth.uid(node), cutoff_s) < cutoff_s:
+                yield f'it carries the annotation "{names.DO_NOT_DISRUPT}"'
+            for pod in self._history.known_pods(node, command):
+                yield from self._check_pod(pod, cutoff_s)
+
+    def _check_pod(self, pod: JSON, cutoff_s: float) -> Iterator[str]:
+        name = f"{pod['metadata']['namespace']}/{ground_truth.name(pod)}"
+        if self._annotated_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s:
+            yield f'pod {name} carries the annotation "{names.DO_NOT_EVICT}"'
+        pdbs = [
+            pdb
+            for pdb in self._truth.all("PodDisruptionBudget")
+            if _pdb_selects(pdb, pod)
+            and self._pdb_changed_at.get(ground_truth.uid(pdb), cutoff_s) < cutoff_s
+        ]
+        if len(pdbs) > 1:
+            yield f"pod {name} is under {len(pdbs)} disruption budgets"
+        is_ready = self._ready_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s
+        for pdb in pdbs if is_ready else ():
+            if self._pdb_exhausted_at.get(ground_truth.uid(pdb), cutoff_s) < cutoff_s:
+                yield f"disruption budget {ground_truth.name(pdb)} over pod {name} allows nothing"
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Update the protection timestamps."""
+        del writer
+        obj, exists = entry.obj, entry.type != "DELETED"
+        match obj.get("kind"):
+            case "Pod":
+                is_annotated = (
+                    ground_truth.get_annotations(obj).get(names.DO_NOT_EVICT) == names.TRUE
+                )
+                self._track(self._annotated_at, obj, holds=exists and is_annotated)
+                self._track(self._ready_at, obj, holds=exists and _is_pod_ready(obj))
+            case "Node":
+                is_annotated = names.DO_NOT_DISRUPT in ground_truth.get_annotations(obj)
+                self._track(self._annotated_at, obj, holds=exists and is_annotated)
+            case "PodDisruptionBudget":
+                is_same = entry.old is not None and entry.old["spec"] == obj["spec"]
+                self._track(self._pdb_changed_at, obj, holds=exists and is_same)
+                self._track(self._pdb_changed_at, obj, holds=exists)
+                status = obj.get("status") or {}
+                is_exhausted = status.get("disruptionsAllowed", 0) <= 0
+                self._track(self._pdb_exhausted_at, obj, holds=exists and is_exhausted)
+            case _:
+                pass
+
+    def _track(self, since: dict[str, float], obj: JSON, *, holds: bool) -> None:
+        if holds:
+            since.setdefault(ground_truth.uid(obj), self._truth.time_s())
+        else:
+            since.pop(ground_truth.uid(obj), None)
+
+
+def _is_pod_ready(pod: JSON) -> bool:
+    conditions = (pod.get("status") or {}).get("conditions") or ()
+    return any(
+        (condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions
+    )
+
+
+def _pdb_selects(pdb: JSON, pod: JSON) -> bool:
+    """Simulated users' PDBs use only matchLabels."""
+    match_labels = (pdb["spec"].get("selector") or {}).get("matchLabels") or {}
+    labels = pod["metadata"].get("labels") or {}
+    is_same_namespace = pdb["metadata"]["namespace"] == pod["metadata"]["namespace"]
+    return is_same_namespace and bool(match_labels) and match_labels.items() <= labels.items()
+
+
+class CooldownInvariant:
+    """No replacement moves a workload again within its cooldown.
+
+    A workload counts as moved when the server admits the eviction of one of its pods from a
+    command's node.
+    """
+
+    name = "a-workload-is-moved-once"
+
+    def __init__(self, history: CommandHistory) -> None:
+        """Start with no state."""
+        self._history = history
+        self._truth = history.truth
+        self._moved: dict[str, dict[str, float]] = {}
+        """By owner UID, then command UID: when the command last evicted one of its pods."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield a violation for each pod whose workload is still cooling down."""
+        del writer
+        tolerances = self._history.tolerances
+        for node, command in self._history.deletions_by_command(entry):
+            if not command["spec"].get("replacements") or not is_cost_driven(command):
+                continue
+            validated_s = self._history.knowledge_cutoff_s(command) + tolerances.staleness_s
+            after_s = validated_s - max(tolerances.cooldown_s - tolerances.skew_s, 0.0)
+            for pod in self._history.known_pods(node, command):
+                yield from self._check_pod(pod, command, after_s)
+
+    def _check_pod(self, pod: JSON, command: JSON, after_s: float) -> Iterator[str]:
+        for command_uid, at_s in self._moved.get(ground_truth.owner_uid(pod), {}).items():
+            if command_uid != ground_truth.uid(command) and at_s > after_s:
+                yield (
+                    f"pod {ground_truth.name(pod)} is of a workload that was moved at t={at_s:.0f}s"
+                )
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record an eviction."""
+        old, new = entry.old, entry.obj
+        if new.get("kind") == "Disruption":
+            if entry.type == "DELETED" and not writer:
+                self._forget(ground_truth.uid(new))
+            return
+        if new.get("kind") != "Pod" or not writer or old is None or ground_truth.is_deleting(old):
+            return
+        command = command_history.evicting_command(self._truth, old)
+        if command is None:
+            return
+        # A pod that arrived after validation tolerates the cordon; the command could not know.
+        if ground_truth.created_at(old) > ground_truth.created_at(
+            command
+        ) and not _is_in_moved_status(old, command):
+            return
+        # A command deletes nothing before validation, so this drain follows a user's deletion.
+        if ground_truth.uid(command) not in self._history.validated_at:
+            return
+        if ground_truth.owner_uid(old):
+            by_command = self._moved.setdefault(ground_truth.owner_uid(old), {})
+            by_command[ground_truth.uid(command)] = self._truth.time_s()
+
+    def _forget(self, command: str) -> None:
+        """A user deleted the Disruption, so unmoor has lost the record too."""
+        for moved in self._moved.values():
+            moved.pop(command, None)
+
+
+def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
+    """Return whether validation recorded the pod's owner in ``status.moved``."""
+    moved = (command.get("status") or {}).get("moved") or ()
+    return ground_truth.owner_uid(pod) in {owner["uid"] for owner in moved}
+
+
+HOUR_S = 3600.0
+HOURLY_SCHEDULE = re.compile(r"(\d+) \* \* \* \*")
+DURATION_MINUTES = re.compile(r"(\d+)m")
+
+
+class BudgetInvariant:
+    """No command exceeds a Provisioner's disruption budgets.
+
+    Checked against ``unmoor.dev/budgets`` when the Disruption is created. Only hourly schedules are
+    supported; any other fails an assertion rather than passing unchecked.
+    """
+
+    name = "budgets-of-nodes-hold"
+
+    def __init__(self, history: CommandHistory) -> None:
+        """Start with no state."""
+        self._history = history
+        self._truth = history.truth
+        self._disrupting_since: dict[str, float] = {}
+        """By UID: since when a node has continuously counted against the budget."""
+        self._deleted_nodes: dict[str, tuple[str, float]] = {}
+        """By UID: a deleted node's Provisioner and deletion time."""
+        self._budget_history: dict[str, list[tuple[float, str]]] = {}
+        """By Provisioner name: each version of its budgets and when it was set."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield a violation for each budget that a new command exceeds."""
+        command = entry.obj
+        is_new = command.get("kind") == "Disruption" and entry.type == "ADDED"
+        if not is_new or command["spec"].get("observed"):
+            return
+        requested: dict[str, Counter[str]] = {}
+        for candidate in command["spec"].get("nodes") or ():
+            node = self._truth.get("Node", candidate["name"])
+            if node is None or ground_truth.uid(node) != candidate["uid"]:
+                continue
+            if reason := self._reason(command, node):
+                requested.setdefault(_budget_provisioner(node), Counter())[reason] += 1
+        for provisioner, counts in sorted(requested.items()):
+            yield from self._check_provisioner(provisioner, counts, command, writer)
+
+    def _reason(self, command: JSON, node: JSON) -> str:
+        """Return the node's budget reason, or "" if a recent pod change makes it ambiguous."""
+        spec = METHODS.get(command_method(command))
+        if spec is not None and spec.budget_reason:
+            return spec.budget_reason
+        if self._history.known_pods(node, command):
+            return "Underutilized"
+        changed_s = self._truth.pods_changed_at.get(ground_truth.name(node), -inf)
+        is_recent = changed_s >= self._truth.time_s() - self._history.tolerances.staleness_s
+        return "" if is_recent else "Empty"
+
+    def _check_provisioner(
+        self, provisioner: str, requested: Counter[str], command: JSON, writer: str
+    ) -> Iterator[str]:
+        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        excluded = {node["uid"] for node in command["spec"]["nodes"]}
+        for other in self._truth.all("Disruption"):
+            if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
+                excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
+        owned = [
+            node for node in self._truth.all("Node") if _budget_provisioner(node) == provisioner
+        ]
+        owned = [node for node in owned if self._truth.is_managed_node(node)]
+        recently_deleted = [
+            at
+            for owner, at in self._deleted_nodes.values()
+            if owner == provisioner and at >= cutoff_s
+        ]
+        disrupting = sum(
+            ground_truth.uid(node) not in excluded
+            and self._disrupting_since.get(ground_truth.uid(node), cutoff_s) < cutoff_s
+            for node in owned
+        )
+        for reason, count in requested.items():
+            allowed = self._max_allowed(provisioner, reason, len(owned) + len(recently_deleted))
+            if allowed is not None and count + disrupting > allowed:
+                yield (
+                    f"it takes {count} nodes of {provisioner} for {reason}, {disrupting} are "
+                    f"going, and {allowed} may"
+                )
+
+    def _max_allowed(self, provisioner: str, reason: str, node_count: int) -> int | None:
+        """Return the highest limit among the budget versions that the process may be using."""
+        cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
+        versions = self._budget_history.get(provisioner, [])
+        current = [
+            text
+            for index, (_, text) in enumerate(versions)
+            if index + 1 == len(versions) or versions[index + 1][0] >= cutoff_s
+        ]
+        limits = [self._allowed_disruptions(text, reason, node_count) for text in current or [""]]
+        return None if None in limits else max(limit for limit in limits if limit is not None)
+
+    def _allowed_disruptions(self, text: str, reason: str, node_count: int) -> int | None:
+        budgets: list[JSON] = json.loads(text) if text else []
+        amounts = [
+            _resolve_node_count(budget["nodes"], node_count)
+            for budget in budgets
+            if reason in budget.get("reasons", (reason,)) and self._is_active(budget)
+        ]
+        return min(amounts, default=None)
+
+    def _is_active(self, budget: JSON) -> bool:
+        """Return whether the budget is active under any tolerated skew and staleness."""
+        if "schedule" not in budget:
+            return True
+        minute, length = (
+            HOURLY_SCHEDULE.fullmatch(budget["schedule"]),
+            DURATION_MINUTES.fullmatch(budget["duration"]),
+        )
+        assert minute is not None, "a schedule that this rule cannot read"
+        assert length is not None, "a duration that this rule cannot read"
+        skew_s = self._history.tolerances.skew_s
+        early_s = self._history.tolerances.staleness_s + skew_s
+        since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S
+        return since_s + early_s + skew_s <= 60.0 * int(length[1])
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Track budgets and disrupting nodes."""
+        del writer
+        obj, now_s = entry.obj, self._truth.time_s()
+        match obj.get("kind"):
+            case "Provisioner":
+                self._record_budgets(
+                    ground_truth.name(obj), ground_truth.get_annotations(obj).get(names.BUDGETS, "")
+                )
+            case "Node" if entry.type == "DELETED":
+                self._disrupting_since.pop(ground_truth.uid(obj), None)
+                self._deleted_nodes[ground_truth.uid(obj)] = (_budget_provisioner(obj), now_s)
+            case "Node":
+                self._record_disrupting(obj)
+            case "Machine" if ground_truth.is_deleting(obj) or entry.type == "DELETED":
+                provider_id = (obj.get("status") or {}).get("providerID", "")
+                for node in self._truth.all("Node") if provider_id else ():
+                    if node["spec"].get("providerID") == provider_id:
+                        self._record_disrupting(node)
+            case _:
+                pass
+
+    def _record_budgets(self, provisioner: str, text: str) -> None:
+        versions = self._budget_history.setdefault(provisioner, [])
+        if not versions or versions[-1][1] != text:
+            versions.append((self._truth.time_s(), text))
+
+    def _record_disrupting(self, node: JSON) -> None:
+        machines = self._truth.machines_for(node["spec"].get("providerID", ""))
+        is_deleting = ground_truth.is_deleting(node) or any(
+            ground_truth.is_deleting(machine) for machine in machines
+        )
+        if (
+            is_deleting
+            or names.DISRUPTION in ground_truth.get_annotations(node)
+            or not _is_node_ready(node)
+        ):
+            self._disrupting_since.setdefault(ground_truth.uid(node), self._truth.time_s())
+        else:
+            self._disrupting_since.pop(ground_truth.uid(node), None)
+
+
+def _budget_provisioner(node: JSON) -> str:
+    """Return an initialized node's Provisioner; "" for a node that does not count."""
+    labels = node["metadata"].get("labels") or {}
+    is_initialized = labels.get(names.INITIALIZED) == names.TRUE
+    return str(labels.get(names.PROVISIONER_NAME, "")) if is_initialized else ""
+
+
+def _is_node_ready(node: JSON) -> bool:
+    conditions = (node.get("status") or {}).get("conditions") or ()
+    return any(
+        (condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions
+    )
+
+
+def _resolve_node_count(nodes: Any, total: int) -> int:
+    text = str(nodes)
+    return ceil(int(text[:-1]) * total / 100) if text.endswith("%") else int(text)
+
+
+class DisruptionInvariant(Protocol):
+    """A stateful invariant about disruption commands."""
+
+    name: str
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield the violations in one of unmoor's writes. Called before ``record``."""
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a write. ``writer`` is "" unless unmoor made it."""
+
+
+def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant, ...]:
+    """Return all disruption invariants for one run."""
+    return (
+        ProtectionInvariant(history),
+        BudgetInvariant(history),
+        CooldownInvariant(history),
+        CostInvariant(history),
+    )

@@ -1,0 +1,441 @@
+"""The server's actual state and history, and the tolerances that invariants apply.
+
+The history is built from every write to the server, and objects are its raw JSON. Nothing here uses
+unmoor's decision code, because a checker that shares a bug with it cannot detect that bug.
+Tolerances cover only what a process cannot know.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from typing import Any
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.cluster import SIMULATED_SCHEME
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import KINDS
+from unmoor.sim.apiserver.server import ApiServer
+from unmoor.sim.apiserver.storage import WriteRecord
+
+
+class InvariantTolerances(msgspec.Struct, kw_only=True):
+    """The tolerances of one run. Fault injection and user actions widen them."""
+
+    watch_lag_s: float
+    """A pod bound more recently than this may be unknown to a process."""
+    staleness_s: float = 0.0
+    """Maximum age of a process's cache, given that a watch can hang unnoticed."""
+    skew_s: float = 0.0
+    """The largest wall clock skew so far. Skew never shortens a grace period, because waits are
+    also measured on the monotonic clock.
+    """
+    invisible_s: float = 0.0
+    """How long the cloud may hide a new instance."""
+    stuck_s: float = 60.0
+    """How long past its grace period a terminating pod is waited for."""
+    deadline_s: float | None = None
+    """The shortest cluster-wide drain deadline ever set."""
+    min_deadline_s: float = 300.0
+    """A longer deadline never expires sooner than this, whatever the skew."""
+    cooldown_s: float = 1800.0
+    """The shortest workload cooldown ever set."""
+    returning_pod_rounds: int = 3
+    """How often an owner's pods may return before the drain stops waiting for them (R1)."""
+
+
+TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
+FINAL_COMMAND_PHASES = {"Succeeded", "Failed", "Cancelled"}
+USER = "a person"
+"""The writer recorded for changes that unmoor did not make."""
+
+
+class GroundTruth:
+    """The server's current state and the history that led to it."""
+
+    def __init__(
+        self,
+        server: ApiServer,
+        cluster: str,
+        time_s: Callable[[], float],
+        types: tuple[InstanceType, ...] = (),
+        has_unlimited_capacity: bool = True,  # noqa: FBT001, FBT002
+    ) -> None:
+        """``cluster`` is the name in the managed-by annotation of unmoor's Machines.
+
+        ``types`` are the cloud's instance types. ``has_unlimited_capacity`` means that no launch
+        fails with insufficient capacity.
+        """
+        self.server = server
+        self.types = types
+        self.has_unlimited_capacity = has_unlimited_capacity
+        self.cluster = cluster
+        self.time_s = time_s
+        self.bound_at: dict[str, float] = {}
+        """By pod UID."""
+        self.evicted: set[str] = set()
+        """UIDs of the pods whose eviction by unmoor was admitted."""
+        self.eviction_counts: Counter[tuple[str, str]] = Counter()
+        """Admitted evictions by (node name, owner UID)."""
+        self.launch_tokens: set[str] = set()
+        """Every launch token ever written to a Machine."""
+        self.cordoned_by: dict[str, str] = {}
+        """By node UID: the writer of the current cordon."""
+        self.pods_changed_at: dict[str, float] = {}
+        """By node name: when one of its pods was last added, changed or removed."""
+        self.command_counts: Counter[str] = Counter()
+        """Commands started, by method."""
+        self.command_starts: dict[str, tuple[str, float]] = {}
+        """By command UID: the process that started it, and when."""
+        self.user_deleted_commands: dict[str, tuple[JSON, float]] = {}
+        """By UID: the last state and deletion time of active commands that a user deleted."""
+        self.ended_at: dict[str, float] = {}
+        """By command name: when it finished or was deleted."""
+        self.initialized_machines: set[str] = set()
+        """UIDs of the Machines that were ever initialized."""
+        self.created_machines: dict[str, tuple[str, float]] = {}
+        """By UID of a Machine that unmoor created: the process and the time."""
+        self.nominations: dict[str, tuple[str, float]] = {}
+        """By pod UID: its latest nomination and the time."""
+        self.launched_at: dict[str, float] = {}
+        """By Machine UID: when its provider ID was first set."""
+        self.orphaned_at: dict[str, float] = {}
+        """By provider ID: when a Machine for the instance was last removed."""
+        self.needed_capacity_until: dict[str, float] = {}
+        """By pod UID: when it stopped needing capacity, by being bound or deleted."""
+        self.last_seen: dict[str, JSON] = {}
+        """The last state of each of those pods while it needed capacity."""
+        self.nominated_machines: set[str] = set()
+        """UIDs of the Machines to which unmoor has nominated pods."""
+        self.capacity_changed_at: dict[str, float] = {}
+        """By node or Machine name: when capacity was last freed, other than by unmoor creating the
+        Machine.
+        """
+        self.deleted_nodes: set[str] = set()
+        """Names of managed nodes that were deleted, directly or through their Machine. Names are
+        never reused.
+        """
+        self._typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
+
+    # Queries.
+
+    def all(self, kind: str) -> Iterator[JSON]:
+        """Yield every object of a kind, in creation order."""
+        yield from self.server.store.tables[kind].objects.values()
+
+    def get(self, kind: str, name: str, namespace: str = "") -> JSON | None:
+        """Return one object, or None."""
+        return self.server.store.tables[kind].objects.get((namespace, name))
+
+    def typed(self, body: JSON) -> Any:
+        """Decode a server object into its model type, cached per version."""
+        meta = body["metadata"]
+        key = (body["kind"], meta.get("namespace", ""), meta["name"])
+        cached = self._typed.get(key)
+        if cached is None or cached[0] is not body:
+            cached = self._typed[key] = (body, typed(body))
+        return cached[1]
+
+    def now(self) -> datetime:
+        """Return true wall time."""
+        return self.server.store.wall()
+
+    def pods_on(self, node: str) -> list[JSON]:
+        """Return the pods bound to a node."""
+        return [pod for pod in self.all("Pod") if pod["spec"].get("nodeName") == node]
+
+    def machines_for(self, provider_id: str) -> list[JSON]:
+        """Return the Machines with this provider ID."""
+        if not provider_id:
+            return []
+        return [
+            machine
+            for machine in self.all("Machine")
+            if (machine.get("status") or {}).get("providerID") == provider_id
+        ]
+
+    def provisioner_for(self, node: JSON) -> JSON | None:
+        """Return the Provisioner named in the node's label."""
+        labels = node["metadata"].get("labels") or {}
+        return self.get("Provisioner", labels.get(names.PROVISIONER_NAME, ""))
+
+    def instance_for(self, provider_id: str) -> JSON | None:
+        """Return the Instance with this provider ID."""
+        return self.get("Instance", provider_id.rpartition("/")[2]) if provider_id else None
+
+    def is_managed_node(self, node: JSON) -> bool:
+        """Return whether all the node's Machines, or else the node, name this cluster."""
+        provider_id = node["spec"].get("providerID", "")
+        if not provider_id.startswith(f"{SIMULATED_SCHEME}://"):
+            return False
+        machines = self.machines_for(provider_id)
+        if machines:
+            return all(self.is_managed_machine(machine) for machine in machines)
+        return bool(get_annotations(node).get(names.MANAGED_BY) == self.cluster)
+
+    def is_managed_machine(self, machine: JSON) -> bool:
+        """Return whether it names this cluster and is unlaunched or in the simulated cloud."""
+        provider_id = (machine.get("status") or {}).get("providerID", "")
+        is_simulated = not provider_id or provider_id.startswith(f"{SIMULATED_SCHEME}://")
+        return is_simulated and get_annotations(machine).get(names.MANAGED_BY) == self.cluster
+
+    def uids_needing_capacity(self, window_s: float) -> list[str]:
+        """Return the UIDs of pods that are unschedulable or on a deleted node, or recently were."""
+        uids = [uid(pod) for pod in self.all("Pod") if self._needs_capacity(pod)]
+        cutoff = self.time_s() - window_s
+        uids += [
+            pod_uid for pod_uid, until in self.needed_capacity_until.items() if until >= cutoff
+        ]
+        return sorted(set(uids))
+
+    def pods_needing_capacity(self, window_s: float) -> list[JSON]:
+        """Return the pods of ``uids_needing_capacity``, in their current or last state."""
+        current = [pod for pod in self.all("Pod") if self._needs_capacity(pod)]
+        cutoff = self.time_s() - window_s
+        current_uids = {uid(pod) for pod in current}
+        recent = [
+            self.last_seen[pod_uid]
+            for pod_uid, until in self.needed_capacity_until.items()
+            if until >= cutoff and pod_uid not in current_uids
+        ]
+        return [*current, *recent]
+
+    def is_unseen_command(self, command: JSON, writer: str, window_s: float) -> bool:
+        """Return whether another process started the command within ``window_s``."""
+        creator, at = self.command_starts.get(uid(command), (writer, 0.0))
+        return creator != writer and at > self.time_s() - window_s
+
+    def commands_since(self, window_s: float) -> list[JSON]:
+        """Return the active commands and those that a user deleted within ``window_s``."""
+        cutoff = self.time_s() - window_s
+        active = [command for command in self.all("Disruption") if is_active(command)]
+        return [
+            *active,
+            *(command for command, at in self.user_deleted_commands.values() if at >= cutoff),
+        ]
+
+    def _needs_capacity(self, pod: JSON) -> bool:
+        if not is_workload(pod) or is_deleting(pod):
+            return False
+        node = pod["spec"].get("nodeName", "")
+        return node in self.deleted_nodes if node else is_unschedulable(pod)
+
+    # Recording.
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a write. ``writer`` is "" unless unmoor made it."""
+        kind = entry.obj.get("kind")
+        if self._frees_capacity(entry, writer):
+            obj = entry.obj
+            target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name(obj)
+            self.capacity_changed_at[target] = self.time_s()
+        if kind == "Pod":
+            self._record_pod(entry)
+        elif kind == "Node":
+            self._record_node(entry, writer)
+        elif kind == "Machine":
+            self._record_machine(entry, writer)
+        elif kind == "Disruption":
+            self._record_command(entry, writer)
+
+    def _frees_capacity(self, entry: WriteRecord, writer: str) -> bool:
+        old, new = entry.old, entry.obj
+        match new.get("kind"):
+            case "Pod":
+                node = new["spec"].get("nodeName", "")
+                is_leaving = entry.type == "DELETED" or is_deleting(new) or not is_workload(new)
+                return bool(node) and node not in self.deleted_nodes and is_leaving
+            case "Node":
+                return entry.type != "DELETED" and (
+                    old is None or node_scheduling_fields(old) != node_scheduling_fields(new)
+                )
+            case "Machine":
+                if old is None:
+                    return not writer
+                return (old.get("status") or {}) != (new.get("status") or {})
+            case _:
+                return False
+
+    def _record_pod(self, entry: WriteRecord) -> None:
+        pod = entry.obj
+        node = pod["spec"].get("nodeName", "")
+        if node and controller_ref(pod).get("kind") != "DaemonSet":
+            self.pods_changed_at[node] = self.time_s()
+        needed_capacity = entry.old is not None and self._needs_capacity(entry.old)
+        if needed_capacity and (entry.type == "DELETED" or not self._needs_capacity(pod)):
+            self.needed_capacity_until[uid(pod)] = self.time_s()
+            assert entry.old is not None
+            self.last_seen[uid(pod)] = entry.old
+        if entry.type == "DELETED":
+            return
+        if pod["spec"].get("nodeName") and uid(pod) not in self.bound_at:
+            self.bound_at[uid(pod)] = self.time_s()
+
+    def _record_machine(self, entry: WriteRecord, writer: str) -> None:
+        attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)
+        if attempt:
+            self.launch_tokens.add(f"{uid(entry.obj)}-{attempt}")
+        if writer and entry.type == "ADDED":
+            self.created_machines[uid(entry.obj)] = (writer, self.time_s())
+        status = entry.obj.get("status") or {}
+        provider_id = status.get("providerID")
+        conditions = [
+            (condition["type"], condition["status"]) for condition in status.get("conditions") or ()
+        ]
+        if ("MachineInitialized", "True") in conditions:
+            self.initialized_machines.add(uid(entry.obj))
+        if provider_id and entry.type == "DELETED":
+            self.orphaned_at[provider_id] = self.time_s()
+        if provider_id:
+            self.launched_at.setdefault(uid(entry.obj), self.time_s())
+        if provider_id and is_deleting(entry.obj):
+            nodes = [
+                node for node in self.all("Node") if node["spec"].get("providerID") == provider_id
+            ]
+            self.deleted_nodes |= {name(node) for node in nodes if self.is_managed_node(node)}
+
+    def _record_command(self, entry: WriteRecord, writer: str) -> None:
+        old, new = entry.old, entry.obj
+        if entry.type == "ADDED":
+            self.command_counts[new["spec"].get("method", "")] += 1
+            self.command_starts[uid(new)] = (writer, self.time_s())
+            self.ended_at.pop(name(new), None)
+            return
+        if entry.type == "DELETED" or not is_active(new):
+            self.ended_at.setdefault(name(new), self.time_s())
+        is_deleted = entry.type == "DELETED" or is_deleting(new)
+        if old is not None and is_active(old) and is_deleted and not writer:
+            self.user_deleted_commands[uid(new)] = (old, self.time_s())
+
+    def _record_node(self, entry: WriteRecord, writer: str) -> None:
+        node = entry.obj
+        if entry.type == "DELETED":
+            self.cordoned_by.pop(uid(node), None)
+        was_cordoned = bool(entry.old and entry.old["spec"].get("unschedulable"))
+        if not node["spec"].get("unschedulable"):
+            self.cordoned_by.pop(uid(node), None)
+        elif not was_cordoned:
+            self.cordoned_by[uid(node)] = writer or USER
+        if is_deleting(node) and self.is_managed_node(node):
+            self.deleted_nodes.add(name(node))
+
+    def record_eviction(self, pod: JSON) -> None:
+        """Record that the server admitted a pod's eviction."""
+        if uid(pod) in self.evicted:
+            return
+        self.evicted.add(uid(pod))
+        self.eviction_counts[pod["spec"].get("nodeName", ""), owner_uid(pod)] += 1
+
+
+def typed(body: JSON) -> Any:
+    """Decode an object into its model type."""
+    return msgspec.convert(body, KINDS[body["kind"]].type, strict=False)
+
+
+def name(obj: JSON) -> str:
+    """Return the object's name."""
+    return str(obj["metadata"]["name"])
+
+
+def uid(obj: JSON) -> str:
+    """Return the object's UID."""
+    return str(obj["metadata"]["uid"])
+
+
+def get_annotations(obj: JSON) -> dict[str, str]:
+    """Return the object's annotations."""
+    values: dict[str, str] = obj["metadata"].get("annotations") or {}
+    return values
+
+
+def finalizers(obj: JSON) -> list[str]:
+    """Return the object's finalizers."""
+    return obj["metadata"].get("finalizers") or []
+
+
+def is_deleting(obj: JSON) -> bool:
+    """Return whether the object has a deletionTimestamp."""
+    return "deletionTimestamp" in obj["metadata"]
+
+
+def deleted_at(obj: JSON) -> datetime:
+    """Return the deletionTimestamp; for a pod, this is the end of its grace period."""
+    return datetime.fromisoformat(obj["metadata"]["deletionTimestamp"])
+
+
+def created_at(obj: JSON) -> datetime:
+    """Return the creationTimestamp."""
+    return datetime.fromisoformat(obj["metadata"]["creationTimestamp"])
+
+
+def controller_ref(obj: JSON) -> JSON:
+    """Return the controller owner reference, or {}."""
+    owners: list[Any] = obj["metadata"].get("ownerReferences") or []
+    return next((owner for owner in owners if owner.get("controller")), {})
+
+
+def owner_uid(pod: JSON) -> str:
+    """Return the UID of the pod's controller, or ""."""
+    return str(controller_ref(pod).get("uid", ""))
+
+
+def is_workload(pod: JSON) -> bool:
+    """Return whether the pod is neither a DaemonSet pod, a static pod nor terminal."""
+    if controller_ref(pod).get("kind") in {"DaemonSet", "Node"}:
+        return False
+    if names.MIRROR_POD in get_annotations(pod):
+        return False
+    return (pod.get("status") or {}).get("phase") not in TERMINAL_POD_PHASES
+
+
+def is_unschedulable(pod: JSON) -> bool:
+    """Return whether the scheduler has marked the pod Unschedulable."""
+    conditions = (pod.get("status") or {}).get("conditions") or ()
+    return any(
+        (condition["type"], condition["status"], condition.get("reason"))
+        == ("PodScheduled", "False", "Unschedulable")
+        for condition in conditions
+    )
+
+
+def node_scheduling_fields(node: JSON) -> list[Any]:
+    """Return the node fields that affect scheduling."""
+    status = node.get("status") or {}
+    ready = [
+        condition["status"]
+        for condition in status.get("conditions") or ()
+        if condition["type"] == "Ready"
+    ]
+    labels = node["metadata"].get("labels")
+    return [node["spec"], labels, status.get("allocatable"), ready, is_deleting(node)]
+
+
+def user_owned_fields(provisioner: JSON) -> JSON:
+    """Return a Provisioner without the fields that unmoor or the server writes."""
+    meta = provisioner["metadata"]
+    ignored = {"annotations", "managedFields", "resourceVersion"}
+    annotation_items = get_annotations(provisioner).items()
+    return {
+        "metadata": {name: value for name, value in meta.items() if name not in ignored},
+        "annotations": {
+            name: value for name, value in annotation_items if name != names.PROVISIONER_HASH
+        },
+        "spec": provisioner.get("spec"),
+    }
+
+
+def is_terminating(instance: JSON) -> bool:
+    """Return whether the instance is being terminated or is terminated."""
+    phase = (instance.get("status") or {}).get("phase", "Pending")
+    return bool(instance["spec"].get("terminate")) or phase in {"ShuttingDown", "Terminated"}
+
+
+def is_active(disruption: JSON) -> bool:
+    """Return whether the command is in progress and not observe-only."""
+    phase = (disruption.get("status") or {}).get("phase", "Pending")
+    is_observed = bool((disruption.get("spec") or {}).get("observed"))
+    return phase not in FINAL_COMMAND_PHASES and not is_deleting(disruption) and not is_observed

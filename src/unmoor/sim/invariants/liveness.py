@@ -1,0 +1,325 @@
+"""Liveness properties: what must eventually hold once faults and user actions stop.
+
+Each property yields what has not converged yet. Cases that only a user can resolve are exempt, and
+each exemption is stated. The checks share no code with the policy that they check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from unmoor.model import names, quantity
+from unmoor.model.cluster import SIMULATED_SCHEME
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.sim.invariants import command_history, ground_truth, replacements
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.methods import METHODS
+
+
+def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]:
+    """Yield (message, command) for each command that was only partly carried out.
+
+    After success, all its nodes are gone except those it left out. After cancellation before
+    validation, it has deleted no node and has no replacement in flight.
+    """
+    truth = history.truth
+    nodes = {ground_truth.uid(node): node for node in truth.all("Node")}
+    for command in truth.all("Disruption"):
+        phase = command_history.command_phase(command)
+        status = command.get("status") or {}
+        left_out = status.get("leftOut") or {}
+        candidates = [
+            candidate
+            for candidate in command["spec"].get("nodes") or ()
+            if candidate["name"] not in left_out
+        ]
+        for candidate in candidates if phase == "Succeeded" else ():
+            node = nodes.get(candidate["uid"])
+            if node is not None and not ground_truth.is_deleting(node):
+                yield f"it has succeeded, and node {candidate['name']} is there", command
+        was_validated = ground_truth.uid(command) in history.validated_at
+        for candidate in () if was_validated else command["spec"].get("nodes") or ():
+            if history.deleted_for.get(candidate["uid"]) == ground_truth.uid(command):
+                yield (
+                    f"it was never past its last look, and has deleted {candidate['name']}",
+                    command,
+                )
+        if phase == "Cancelled" and not was_validated:
+            for replacement in _in_flight_replacements(truth, command):
+                yield f"it was cancelled, and {replacement} still comes", command
+
+
+def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
+    """Yield the command's Machines that were never initialized."""
+    replacement_names = {
+        replacement["name"] for replacement in command["spec"].get("replacements") or ()
+    }
+    for machine in truth.all("Machine"):
+        is_replacement = (
+            ground_truth.name(machine) in replacement_names
+            and ground_truth.uid(machine) in truth.created_machines
+        )
+        if is_replacement and ground_truth.uid(machine) not in truth.initialized_machines:
+            yield ground_truth.name(machine)
+
+
+LivenessGap = tuple[str, Ref]
+LivenessCheck = Callable[[GroundTruth], Iterator[LivenessGap]]
+
+
+def check_liveness(
+    truth: GroundTruth, history: CommandHistory | None = None
+) -> list[tuple[str, str, Ref]]:
+    """Return (property, message, object) for everything that has not converged."""
+    gaps = [
+        (name, message, ref)
+        for name, check in LIVENESS_CHECKS.items()
+        for message, ref in check(truth)
+    ]
+    partial = find_partial_commands(history) if history is not None else ()
+    gaps += [("no-command-is-half-done", message, _ref(command)) for message, command in partial]
+    return gaps
+
+
+def _ref(obj: JSON) -> Ref:
+    meta = obj["metadata"]
+    return Ref(obj["kind"], meta["name"], namespace=meta.get("namespace", ""), uid=meta["uid"])
+
+
+def _deleted_nodes_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for node in truth.all("Node"):
+        has_finalizer = names.TERMINATION_FINALIZER in ground_truth.finalizers(node)
+        if ground_truth.is_deleting(node) and truth.is_managed_node(node) and has_finalizer:
+            yield f"node {ground_truth.name(node)} was deleted and is still there", _ref(node)
+
+
+def _deleted_machines_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for machine in truth.all("Machine"):
+        if ground_truth.is_deleting(machine) and truth.is_managed_machine(machine):
+            yield (
+                f"machine {ground_truth.name(machine)} was deleted and is still there",
+                _ref(machine),
+            )
+
+
+def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Exempts an instance with a node whose Provisioner is gone: a user must decide (T03)."""
+    tokens = set()
+    for machine in truth.all("Machine"):
+        attempt = ground_truth.get_annotations(machine).get(names.LAUNCH_ATTEMPT, "")
+        tokens.add(f"{ground_truth.uid(machine)}-{attempt}")
+    for instance in truth.all("Instance"):
+        spec = instance["spec"]
+        if spec.get("cluster") != truth.cluster or ground_truth.is_terminating(instance):
+            continue
+        if truth.machines_for(
+            f"{SIMULATED_SCHEME}:///{spec['zone']}/{ground_truth.name(instance)}"
+        ):
+            continue
+        provisioner = (spec.get("labels") or {}).get(names.PROVISIONER_NAME, "")
+        claimed = [
+            node
+            for node in truth.all("Node")
+            if ground_truth.name(node) == ground_truth.name(instance)
+        ]
+        if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
+            continue
+        state = "and is waited for" if spec.get("token") in tokens else "and no Machine"
+        yield f"instance {ground_truth.name(instance)} runs {state}", _ref(instance)
+
+
+def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for machine in truth.all("Machine"):
+        provider_id = (machine.get("status") or {}).get("providerID", "")
+        if not truth.is_managed_machine(machine):
+            continue
+        instance = truth.instance_for(provider_id)
+        if provider_id and (instance is None or ground_truth.is_terminating(instance)):
+            yield f"machine {ground_truth.name(machine)} has no instance any more", _ref(machine)
+
+
+def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A Machine that never registers is eventually deleted."""
+    for machine in truth.all("Machine"):
+        conditions = (machine.get("status") or {}).get("conditions") or ()
+        true_conditions = [
+            condition["type"] for condition in conditions if condition["status"] == "True"
+        ]
+        if truth.is_managed_machine(machine) and "MachineRegistered" not in true_conditions:
+            yield (
+                f"machine {ground_truth.name(machine)} has no node and was not given up",
+                _ref(machine),
+            )
+
+
+def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A node outside any active command keeps no annotation or cordon from unmoor."""
+    active = {
+        ground_truth.name(command)
+        for command in truth.all("Disruption")
+        if ground_truth.is_active(command)
+    }
+    for node in truth.all("Node"):
+        node_annotations = ground_truth.get_annotations(node)
+        if ground_truth.is_deleting(node) or node_annotations.get(names.DISRUPTION) in active:
+            continue
+        if names.DISRUPTION in node_annotations:
+            yield f"node {ground_truth.name(node)} still bears the name of a command", _ref(node)
+        writer = truth.cordoned_by.get(ground_truth.uid(node), ground_truth.USER)
+        if node["spec"].get("unschedulable") and writer != ground_truth.USER:
+            yield f"node {ground_truth.name(node)} is still cordoned by {writer}", _ref(node)
+
+
+def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """With no active command, no node has the soft taint, managed or not."""
+    if any(map(ground_truth.is_active, truth.all("Disruption"))):
+        return
+    for node in truth.all("Node"):
+        taints = node["spec"].get("taints") or ()
+        if any(
+            (taint["key"], taint.get("value")) == (names.SOFT_TAINT, names.TRUE) for taint in taints
+        ):
+            yield f"node {ground_truth.name(node)} is still tainted as if it went soon", _ref(node)
+
+
+def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """After its command ends, a replacement is an ordinary Machine or is gone."""
+    active = {
+        ground_truth.name(command)
+        for command in truth.all("Disruption")
+        if ground_truth.is_active(command)
+    }
+    for machine in truth.all("Machine"):
+        name = replacements.replacement_for(machine)
+        if name and name not in active and truth.is_managed_machine(machine):
+            yield (
+                f"machine {ground_truth.name(machine)} still bears the name of {name}",
+                _ref(machine),
+            )
+
+
+def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
+    for command in truth.all("Disruption"):
+        if ground_truth.is_active(command):
+            phase = (command.get("status") or {}).get("phase", "Pending")
+            yield f"disruption {ground_truth.name(command)} is still {phase}", _ref(command)
+
+
+def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Nodes are removed as their Provisioner requires, unless they are protected.
+
+    Exempt while consecutive failed commands have stopped disruption.
+    """
+    for node in () if _is_circuit_breaker_open(truth) else truth.all("Node"):
+        provisioner = truth.provisioner_for(node)
+        if provisioner is None or not truth.is_managed_node(node) or ground_truth.is_deleting(node):
+            continue
+        is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
+        if not is_initialized or not truth.machines_for(node["spec"].get("providerID", "")):
+            continue
+        if names.DO_NOT_DISRUPT in ground_truth.get_annotations(node):
+            continue
+        for method, spec in METHODS.items():
+            reason = (
+                spec.overdue_reason(truth, node, provisioner)
+                if spec.is_enabled(provisioner)
+                else ""
+            )
+            if reason:
+                yield (
+                    f"node {ground_truth.name(node)} should have gone by {method}: {reason}",
+                    _ref(node),
+                )
+
+
+def _is_circuit_breaker_open(truth: GroundTruth) -> bool:
+    max_failures = Settings().failed_commands_most
+    finished = [
+        ((command["metadata"]["creationTimestamp"], status["finishedAt"]), status)
+        for command in truth.all("Disruption")
+        if (status := command.get("status") or {}).get("finishedAt")
+        and "LimitExceeded" not in _reasons(status)
+    ]
+    finished.sort(key=lambda item: item[0])
+    last = [status for _, status in finished[-max_failures:]]
+    return len(last) == max_failures and all(map(_has_failed, last))
+
+
+def _has_failed(status: JSON) -> bool:
+    return status.get("phase") == "Cancelled" and "ReplacementFailed" in _reasons(status)
+
+
+def _reasons(status: JSON) -> set[str]:
+    return {left_out["reason"] for left_out in (status.get("leftOut") or {}).values()}
+
+
+def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """No pod stays bound to a deleted node, unless it has a finalizer."""
+    for pod in truth.all("Pod"):
+        node = pod["spec"].get("nodeName", "")
+        if not node or ground_truth.finalizers(pod) or truth.get("Node", node) is not None:
+            continue
+        yield f"pod {ground_truth.name(pod)} is bound to {node}, which is gone", _ref(pod)
+
+
+def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Status CPU counts each instance once. Exempts Provisioners with no managed Machine."""
+    for provisioner in truth.all("Provisioner"):
+        owned = [
+            obj
+            for obj in (*truth.all("Machine"), *truth.all("Node"))
+            if (obj["metadata"].get("labels") or {}).get(names.PROVISIONER_NAME)
+            == ground_truth.name(provisioner)
+        ]
+        machines = [obj for obj in owned if obj["kind"] == "Machine"]
+        if ground_truth.is_deleting(provisioner) or (
+            owned and not any(map(truth.is_managed_machine, machines))
+        ):
+            continue
+        cores = {}
+        for obj in owned:
+            status = obj.get("status") or {}
+            instance_key = (
+                status.get("providerID") or obj["spec"].get("providerID") or ground_truth.uid(obj)
+            )
+            cores[instance_key] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
+        status = provisioner.get("status") or {}
+        reported = quantity.parse((status.get("resources") or {}).get("cpu", 0))
+        if reported != sum(cores.values()) or not status.get("conditions"):
+            reported_text = f"says {quantity.format_decimal(reported)} cores"
+            actual = quantity.format_decimal(sum(cores.values()))
+            yield (
+                f"provisioner {ground_truth.name(provisioner)} {reported_text} and has {actual}",
+                _ref(provisioner),
+            )
+
+
+def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Applies only while some Provisioner has no limits."""
+    has_unlimited_provisioner = any(
+        not ground_truth.is_deleting(provisioner) and not provisioner["spec"].get("limits")
+        for provisioner in truth.all("Provisioner")
+    )
+    for pod in truth.all("Pod") if has_unlimited_provisioner else ():
+        is_pending = not pod["spec"].get("nodeName") and not ground_truth.is_deleting(pod)
+        if is_pending and ground_truth.is_workload(pod) and ground_truth.is_unschedulable(pod):
+            yield f"pod {ground_truth.name(pod)} still waits for a node", _ref(pod)
+
+
+LIVENESS_CHECKS: dict[str, LivenessCheck] = {
+    "deleted-nodes-go": _deleted_nodes_are_gone,
+    "deleted-machines-go": _deleted_machines_are_gone,
+    "no-instance-is-leaked": _instances_have_machines,
+    "no-machine-outlives-its-instance": _machines_have_instances,
+    "machines-come-up-or-go": _machines_are_up_or_gone,
+    "nothing-of-ours-is-left": _nodes_are_released,
+    "no-node-is-steered-away-from": _soft_taints_are_removed,
+    "no-machine-waits-for-a-command": _replacements_are_released,
+    "commands-end": _commands_are_finished,
+    "nodes-go-in-time": _no_node_is_overdue,
+    "no-pod-is-forgotten": _no_pod_is_orphaned,
+    "pods-find-a-place": _pods_are_scheduled,
+    "provisioners-say-what-they-have": _provisioner_status_is_accurate,
+}

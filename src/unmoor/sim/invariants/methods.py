@@ -1,0 +1,146 @@
+"""An independent specification of when each method may, and must, remove a node.
+
+It is deliberately written a second time, on raw objects, without the policy's code. A command whose
+method is not listed here is a violation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+
+import msgspec
+
+from unmoor.model.core.meta import JSON
+from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import GroundTruth
+
+EMPTY_REMOVAL_SLACK_S = 120.0
+"""An empty node must be gone this long after its TTL."""
+STUCK_S = 60.0
+"""A terminating pod occupies its node until this long after its grace period."""
+
+
+class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
+    """What the invariants expect of a disruption method."""
+
+    is_enabled: Callable[[JSON], bool]
+    """Whether a Provisioner enables the method (R6)."""
+    evicts_pods: bool
+    """Whether it may delete a node that has workload pods."""
+    overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
+    """Returns why a node should be gone by now, or "".
+
+    Not called for uninitialized, terminating or protected nodes.
+    """
+    budget_reason: str = ""
+    """The budget reason; "" means Empty or Underutilized, depending on the node."""
+    is_cost_driven: bool = False
+    """Whether it must save money and honour the workload cooldown."""
+
+
+def command_method(command: JSON) -> str:
+    """Return the method of a Disruption."""
+    return str(command["spec"].get("method", ""))
+
+
+def may_evict_pods(command: JSON) -> bool:
+    """Return whether the command may delete nodes that have workload pods."""
+    contract = METHODS.get(command_method(command))
+    return contract is not None and contract.evicts_pods
+
+
+def is_cost_driven(command: JSON) -> bool:
+    """Return whether the command's method exists only to save money."""
+    contract = METHODS.get(command_method(command))
+    return contract is not None and contract.is_cost_driven
+
+
+# Emptiness.
+
+
+def _has_ttl(provisioner: JSON) -> bool:
+    return provisioner["spec"].get("ttlSecondsAfterEmpty") is not None
+
+
+def _emptiness_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
+    ttl_s = provisioner["spec"]["ttlSecondsAfterEmpty"]
+    if any(_occupies_node(truth, pod) for pod in truth.pods_on(ground_truth.name(node))):
+        return ""
+    # Measured from the later of the node's creation and its last pod change.
+    age_s = (truth.now() - ground_truth.created_at(node)).total_seconds()
+    empty_s = truth.time_s() - truth.pods_changed_at.get(ground_truth.name(node), 0.0)
+    is_late = min(age_s, empty_s) > ttl_s + EMPTY_REMOVAL_SLACK_S
+    return f"it is empty for longer than {ttl_s} s" if is_late else ""
+
+
+def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:
+    if not ground_truth.is_workload(pod):
+        return False
+    if not ground_truth.is_deleting(pod):
+        return True
+    return truth.now() < ground_truth.deleted_at(pod) + timedelta(seconds=STUCK_S)
+
+
+# Consolidation. Savings are tested in tests/engine and tests/policy.
+
+
+def _has_consolidation(provisioner: JSON) -> bool:
+    return bool((provisioner["spec"].get("consolidation") or {}).get("enabled"))
+
+
+def _never_overdue(_truth: GroundTruth, _node: JSON, _provisioner: JSON) -> str:
+    return ""
+
+
+# Expiration. Only empty nodes can be overdue; others take as long as their drains need.
+
+
+def _has_lifetime(provisioner: JSON) -> bool:
+    return provisioner["spec"].get("ttlSecondsUntilExpired") is not None
+
+
+def _expiration_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
+    ttl_s = provisioner["spec"]["ttlSecondsUntilExpired"]
+    if any(_occupies_node(truth, pod) for pod in truth.pods_on(ground_truth.name(node))):
+        return ""
+    age_s = (truth.now() - ground_truth.created_at(node)).total_seconds()
+    empty_s = truth.time_s() - truth.pods_changed_at.get(ground_truth.name(node), 0.0)
+    is_late = min(age_s - ttl_s, empty_s) > EMPTY_REMOVAL_SLACK_S
+    return f"it is empty and older than {ttl_s} s" if is_late else ""
+
+
+# Drift. On unless its feature gate is off (R15); detection is tested in tests/policy.
+
+
+def _may_drift(_provisioner: JSON) -> bool:
+    return True
+
+
+METHODS: dict[str, MethodContract] = {
+    "expiration": MethodContract(
+        is_enabled=_has_lifetime,
+        evicts_pods=True,
+        overdue_reason=_expiration_overdue,
+        budget_reason="Expired",
+    ),
+    "drift": MethodContract(
+        is_enabled=_may_drift,
+        evicts_pods=True,
+        overdue_reason=_never_overdue,
+        budget_reason="Drifted",
+    ),
+    "emptiness": MethodContract(
+        is_enabled=_has_ttl,
+        evicts_pods=False,
+        overdue_reason=_emptiness_overdue,
+        budget_reason="Empty",
+    ),
+    "consolidation": MethodContract(
+        is_enabled=_has_consolidation,
+        evicts_pods=True,
+        overdue_reason=_never_overdue,
+        is_cost_driven=True,
+    ),
+}
+"""By ``spec.method`` of a Disruption."""

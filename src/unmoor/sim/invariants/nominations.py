@@ -1,0 +1,469 @@
+"""Invariants for nominations: the target is feasible, and a pod gets only one Machine.
+
+Each nomination is checked against the server's true state with the reference scheduler, ignoring
+preferences. A violation is therefore a bug in the bin packer or in the code around a solve; the
+reference scheduler itself is tested in tests/engine.
+
+A nomination is skipped if relevant state changed shortly before it was made (``change_log``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from itertools import chain
+from math import inf
+from types import MappingProxyType
+from typing import Any
+
+import msgspec
+
+from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, max_relaxation
+from unmoor.engine.reasons import Constraint, FilterFailures
+from unmoor.engine.scheduling import reference
+from unmoor.engine.scheduling.nodes import ExistingNode, PendingMachine
+from unmoor.lifecycle.effects import Create, Nominate
+from unmoor.model import names
+from unmoor.model.core.meta import JSON, Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import Resource
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.trace import StepRecord
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import ground_truth, replacements, spare_capacity
+from unmoor.sim.invariants.change_log import TOPOLOGY_CONSTRAINTS, ChangeLog
+from unmoor.sim.invariants.command_history import command_phase
+from unmoor.sim.invariants.ground_truth import GroundTruth
+
+NOMINATION_IS_FEASIBLE = "promises-are-kept"
+MACHINE_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"
+ONE_MACHINE_PER_POD = "a-pod-gets-one-machine"
+MAX_PASS_S = 1.0
+"""Maximum time from the start of a pass until its effects are applied."""
+
+MACHINE_PREFIX = "machine/"
+
+PodsByTarget = Mapping[str, Sequence[Key]]
+"""Maps ``node/NAME`` or ``machine/NAME`` to the pods nominated to it."""
+
+
+class NominationBatch(msgspec.Struct, frozen=True):
+    """The nominations of one provisioning pass.
+
+    ``created`` names the Machines it created. ``failed`` holds the bodies of those whose creation
+    failed or is unconfirmed. No pod is nominated to these, but other nominations can depend on the
+    pods that were planned for them.
+    """
+
+    writer: str
+    at_s: float
+    targets: PodsByTarget
+    created: frozenset[str] = frozenset()
+    failed: Mapping[str, JSON] = {}
+
+
+def extract_nominations(writer: str, record: StepRecord) -> NominationBatch | None:
+    """Return the nominations in a step's record, or None if there are none."""
+    created: set[str] = set()
+    failed: dict[str, JSON] = {}
+    nominated: PodsByTarget | None = None
+    for outcome in record.outcomes:
+        match outcome.effect:
+            case Create(ref=ref) if outcome.problem is None:
+                created.add(ref.name)
+            case Create(ref=ref, body=body):
+                failed[ref.name] = body
+            case Nominate(nominations=planned):
+                nominated = planned
+            case _:
+                pass
+    if nominated is None:
+        return None
+    return NominationBatch(writer, record.moment.mono, nominated, frozenset(created), failed)
+
+
+class NominationChecker:
+    """Checks each batch of nominations against the true state."""
+
+    def __init__(self, truth: GroundTruth, report: Callable[[str, str], None]) -> None:
+        """Observe the server; call ``report`` with an invariant name and a message."""
+        self._truth = truth
+        self._report = report
+        self._unlaunched: dict[str, tuple[Sequence[Key], float]] = {}
+        """By UID of an unlaunched Machine: its pods, and its creator's knowledge cutoff."""
+        self._intended_pods: dict[str, frozenset[str]] = {}
+        """By UID of any Machine: the UIDs of the pods it was created for."""
+        self._changes = ChangeLog(truth)
+        self._cache_key: tuple[PodsByTarget, Mapping[str, JSON]] | None = None
+        """The last batch checked; reset when the cluster changes."""
+        self._cached_result: list[InfeasibleNomination] = []
+        self._validated_at: dict[str, float] = {}
+        """By command name: when it left Pending, after which its cordons are final (R58)."""
+        truth.server.observers.append(self._observe)
+
+    def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
+        if entry.obj.get("kind") in spare_capacity.SCHEDULING_KINDS:
+            self._cache_key = None
+        if entry.obj.get("kind") == "Machine":
+            self._check_capacity(entry.obj)
+        if entry.obj.get("kind") == "Disruption":
+            self._record_command(entry)
+        self._changes.observe(entry)
+
+    def _record_command(self, entry: WriteRecord) -> None:
+        is_unvalidated = entry.type != "DELETED" and command_phase(entry.obj) == "Pending"
+        if is_unvalidated:
+            self._validated_at.pop(ground_truth.name(entry.obj), None)
+        else:
+            self._validated_at.setdefault(ground_truth.name(entry.obj), self._truth.time_s())
+
+    def check(self, batch: NominationBatch, staleness_s: float) -> None:
+        """Check and record a batch of nominations."""
+        truth = self._truth
+        cutoff = batch.at_s - staleness_s - MAX_PASS_S
+        for nomination in self._violations(batch, cutoff):
+            message = "; ".join(map(str, nomination.failures)) or "it is not there"
+            self._report(
+                NOMINATION_IS_FEASIBLE,
+                f"{batch.writer}: pod {nomination.name} was promised {nomination.target}: "
+                f"{message}",
+            )
+        bodies = {key: truth.get("Pod", key[1], key[0]) for key in chain(*batch.targets.values())}
+        for target, keys in batch.targets.items():
+            if target.removeprefix(MACHINE_PREFIX) in batch.created:
+                for body in filter(None, map(bodies.get, keys)):
+                    self._check_second_machine(batch, body, target, cutoff)
+        for target, keys in batch.targets.items():
+            name = target.removeprefix(MACHINE_PREFIX)
+            if name in batch.failed:
+                continue
+            existing = filter(None, map(bodies.get, keys))
+            uids = [ground_truth.uid(body) for body in existing if _still_needs_node(truth, body)]
+            truth.nominations.update(dict.fromkeys(uids, (target, batch.at_s)))
+            truth.nominated_machines |= {
+                ground_truth.uid(machine) for machine in (truth.get("Machine", name),) if machine
+            }
+            created = truth.get("Machine", name) if name in batch.created else None
+            if created is not None:
+                self._unlaunched[ground_truth.uid(created)] = (keys, cutoff)
+                self._intended_pods[ground_truth.uid(created)] = frozenset(uids)
+                self._check_capacity(created)
+
+    def _violations(self, batch: NominationBatch, cutoff: float) -> Iterator[InfeasibleNomination]:
+        """Yield the nominations that the writer could have known to be infeasible.
+
+        Topology failures count only if nothing is uncertain: they can follow from another pod's
+        excused failure, or from a Machine that another process just created.
+        """
+        creations = self._truth.created_machines.values()
+        is_alone = not any(creator != batch.writer and at >= cutoff for creator, at in creations)
+        infeasible = self._cached_infeasible(batch)
+        known_constraints = [
+            self._known_constraints(nomination, cutoff) for nomination in infeasible
+        ]
+        is_certain = is_alone and None not in known_constraints
+        for nomination, constraints in zip(infeasible, known_constraints, strict=True):
+            if constraints is not None and (
+                is_certain or not constraints or constraints - TOPOLOGY_CONSTRAINTS
+            ):
+                yield nomination
+
+    def _known_constraints(
+        self, nomination: InfeasibleNomination, cutoff: float
+    ) -> frozenset[Constraint] | None:
+        """Return the failed constraints whose inputs last changed before ``cutoff``.
+
+        None means that there are none. An empty set means that the target was known not to exist.
+        """
+        if not nomination.failures:
+            return (
+                frozenset() if self._changes.target_changed_at(nomination.target) < cutoff else None
+            )
+        changes = self._changes
+        is_revocable = self._is_cordon_revocable(nomination.target, cutoff)
+        known_failures = (
+            failure
+            for failure in nomination.failures
+            if not (is_revocable and failure.constraint is Constraint.UNSCHEDULABLE)
+            and changes.failure_changed_at(failure, nomination.target, nomination.pod_info) < cutoff
+        )
+        return frozenset(reason.constraint for reason in known_failures) or None
+
+    def _is_cordon_revocable(self, target: str, cutoff: float) -> bool:
+        """Return whether a command cordoned the node and would release it for a pod (R58)."""
+        node = self._truth.get("Node", target.removeprefix("node/"))
+        writer = self._truth.cordoned_by.get(ground_truth.uid(node)) if node is not None else None
+        if node is None or writer in {None, ground_truth.USER}:
+            return False
+        command = ground_truth.get_annotations(node).get(names.DISRUPTION, "")
+        return bool(command) and self._validated_at.get(command, inf) >= cutoff
+
+    def _cached_infeasible(self, batch: NominationBatch) -> list[InfeasibleNomination]:
+        cache_key = (batch.targets, batch.failed)
+        if cache_key != self._cache_key:
+            self._cached_result = list(find_infeasible(self._truth, *cache_key))
+            self._cache_key = cache_key
+        return self._cached_result
+
+    def _check_second_machine(
+        self, batch: NominationBatch, pod: JSON, target: str, cutoff: float
+    ) -> None:
+        """Report a new Machine for a pod that still fits on its previously nominated one.
+
+        A pod that was bound in between has no nomination to return to.
+        """
+        truth, writer = self._truth, batch.writer
+        previous, nominated_at = truth.nominations.get(ground_truth.uid(pod), (target, 0.0))
+        if truth.bound_at.get(ground_truth.uid(pod), -inf) > nominated_at:
+            return
+        name = previous.removeprefix(MACHINE_PREFIX)
+        machine = truth.get("Machine", name)
+        if (
+            previous == target
+            or machine is None
+            or ground_truth.is_deleting(machine)
+            or name in batch.created
+        ):
+            return  # The Machine is gone, even if a new one has its name.
+        if replacements.is_replacement(machine):
+            return  # Other pods have priority on a replacement.
+        creator, created_s = truth.created_machines.get(ground_truth.uid(machine), (writer, 0.0))
+        if creator != writer and created_s >= cutoff:
+            return  # The writer may not know that Machine yet.
+        if truth.bound_at.get(ground_truth.uid(pod), -inf) > created_s:
+            return  # The pod was bound since, so other pods now have priority.
+        if ground_truth.uid(machine) in truth.initialized_machines and self._is_full(
+            batch, pod, previous
+        ):
+            return
+        if self._is_fit_known(machine, pod, cutoff) and self._would_fit(
+            batch, machine, pod, previous
+        ):
+            self._report(
+                ONE_MACHINE_PER_POD,
+                f"{writer}: pod {ground_truth.name(pod)} had {previous} coming up and got {target}",
+            )
+
+    def _is_full(self, batch: NominationBatch, pod: JSON, previous: str) -> bool:
+        """Return whether pods nominated to the now initialized node leave no room for this one.
+
+        Capacity is reserved for a Machine's pods only while it is starting.
+        """
+        truth = self._truth
+        others = batch.targets.get(
+            f"node/{spare_capacity.scheduling_node_name(truth, previous)}", ()
+        )
+        key = (pod["metadata"].get("namespace", ""), ground_truth.name(pod))
+        together = {previous: [*(other for other in others if other != key), key]}
+        return bool(others) and any(
+            nomination.name == ground_truth.name(pod)
+            for nomination in find_infeasible(truth, together)
+        )
+
+    def _is_fit_known(self, machine: JSON, pod: JSON, cutoff: float) -> bool:
+        """Return whether the pod's fit on the Machine was knowable at ``cutoff``.
+
+        Insufficient capacity can change the Machine's zone, which matters only to pods with
+        placement constraints.
+        """
+        if (
+            self._changes.target_changed_at(f"{MACHINE_PREFIX}{ground_truth.name(machine)}")
+            >= cutoff
+        ):
+            return False
+        if not spare_capacity.has_placement_constraints(pod):
+            return True
+        is_launched = bool((machine.get("status") or {}).get("providerID"))
+        is_certain = is_launched or self._truth.has_unlimited_capacity
+        return (
+            is_certain
+            and self._changes.topology_changed_at(_required_pod_info(self._truth, pod)) < cutoff
+        )
+
+    def _would_fit(self, batch: NominationBatch, machine: JSON, pod: JSON, target: str) -> bool:
+        """Return whether the pod fits. The Machine's intended pods come first; others must all fit.
+
+        Pods that the batch nominates to other existing targets count for spread and affinity.
+        """
+        truth = self._truth
+        intended_uids = self._intended_pods.get(ground_truth.uid(machine), frozenset())
+        is_intended = ground_truth.uid(pod) in intended_uids
+        pod_keys = [
+            (other["metadata"].get("namespace", ""), ground_truth.name(other))
+            for other in truth.all("Pod")
+            if truth.nominations.get(ground_truth.uid(other), ("", 0.0))[0] == target
+            and (ground_truth.uid(other) in intended_uids or not is_intended)
+        ]
+        pod_keys += (
+            []
+            if is_intended
+            else [pod_key for pod_key in batch.targets.get(target, ()) if pod_key not in pod_keys]
+        )
+        others = {
+            other_target: [key for key in pods if key not in pod_keys]
+            for other_target, pods in batch.targets.items()
+            if other_target != target
+            and other_target.removeprefix(MACHINE_PREFIX) not in batch.created
+        }
+        rejected = [
+            nomination.name
+            for nomination in find_infeasible(truth, others | {target: pod_keys})
+            if nomination.target == target
+        ]
+        return ground_truth.name(pod) not in rejected if is_intended else not rejected
+
+    def _check_capacity(self, machine: JSON) -> None:
+        """Check that a just launched Machine fits the pods it was created for.
+
+        Skipped if a DaemonSet changed in the meantime, or if the node already has pods because it
+        registered before the launch response arrived.
+        """
+        if not (machine.get("status") or {}).get("providerID"):
+            return
+        name = ground_truth.name(machine)
+        pod_keys, cutoff = self._unlaunched.pop(ground_truth.uid(machine), ((), 0.0))
+        node = spare_capacity.scheduling_node_name(self._truth, f"{MACHINE_PREFIX}{name}")
+        is_certain = (
+            pod_keys
+            and self._changes.daemon_sets_changed_at <= cutoff
+            and not self._truth.pods_on(node)
+        )
+        for nomination in find_infeasible(
+            self._truth, {f"{MACHINE_PREFIX}{name}": pod_keys} if is_certain else {}
+        ):
+            shortfalls = [
+                str(failure)
+                for failure in nomination.failures
+                if failure.constraint is Constraint.RESOURCES
+            ]
+            if shortfalls:
+                message = (
+                    f"machine {name} was made for pod {nomination.name}: {'; '.join(shortfalls)}"
+                )
+                self._report(MACHINE_FITS_ITS_PODS, message)
+
+
+def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dict[str, int]:
+    """Return, by Machine name, a lower bound on the given nominated pods that fit on it.
+
+    Pods with placement constraints count as one, and only if they all fit and none has a zonal
+    spread, which a new Machine in another zone could change.
+    """
+    by_target: dict[str, list[JSON]] = {}
+    for pod in truth.all("Pod"):
+        target, _ = truth.nominations.get(ground_truth.uid(pod), ("", 0.0))
+        if ground_truth.uid(pod) in pod_uids and target.startswith(MACHINE_PREFIX):
+            by_target.setdefault(target, []).append(pod)
+    counts = {}
+    for target, pods in by_target.items():
+        keys = [(pod["metadata"].get("namespace", ""), ground_truth.name(pod)) for pod in pods]
+        rejected = {nomination.name for nomination in find_infeasible(truth, {target: keys})}
+        unconstrained = [
+            pod
+            for pod in pods
+            if not spare_capacity.has_placement_constraints(pod)
+            and ground_truth.name(pod) not in rejected
+        ]
+        if unconstrained or not (rejected or any(map(spare_capacity.has_zonal_spread, pods))):
+            counts[target.removeprefix(MACHINE_PREFIX)] = max(len(unconstrained), 1)
+    return counts
+
+
+class InfeasibleNomination(msgspec.Struct, frozen=True):
+    """A pod's required constraints, its target and the filters that fail.
+
+    No failures means that the target does not exist.
+    """
+
+    pod_info: PodInfo
+    target: str
+    failures: FilterFailures
+
+    @property
+    def name(self) -> str:
+        """The pod's name."""
+        return self.pod_info.pod.name
+
+
+def find_infeasible(
+    truth: GroundTruth, targets: PodsByTarget, failed: Mapping[str, JSON] = MappingProxyType({})
+) -> Iterator[InfeasibleNomination]:
+    """Yield the nominations that stay infeasible after retrying until no more pods fit.
+
+    The Machines in ``failed`` are treated as existing.
+    """
+    target_by_pod = {key: target for target, keys in targets.items() for key in keys}
+    bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
+    pods = [
+        truth.typed(body) for body in bodies if body is not None and _still_needs_node(truth, body)
+    ]
+    if not pods:
+        return
+    run = reference.ReferenceScheduler(
+        spare_capacity.build_true_state(truth, pods, overrides=failed)
+    )
+    run.watch(pods)
+    nodes: dict[str, ExistingNode | PendingMachine] = {node.name: node for node in run.existing}
+    nodes |= {node.name: node for node in run.machines}
+    queue = sorted(
+        (_fully_relaxed(run, pod) for pod in pods),
+        key=lambda info: reference.queue_key(info.pod, info),
+    )
+
+    def target_node(pod_info: PodInfo) -> ExistingNode | PendingMachine | None:
+        return nodes.get(
+            spare_capacity.scheduling_node_name(truth, target_by_pod[pod_info.pod.key])
+        )
+
+    has_progress = True
+    while has_progress:
+        remaining = [
+            pod_info
+            for pod_info in queue
+            if _try_place(run, pod_info, target_node(pod_info)) is not None
+        ]
+        has_progress = len(remaining) < len(queue)
+        queue = remaining
+    for pod_info in queue:
+        yield InfeasibleNomination(
+            pod_info,
+            target_by_pod[pod_info.pod.key],
+            _try_place(run, pod_info, target_node(pod_info)) or (),
+        )
+
+
+def _required_pod_info(truth: GroundTruth, pod: JSON) -> PodInfo:
+    """Return the pod's constraints with all preferences relaxed."""
+    typed_pod: Pod = truth.typed(pod)
+    return build_pod_info(typed_pod, View.from_objects(), max_relaxation(typed_pod))
+
+
+def _fully_relaxed(run: reference.ReferenceScheduler, pod: Pod) -> PodInfo:
+    return run.get_pod_info(pod, max_relaxation(pod, has_soft_taints=run.has_soft_taints))
+
+
+def _try_place(
+    run: reference.ReferenceScheduler, pod_info: PodInfo, node: ExistingNode | PendingMachine | None
+) -> FilterFailures | None:
+    """Place the pod and return None, or return the filter failures."""
+    if node is None:
+        return ()
+    topology = run.get_topology(pod_info)
+    if isinstance(node, ExistingNode):
+        failures = reference.filter_existing_node(pod_info, topology, node)
+        if not failures:
+            node.add_pod(pod_info)
+        return failures or None
+    result = reference.fit_machine(pod_info, topology, node)
+    if not isinstance(result, reference.MachineFit):
+        return result
+    node.add_pod(pod_info, result.requirements, result.types)
+    return None
+
+
+def _still_needs_node(truth: GroundTruth, pod: JSON) -> bool:
+    node = pod["spec"].get("nodeName", "")
+    return (
+        ground_truth.is_workload(pod)
+        and not ground_truth.is_deleting(pod)
+        and (not node or node in truth.deleted_nodes)
+    )

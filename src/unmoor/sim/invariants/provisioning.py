@@ -1,0 +1,229 @@
+"""Invariants for provisioning: each new Machine is needed and within limits.
+
+The checks read raw objects and share no code with the policy. They excuse what unmoor cannot know
+yet because a watch hangs or another process has just acted.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from unmoor.model import names, resources
+from unmoor.model.core.meta import JSON
+from unmoor.model.resources import Resources
+from unmoor.sim.invariants import ground_truth, nominations, replacements
+from unmoor.sim.invariants.ground_truth import GroundTruth
+
+
+def check_machine_needed(
+    truth: GroundTruth, created: JSON, writer: str, staleness_s: float
+) -> Iterator[str]:
+    """Yield a violation if there are more new Machines than pods that need capacity.
+
+    A pod is covered if it fits on an in-flight Machine that ``writer`` must know of. Pods with
+    placement constraints count as one per Machine that covers no other pod.
+    """
+    cutoff = truth.time_s() - staleness_s
+    pending_uids = truth.uids_needing_capacity(staleness_s)
+    pods_per_machine = nominations.count_pods_per_machine(truth, pending_uids)
+    same_batch, covered, in_flight = 0, 0, []
+    for machine in truth.all("Machine"):
+        is_in_flight = not ground_truth.is_deleting(machine) and not (
+            machine.get("status") or {}
+        ).get("nodeName")
+        if (
+            machine is created
+            or ground_truth.uid(machine) not in truth.created_machines
+            or not is_in_flight
+        ):
+            continue
+        if (
+            replacements.is_replacement(machine)
+            and ground_truth.name(machine) not in pods_per_machine
+        ):
+            continue  # Reserved for a command's pods.
+        creator, at = truth.created_machines[ground_truth.uid(machine)]
+        if (
+            creator == writer
+            and at > cutoff
+            and ground_truth.uid(machine) not in truth.nominated_machines
+        ):
+            same_batch += 1
+        elif (creator == writer or at <= cutoff) and ground_truth.name(machine) in pods_per_machine:
+            covered += pods_per_machine[ground_truth.name(machine)]
+            in_flight.append(ground_truth.name(machine))
+    if covered + same_batch + 1 > len(pending_uids):
+        pods = ", ".join(pending_uids) or "none"
+        message = (
+            f"pods without a place: {pods}; machines on their way: {', '.join(in_flight) or 'none'}"
+        )
+        yield f"{message}, for {covered} of them; made with it: {same_batch}"
+
+
+class LimitSnapshot(msgspec.Struct, frozen=True):
+    """A Provisioner's limits when a Machine was created, and what counted against them.
+
+    ``machines`` holds Machine UIDs including the new one; ``nodes`` holds the UIDs of nodes without
+    a Machine.
+    """
+
+    provisioner: str
+    limits: JSON
+    machines: frozenset[str]
+    nodes: frozenset[str]
+
+    def violations(self, usage: Resources) -> Iterator[str]:
+        """Yield a message for each limit that ``usage`` exceeds."""
+        for name in resources.exceeds(usage, resources.parse_resources(self.limits)):
+            message = (
+                f"{resources.render(usage)[name]} of {name}, and its limit is {self.limits[name]}"
+            )
+            yield f"Provisioner {self.provisioner} would have {message}"
+
+
+class LimitsInvariant:
+    """A Provisioner stays within its limits.
+
+    Checked when a Machine is created, and again when the capacity of any counted Machine becomes
+    known. An unlaunched Machine counts as the largest type it allows, so a launch can only lower
+    the total. A node without a Machine still counts.
+    """
+
+    def __init__(self, truth: GroundTruth) -> None:
+        """Start with no snapshots."""
+        self._truth = truth
+        self._types = {instance_type.name: instance_type for instance_type in truth.types}
+        self._snapshots: dict[str, LimitSnapshot] = {}
+        """By the UID of the Machine whose creation took the snapshot."""
+
+    def check_created(self, machine: JSON, writer: str, staleness_s: float) -> Iterator[str]:
+        """Yield a violation if the new Machine exceeds its Provisioner's limits.
+
+        A Machine created by a user counts only once launched, since its launch may be impossible.
+        """
+        truth, owner = self._truth, _provisioner_name(machine)
+        provisioner = truth.get("Provisioner", owner)
+        limits = ((provisioner or {}).get("spec", {}).get("limits") or {}).get("resources") or {}
+        if not limits:
+            return
+        counted = {ground_truth.uid(machine)}
+        replaced_ids = replacements.replaced_provider_ids(truth, machine)
+        for other in truth.all("Machine"):
+            provider_id = (other.get("status") or {}).get("providerID", "")
+            creator, at = truth.created_machines.get(ground_truth.uid(other), ("", truth.time_s()))
+            is_unseen = creator != writer and at > truth.time_s() - staleness_s
+            if _provisioner_name(other) != owner or (
+                is_unseen and not _is_older(truth, other, staleness_s)
+            ):
+                continue
+            if (
+                not provider_id and ground_truth.uid(other) not in truth.created_machines
+            ) or provider_id in replaced_ids:
+                continue
+            if not ground_truth.is_deleting(other) and not _is_node_deleting(truth, provider_id):
+                counted.add(ground_truth.uid(other))
+        nodes = (
+            ground_truth.uid(node) for node in _nodes_without_machine(truth, owner, staleness_s)
+        )
+        snapshot = LimitSnapshot(owner, limits, frozenset(counted), frozenset(nodes))
+        self._snapshots[ground_truth.uid(machine)] = snapshot
+        yield from snapshot.violations(self._total_usage(snapshot))
+
+    def check_updated(self, old: JSON, machine: JSON) -> Iterator[str]:
+        """Recheck the snapshots that count this Machine, including terminating ones in them."""
+        if self._machine_capacity(old) == self._machine_capacity(machine):
+            return
+        existing = {ground_truth.uid(other) for other in self._truth.all("Machine")}
+        self._snapshots = {
+            uid: snapshot for uid, snapshot in self._snapshots.items() if uid in existing
+        }
+        affected = (
+            snapshot
+            for snapshot in self._snapshots.values()
+            if ground_truth.uid(machine) in snapshot.machines
+        )
+        messages = (
+            message
+            for snapshot in affected
+            for message in snapshot.violations(self._total_usage(snapshot))
+        )
+        yield from dict.fromkeys(messages)
+
+    def _total_usage(self, snapshot: LimitSnapshot) -> Resources:
+        """Sum the snapshot's objects that still exist, counting each instance once."""
+        capacities: list[Resources] = []
+        seen: set[str] = set()
+        for machine in self._truth.all("Machine"):
+            provider_id = (machine.get("status") or {}).get("providerID", "")
+            if ground_truth.uid(machine) in snapshot.machines and provider_id not in seen:
+                seen |= {provider_id} - {""}
+                capacities.append(self._machine_capacity(machine))
+        for node in self._truth.all("Node") if snapshot.nodes else ():
+            if ground_truth.uid(node) in snapshot.nodes and node["spec"]["providerID"] not in seen:
+                seen.add(node["spec"]["providerID"])
+                capacities.append(resources.parse_resources(node["status"].get("capacity") or {}))
+        return resources.total(capacities)
+
+    def _machine_capacity(self, machine: JSON) -> Resources:
+        status = machine.get("status") or {}
+        provider_id = status.get("providerID", "")
+        if provider_id:
+            nodes = _nodes_for_instance(self._truth, provider_id)
+            statuses = (status, *(node.get("status") or {} for node in nodes))
+            capacity: JSON = next(
+                (source["capacity"] for source in statuses if source.get("capacity")), {}
+            )
+            return resources.parse_resources(capacity)
+        labels = machine["metadata"].get("labels") or {}
+        labelled_type = labels.get(names.INSTANCE_TYPE, "")
+        type_names = [
+            name
+            for requirement in machine["spec"].get("requirements") or ()
+            if (requirement["key"], requirement["operator"]) == (names.INSTANCE_TYPE, "In")
+            for name in requirement.get("values") or ()
+        ]
+        instance_types = (
+            self._types.get(name) for name in ([labelled_type] if labelled_type else type_names)
+        )
+        return resources.max_resources(
+            *(
+                instance_type.capacity
+                for instance_type in instance_types
+                if instance_type is not None
+            )
+        )
+
+
+def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -> Iterator[JSON]:
+    """Yield the Provisioner's live nodes that have had no Machine for long enough to know."""
+    cutoff = truth.time_s() - staleness_s
+    for node in truth.all("Node"):
+        provider_id = node["spec"].get("providerID", "")
+        if not provider_id or _provisioner_name(node) != owner or ground_truth.is_deleting(node):
+            continue
+        changed = (
+            truth.capacity_changed_at.get(ground_truth.name(node), 0.0),
+            truth.orphaned_at.get(provider_id, 0.0),
+        )
+        if not truth.machines_for(provider_id) and max(changed) <= cutoff:
+            yield node
+
+
+def _is_older(truth: GroundTruth, machine: JSON, age_s: float) -> bool:
+    return (truth.now() - ground_truth.created_at(machine)).total_seconds() > age_s
+
+
+def _is_node_deleting(truth: GroundTruth, provider_id: str) -> bool:
+    return any(ground_truth.is_deleting(node) for node in _nodes_for_instance(truth, provider_id))
+
+
+def _nodes_for_instance(truth: GroundTruth, provider_id: str) -> list[JSON]:
+    nodes = truth.all("Node") if provider_id else ()
+    return [node for node in nodes if node["spec"].get("providerID") == provider_id]
+
+
+def _provisioner_name(obj: JSON) -> str:
+    labels = obj["metadata"].get("labels") or {}
+    return str(labels.get(names.PROVISIONER_NAME, ""))

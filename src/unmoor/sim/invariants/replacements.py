@@ -1,0 +1,78 @@
+"""Invariants for the replacement Machines of disruption commands."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import GroundTruth
+
+
+def replacement_for(machine: JSON) -> str:
+    """Return the name of the command that the Machine is a replacement for, or ""."""
+    return ground_truth.get_annotations(machine).get(names.REPLACEMENT_FOR, "")
+
+
+def is_replacement(machine: JSON) -> bool:
+    """Return whether the Machine was created for a command."""
+    return bool(replacement_for(machine))
+
+
+def check_replacement_created(
+    truth: GroundTruth, machine: JSON, staleness_s: float
+) -> Iterator[str]:
+    """Yield a violation if no active command needs this replacement, or it was launched.
+
+    The creator may not know that a command has just ended.
+    """
+    name = replacement_for(machine)
+    command = truth.get("Disruption", name)
+    if truth.time_s() - truth.ended_at.get(name, -staleness_s) < staleness_s:
+        return
+    if command is None or not ground_truth.is_active(command):
+        yield f"there is no command {name} under way"
+        return
+    listed = [replacement["name"] for replacement in command["spec"].get("replacements") or ()]
+    status = command.get("status") or {}
+    if ground_truth.name(machine) not in listed:
+        yield f"command {name} has not asked for it"
+    if status.get("phase") != "Launching":
+        yield f"command {name} is {status.get('phase', 'Pending')}"
+    if ground_truth.name(machine) in (status.get("launched") or {}):
+        yield f"command {name} has had it already"
+
+
+def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterator[str]:
+    """Yield a violation for each of the command's replacements that never initialized."""
+    launched = (command.get("status") or {}).get("launched") or {}
+    for replacement in command["spec"].get("replacements") or ():
+        if launched.get(replacement["name"]) not in truth.initialized_machines:
+            yield f"its replacement {replacement['name']} was never ready for pods"
+
+
+def is_abandoned(truth: GroundTruth, machine: JSON) -> bool:
+    """Return whether its command has ended, so it may be deleted while its instance runs."""
+    command = truth.get("Disruption", replacement_for(machine))
+    return is_replacement(machine) and (command is None or not ground_truth.is_active(command))
+
+
+def workload_pods(truth: GroundTruth, machine: JSON) -> list[JSON]:
+    """Return the non-terminating workload pods on a Machine's node."""
+    provider_id = (machine.get("status") or {}).get("providerID", "")
+    nodes = (node for node in truth.all("Node") if node["spec"].get("providerID") == provider_id)
+    pods = (pod for node in nodes for pod in truth.pods_on(ground_truth.name(node)) if provider_id)
+    return [
+        pod for pod in pods if ground_truth.is_workload(pod) and not ground_truth.is_deleting(pod)
+    ]
+
+
+def replaced_provider_ids(truth: GroundTruth, machine: JSON) -> frozenset[str]:
+    """Return the provider IDs that a replacement replaces; limits exclude them (R41)."""
+    command = truth.get("Disruption", replacement_for(machine)) if is_replacement(machine) else None
+    uids = (
+        {candidate["uid"] for candidate in command["spec"].get("nodes") or ()} if command else set()
+    )
+    nodes = [node for node in truth.all("Node") if ground_truth.uid(node) in uids]
+    return frozenset(node["spec"].get("providerID", "") for node in nodes)

@@ -1,0 +1,516 @@
+"""Safety invariants, checked against the server's true state on every write by unmoor.
+
+Each invariant is plain code on raw objects and shares nothing with the decision code, except that
+pod fit comes from the reference scheduler. Violations are collected in ``violations``.
+
+Only what cannot be known is tolerated: a process sees a pod later than the server does
+(``watch_lag_s``), and its wall clock can be wrong (``skew_s``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.kinds import Resource
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants import (
+    disruption,
+    ground_truth,
+    methods,
+    provisioning,
+    replacements,
+    spare_capacity,
+)
+from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
+from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+
+
+def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord) -> Iterator[str]:
+    """Yield a violation if unmoor writes to an object that it does not manage.
+
+    On a Provisioner it may change only the status and its own hash annotation.
+    """
+    obj = entry.old or entry.obj
+    kind = obj.get("kind", "")
+    match kind:
+        case "Node":
+            is_managed = entry.old is not None and (
+                truth.is_managed_node(obj) or _is_unclaimed(truth, obj)
+            )
+        case "Machine":
+            is_managed = truth.is_managed_machine(obj)
+        case "Instance":
+            is_managed = obj["spec"].get("cluster") == truth.cluster
+        case "Pod":
+            is_managed = obj["spec"].get("nodeName", "") in truth.deleted_nodes
+        case "PodDisruptionBudget":
+            is_managed = write.call.subresource == "eviction"
+        case "Lease":
+            is_managed = _is_managed_lease(truth, obj)
+        case "Provisioner":
+            is_managed = entry.old is not None and ground_truth.user_owned_fields(
+                entry.old
+            ) == ground_truth.user_owned_fields(entry.obj)
+        case _:
+            is_managed = kind in {"Disruption", "Event"}
+    if not is_managed:
+        yield f"{kind} {ground_truth.name(obj)} is none of its business"
+
+
+def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
+    """Return whether the node is unclaimed and its instance was launched by this cluster."""
+    provider_id = node["spec"].get("providerID", "")
+    instance = truth.instance_for(provider_id)
+    if instance is None or truth.machines_for(provider_id):
+        return False
+    spec, meta = instance["spec"], node["metadata"]
+    is_claimed = names.MANAGED_BY in ground_truth.get_annotations(node) or bool(
+        meta.get("finalizers")
+    )
+    return bool(spec.get("token")) and spec.get("cluster") == truth.cluster and not is_claimed
+
+
+def _is_managed_lease(truth: GroundTruth, lease: JSON) -> bool:
+    if lease["metadata"].get("namespace") != names.NODE_LEASES:
+        return ground_truth.name(lease) == "unmoor"
+    has_owner = bool(lease["metadata"].get("ownerReferences"))
+    return not has_owner and truth.get("Node", ground_truth.name(lease)) is None
+
+
+MAX_VIOLATIONS = 20
+
+
+class InvariantViolation(msgspec.Struct, frozen=True):
+    """A violated invariant. ``refs`` are the objects whose traces to print."""
+
+    invariant: str
+    at_s: float
+    message: str
+    refs: tuple[Ref, ...] = ()
+
+    def __str__(self) -> str:
+        """Format as ``t=14.9s no-machine-ended-under-a-pod: ...``."""
+        return f"t={self.at_s:.1f}s {self.invariant}: {self.message}"
+
+
+SafetyCheck = Callable[["InvariantChecker", AuditedWrite, WriteRecord], Iterator[str]]
+
+
+class InvariantChecker:
+    """Checks the safety invariants during one run."""
+
+    def __init__(
+        self, truth: GroundTruth, audit_log: AuditLog, tolerances: InvariantTolerances
+    ) -> None:
+        """Start observing the server of ``truth``."""
+        self.truth = truth
+        self.tolerances = tolerances
+        self.violations: list[InvariantViolation] = []
+        self.watch_stall_s: Callable[[str], float] = lambda _writer: 0.0
+        """Returns for how long a process's watches have been hanging."""
+        self.launches: dict[str, tuple[str, str, float]] = {}
+        """By token: the instance name, the process that launched it, and the time."""
+        self.interrupted: set[str] = set()
+        """Names of the instances with an interruption notice that requires a drain."""
+        self.limits = provisioning.LimitsInvariant(truth)
+        self.history = CommandHistory(truth, tolerances)
+        self._disruption_invariants = disruption.disruption_invariants(self.history)
+        self._audit_log = audit_log
+        truth.server.observers.append(self._observe)
+        audit_log.add_listener(self._on_applied_write)
+
+    def report(self, invariant: str, message: str, *refs: Ref) -> None:
+        """Record a violation."""
+        if len(self.violations) < MAX_VIOLATIONS:
+            self.violations.append(
+                InvariantViolation(invariant, self.truth.time_s(), message, refs)
+            )
+
+    def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
+        write = self._audit_log.current_write
+        if write is not None:
+            self._check_write(write, entry)
+        writer = write.writer if write is not None else ""
+        self.history.record(entry, writer)
+        for invariant in self._disruption_invariants:
+            invariant.record(entry, writer)
+        self.truth.record(entry, writer)
+
+    def _check_write(self, write: AuditedWrite, entry: WriteRecord) -> None:
+        tolerances = self.tolerances
+        staleness_s = self.watch_stall_s(write.writer) + tolerances.watch_lag_s
+        tolerances.staleness_s = max(tolerances.staleness_s, staleness_s)
+        for name, check in _CHECKS_BY_KIND.get(entry.obj.get("kind", ""), ()):
+            self._run_check(name, check, write, entry)
+        self._report_all(
+            "nothing-that-is-not-ours", check_ownership(self.truth, write, entry), write, entry
+        )
+        for invariant in self._disruption_invariants:
+            self._report_all(invariant.name, invariant.check(entry, write.writer), write, entry)
+
+    def _run_check(
+        self, name: str, check: SafetyCheck, write: AuditedWrite, entry: WriteRecord
+    ) -> None:
+        self._report_all(name, check(self, write, entry), write, entry)
+
+    def _report_all(
+        self, name: str, messages: Iterable[str], write: AuditedWrite, entry: WriteRecord
+    ) -> None:
+        for message in messages:
+            full_message = f"{write.writer}, {write.call.verb} {write.call.ref}: {message}"
+            meta = entry.obj["metadata"]
+            kind = str(entry.obj.get("kind", ""))
+            ref = Ref(kind, meta["name"], namespace=meta.get("namespace", ""), uid=meta["uid"])
+            self.report(name, full_message, ref)
+
+    def _on_applied_write(self, write: AuditedWrite) -> None:
+        """Record evictions of pods that were already terminating, which cause no write."""
+        if write.call.subresource == "eviction":
+            pod = self.truth.get("Pod", write.call.ref.name, write.call.ref.namespace)
+            options = write.call.body.get("deleteOptions") or {}
+            expected_uid = (options.get("preconditions") or {}).get("uid", "")
+            if pod is not None and expected_uid in {"", ground_truth.uid(pod)}:
+                self.truth.record_eviction(pod)
+
+    # Tolerances.
+
+    def is_past_deadline(self, node: JSON | None) -> bool:
+        """Return whether the node's drain deadline may have passed, allowing for skew."""
+        if node is None or not ground_truth.is_deleting(node):
+            return False
+        since = ground_truth.deleted_at(node)
+        deadlines = []
+        if self.tolerances.deadline_s is not None:
+            deadlines.append(self.tolerances.deadline_s)
+        annotation = ground_truth.get_annotations(node).get(names.DRAIN_DEADLINE, "")
+        if annotation.endswith("s") and annotation[:-1].isdigit():
+            deadlines.append(float(annotation[:-1]))
+        min_s, skew_s = self.tolerances.min_deadline_s, self.tolerances.skew_s
+        elapsed_s = (self.truth.now() - since).total_seconds() + 1.0
+        return any(
+            elapsed_s >= max(deadline_s - skew_s, min(deadline_s, min_s))
+            for deadline_s in deadlines
+        )
+
+    def is_stuck(self, pod: JSON, skew_s: float = 0.0) -> bool:
+        """Return whether the pod is stuck terminating, as seen by a clock off by ``skew_s``."""
+        if not ground_truth.is_deleting(pod):
+            return False
+        waited = self.truth.now() - ground_truth.deleted_at(pod)
+        return waited.total_seconds() + skew_s + 1.0 >= self.tolerances.stuck_s
+
+    def is_unseen(self, pod: JSON) -> bool:
+        """Return whether the pod was bound too recently for a process to know."""
+        at = self.truth.bound_at.get(ground_truth.uid(pod), 0.0)
+        return self.truth.time_s() - at < self.tolerances.watch_lag_s
+
+    def may_seem_gone(self, instance: JSON) -> bool:
+        """True when the cloud may hide the instance, and wrong clocks may make it seem too old."""
+        tolerances, launch = self.tolerances, self.launches.get(instance["spec"].get("token", ""))
+        if launch is None or not tolerances.skew_s or not tolerances.invisible_s:
+            return False
+        age_s = self.truth.time_s() - launch[2]
+        # One wrong clock writes the launch time, another reads it.
+        seems_old = age_s + 2 * tolerances.skew_s >= Timing().instance_visibility_s
+        return seems_old and age_s <= tolerances.invisible_s + tolerances.staleness_s
+
+    def may_terminate_under(self, node: JSON, pod: JSON) -> bool:
+        """Return whether the instance may be terminated with this pod still on it (R1)."""
+        if not ground_truth.is_workload(pod) or self.is_stuck(pod):
+            return True
+        if self.is_unseen(pod) or self.is_past_deadline(node):
+            return True
+        rounds = self.truth.eviction_counts[ground_truth.name(node), ground_truth.owner_uid(pod)]
+        is_returning = (
+            bool(ground_truth.owner_uid(pod)) and rounds > self.tolerances.returning_pod_rounds
+        )
+        is_evicted = ground_truth.uid(pod) in self.truth.evicted or ground_truth.is_deleting(pod)
+        return is_returning and is_evicted
+
+
+# The invariants. Each gets the write and its entry, whose ``old`` is the previous state.
+
+
+def _pod_leaves_by_eviction(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """unmoor removes a pod only by eviction, or after a drain deadline."""
+    pod = entry.old or entry.obj
+    if write.call.subresource == "eviction":
+        checker.truth.record_eviction(pod)
+        return
+    node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
+    has_deadline = checker.tolerances.deadline_s is not None or (
+        node is not None and names.DRAIN_DEADLINE in ground_truth.get_annotations(node)
+    )
+    if ground_truth.is_deleting(pod) and has_deadline:
+        return
+    if not checker.is_past_deadline(node):
+        yield "the pod was removed past the Eviction API, and no deadline is over"
+
+
+def _instance_is_drained_first(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """No instance is terminated before its pods are evicted and waited for."""
+    del write
+    if (
+        entry.old is None
+        or ground_truth.is_terminating(entry.old)
+        or not entry.obj["spec"].get("terminate")
+    ):
+        return
+    node = checker.truth.get("Node", ground_truth.name(entry.obj))
+    if node is None:
+        return
+    for pod in checker.truth.pods_on(ground_truth.name(node)):
+        if not checker.may_terminate_under(node, pod):
+            yield f"pod {pod['metadata']['namespace']}/{ground_truth.name(pod)} still runs on it"
+
+
+def _launched_once(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A Machine has one instance, launched with a token that was persisted first."""
+    if entry.type != "ADDED":
+        return
+    token = entry.obj["spec"].get("token", "")
+    checker.launches[token] = (ground_truth.name(entry.obj), write.writer, checker.truth.time_s())
+    if token not in checker.truth.launch_tokens:
+        yield f"token {token} was never written to a Machine"
+    machine = token.rpartition("-")[0]
+    others = [
+        ground_truth.name(instance)
+        for instance in checker.truth.all("Instance")
+        if instance["spec"].get("token", "").rpartition("-")[0] == machine
+        and instance is not entry.obj
+        and not ground_truth.is_terminating(instance)
+    ]
+    if others:
+        yield f"the Machine of token {token} has an instance already: {', '.join(others)}"
+
+
+def _finalizer_outlasts_instance(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """The termination finalizer is removed only once the instance is terminating or gone."""
+    old, new = entry.old, entry.obj
+    if old is None or names.TERMINATION_FINALIZER not in ground_truth.finalizers(old):
+        return
+    if entry.type != "DELETED" and names.TERMINATION_FINALIZER in ground_truth.finalizers(new):
+        return
+    holder = old["spec"] if old["kind"] == "Node" else old.get("status") or {}
+    instance = checker.truth.instance_for(holder.get("providerID", ""))
+    token = (
+        f"{ground_truth.uid(old)}-{ground_truth.get_annotations(old).get(names.LAUNCH_ATTEMPT, '')}"
+    )
+    name, launched_by, _ = checker.launches.get(token, ("", "", 0.0))
+    # The status may not have the ID yet. Another process may have launched it after an error.
+    if instance is None and launched_by == write.writer:
+        instance = checker.truth.get("Instance", name)
+    if (
+        instance is not None
+        and not ground_truth.is_terminating(instance)
+        and not checker.may_seem_gone(instance)
+    ):
+        yield f"its instance {ground_truth.name(instance)} runs and was not told to go"
+
+
+def user_cordon_is_kept(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """Check that unmoor never removes a user's cordon (R27)."""
+    del write
+    old, new = entry.old, entry.obj
+    if old is None or entry.type == "DELETED" or not old["spec"].get("unschedulable"):
+        return
+    writer = checker.truth.cordoned_by.get(ground_truth.uid(old), "")
+    if not new["spec"].get("unschedulable") and writer == ground_truth.USER:
+        yield "the cordon was a person's"
+
+
+def _node_deletion_is_justified(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A node is deleted with its Machine or for a command, whose method may need it empty."""
+    del write
+    old = entry.old
+    if old is None or ground_truth.is_deleting(old) or not _is_deletion(entry):
+        return
+    machines = checker.truth.machines_for(old["spec"].get("providerID", ""))
+    if not machines or any(ground_truth.is_deleting(machine) for machine in machines):
+        return
+    instance = checker.truth.instance_for(old["spec"].get("providerID", ""))
+    if instance is None or ground_truth.is_terminating(instance):
+        return
+    commands = checker.history.commands_for_node(old)
+    if not commands:
+        yield "nobody has asked for the node's deletion"
+    # If a user deleted one command and another started, either may be executing.
+    missing = [
+        list(replacements.check_replacements_initialized(checker.truth, command))
+        for command in commands
+    ]
+    if all(missing):
+        yield from (message for messages in missing[:1] for message in messages)
+    if any(methods.may_evict_pods(command) for command in commands):
+        return
+    for pod in checker.truth.pods_on(ground_truth.name(old)):
+        # A skewed clock can judge a node empty too early; its drain still waits for the pod.
+        is_stuck = checker.is_stuck(pod, checker.tolerances.skew_s)
+        if ground_truth.is_workload(pod) and not is_stuck and not checker.is_unseen(pod):
+            yield f"it is not empty: pod {pod['metadata']['namespace']}/{ground_truth.name(pod)}"
+
+
+def _is_deletion(entry: WriteRecord) -> bool:
+    return entry.type == "DELETED" or ground_truth.is_deleting(entry.obj)
+
+
+def _machine_deletion_is_justified(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A Machine is deleted only if its node or instance is terminating, or never came up."""
+    del write
+    old = entry.old
+    if old is None or ground_truth.is_deleting(old) or not _is_deletion(entry):
+        return
+    status = old.get("status") or {}
+    provider_id = status.get("providerID", "")
+    nodes = [
+        node for node in checker.truth.all("Node") if node["spec"].get("providerID") == provider_id
+    ]
+    if not provider_id or any(ground_truth.is_deleting(node) for node in nodes):
+        return
+    instance = checker.truth.instance_for(provider_id)
+    if instance is None or ground_truth.is_terminating(instance):
+        return
+    if ground_truth.name(instance) in checker.interrupted:
+        return
+    if replacements.is_abandoned(checker.truth, old):
+        pods = [
+            pod
+            for pod in replacements.workload_pods(checker.truth, old)
+            if not checker.is_unseen(pod)
+        ]
+        yield from (f"pod {ground_truth.name(pod)} is on its node" for pod in pods)
+        return
+    true_conditions = [
+        condition["type"]
+        for condition in status.get("conditions") or ()
+        if condition["status"] == "True"
+    ]
+    if (
+        "MachineRegistered" in true_conditions
+        and ground_truth.name(instance) not in checker.truth.deleted_nodes
+    ):
+        yield "its node stays and its instance runs"
+
+
+def _machine_is_needed(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A Machine is created only for uncovered pods or at a command's request."""
+    if entry.type == "ADDED" and replacements.is_replacement(entry.obj):
+        yield from replacements.check_replacement_created(
+            checker.truth, entry.obj, checker.tolerances.staleness_s
+        )
+    elif entry.type == "ADDED":
+        yield from provisioning.check_machine_needed(
+            checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
+        )
+
+
+def _no_spare_capacity(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """No Machine is created while all pending pods fit on existing capacity."""
+    staleness_s, skew_s = checker.tolerances.staleness_s, checker.tolerances.skew_s
+    if entry.type == "ADDED" and not replacements.is_replacement(entry.obj):
+        yield from spare_capacity.check_no_spare_capacity(
+            checker.truth, entry.obj, write.writer, staleness_s, skew_s
+        )
+
+
+def _limits_hold(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """No Provisioner exceeds its limits, at Machine creation or after the launch."""
+    if entry.type == "ADDED":
+        yield from checker.limits.check_created(
+            entry.obj, write.writer, checker.tolerances.staleness_s
+        )
+    elif entry.old is not None:
+        yield from checker.limits.check_updated(entry.old, entry.obj)
+
+
+def _one_active_command(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """One command is active at a time, unless another process has only just started one."""
+    for other in checker.truth.all("Disruption") if entry.type == "ADDED" else ():
+        is_unseen = checker.truth.is_unseen_command(
+            other, write.writer, checker.tolerances.staleness_s
+        )
+        if (
+            ground_truth.uid(other) != ground_truth.uid(entry.obj)
+            and ground_truth.is_active(other)
+            and not is_unseen
+        ):
+            yield f"{ground_truth.name(other)} is not over yet"
+
+
+def _method_is_enabled(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A command includes only nodes whose Provisioner enables its method (R6)."""
+    del write
+    if entry.type != "ADDED":
+        return
+    method = methods.command_method(entry.obj)
+    contract = methods.METHODS.get(method)
+    if contract is None:
+        yield (
+            f'when a node may go by "{method}" is not known: give it a row in '
+            "sim/invariants/methods.py"
+        )
+        return
+    for candidate in entry.obj["spec"].get("nodes") or ():
+        node = checker.truth.get("Node", candidate["name"])
+        if node is None or ground_truth.uid(node) != candidate["uid"]:
+            continue
+        provisioner = checker.truth.provisioner_for(node)
+        if provisioner is None or not contract.is_enabled(provisioner):
+            yield f"no Provisioner lets node {candidate['name']} go by {method}"
+
+
+_CHECKS_BY_KIND: dict[str, tuple[tuple[str, SafetyCheck], ...]] = {
+    "Pod": (("a-pod-leaves-by-eviction", _pod_leaves_by_eviction),),
+    "Instance": (
+        ("no-machine-ended-under-a-pod", _instance_is_drained_first),
+        ("a-machine-is-launched-once", _launched_once),
+    ),
+    "Node": (
+        ("the-finalizer-holds", _finalizer_outlasts_instance),
+        ("a-cordon-of-a-person-stays", user_cordon_is_kept),
+        ("a-node-goes-for-a-reason", _node_deletion_is_justified),
+    ),
+    "Machine": (
+        ("the-finalizer-holds", _finalizer_outlasts_instance),
+        ("a-machine-goes-for-a-reason", _machine_deletion_is_justified),
+        ("a-machine-is-made-for-a-pod", _machine_is_needed),
+        ("a-machine-is-made-for-want-of-room", _no_spare_capacity),
+        ("limits-hold", _limits_hold),
+    ),
+    "Disruption": (
+        ("one-command-at-a-time", _one_active_command),
+        ("a-command-is-asked-for", _method_is_enabled),
+    ),
+}
+"""In addition, "nothing-that-is-not-ours" is checked on every write."""

@@ -1,0 +1,231 @@
+"""Invariant: no Machine is created while the pending pods fit on existing capacity.
+
+The reference scheduler runs on the server's true state. A violation is therefore a bug in the code
+around a solve; the reference scheduler itself is tested in tests/engine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from types import MappingProxyType
+
+import msgspec
+
+from unmoor.engine.cluster_state import (
+    VIEW_KINDS,
+    ClusterState,
+    Exclusions,
+    InFlightMachine,
+    to_machine_name,
+    to_state_name,
+)
+from unmoor.engine.results import SchedulingResult
+from unmoor.engine.scheduling import reference
+from unmoor.engine.snapshot.builder import STATE_KINDS, build_cluster_state
+from unmoor.model import names
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
+from unmoor.model.kinds import PODS, PROVISIONERS
+from unmoor.model.state.snapshot import View
+from unmoor.sim.invariants import ground_truth, replacements
+from unmoor.sim.invariants.ground_truth import GroundTruth
+
+SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {PROVISIONERS.kind})
+"""Provisioners are omitted, because these checks never launch new capacity."""
+
+
+def check_no_spare_capacity(
+    truth: GroundTruth, created: JSON, writer: str, staleness_s: float, skew_s: float = 0.0
+) -> Iterator[str]:
+    """Yield a violation if every pending pod would have fit without ``created``.
+
+    Uncertain capacity is excluded: capacity freed within ``staleness_s``, Machines of the same
+    batch, and Machines that another process just created. If the cloud can run out of capacity, an
+    unlaunched Machine counts as its smallest type. Pods nominated to starting capacity are placed
+    first.
+
+    The check is skipped if pods have placement constraints and anything is uncertain or a pending
+    pod has just gone, or if a pod has a zonal spread. Nodes that may look overdue under ``skew_s``
+    are excluded. A Machine may be created to satisfy a preference.
+    """
+    bodies = truth.pods_needing_capacity(staleness_s)
+    cutoff = truth.time_s() - staleness_s
+    uncertain = _uncertain_targets(truth, created, writer, cutoff)
+    is_quiet = not uncertain and all(
+        until < cutoff for until in truth.needed_capacity_until.values()
+    )
+    has_constrained = any(map(has_placement_constraints, bodies))
+    if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
+        return
+    pods = [truth.typed(body) for body in bodies]
+    late = [
+        ground_truth.name(node)
+        for node in truth.all("Node")
+        if _is_late(truth, node, staleness_s + skew_s)
+    ]
+    true_state = build_true_state(truth, pods, without=[ground_truth.name(created)], late=late)
+    in_flight: Iterable[InFlightMachine] = true_state.in_flight
+    if not truth.has_unlimited_capacity:
+        typed = () if has_constrained else (machine for machine in in_flight if machine.types)
+        in_flight = map(_assume_smallest_type, typed)
+    state = msgspec.structs.replace(
+        true_state,
+        nodes=tuple(
+            node for node in true_state.nodes if to_machine_name(node.name) not in uncertain
+        ),
+        in_flight=tuple(
+            machine for machine in in_flight if to_machine_name(machine.name) not in uncertain
+        ),
+    )
+    starting = {machine.name for machine in state.in_flight}
+    starting |= {node.name for node in state.nodes if not node.is_initialized}
+    nominated = {(pod.namespace, pod.name): _nominated_node(truth, pod) for pod in pods}
+    nominations = {key: node_name for key, node_name in nominated.items() if node_name in starting}
+    result = reference.solve(msgspec.structs.replace(state, nominations=nominations), pods)
+    if _is_incomplete(result) or (nominations and _is_incomplete(reference.solve(state, pods))):
+        return  # A process may have forgotten its nominations and solved differently.
+    placements = sorted(result.placements.items())
+    summary = ", ".join(f"{name} on {target}" for (_, name), target in placements)
+    yield f"there was room without it: {summary}"
+
+
+def _is_incomplete(result: SchedulingResult) -> bool:
+    return bool(result.unschedulable or result.relaxed)
+
+
+def has_zonal_spread(pod: JSON) -> bool:
+    """Return whether the pod has a required spread over a key other than the hostname."""
+    spreads = pod["spec"].get("topologySpreadConstraints") or ()
+    hard = (spread for spread in spreads if spread.get("whenUnsatisfiable") != SCHEDULE_ANYWAY)
+    return any(spread["topologyKey"] != names.HOSTNAME for spread in hard)
+
+
+def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: float) -> set[str]:
+    """Return the nodes and Machines whose capacity ``writer`` may not know, or is reserved."""
+    uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
+    for machine in truth.all("Machine"):
+        creator, at = truth.created_machines.get(ground_truth.uid(machine), (writer, 0.0))
+        is_same_batch = (
+            creator == writer and ground_truth.uid(machine) not in truth.nominated_machines
+        )
+        is_hidden = at > cutoff and (creator != writer or is_same_batch)
+        if machine is not created and (is_hidden or replacements.is_replacement(machine)):
+            uncertain.add(ground_truth.name(machine))
+            uncertain |= {ground_truth.name(node) for node in _nodes_for_machine(truth, machine)}
+    return uncertain
+
+
+def _nodes_for_machine(truth: GroundTruth, machine: JSON) -> list[JSON]:
+    provider_id = (machine.get("status") or {}).get("providerID", "")
+    nodes = truth.all("Node") if provider_id else ()
+    return [node for node in nodes if node["spec"].get("providerID") == provider_id]
+
+
+def _assume_smallest_type(in_flight: InFlightMachine) -> InFlightMachine:
+    """Replace the Machine's types with the per-resource minimum of them."""
+    first, *others = in_flight.types
+    minimum = {
+        name: min([amount, *(other.allocatable.get(name, 0) for other in others)])
+        for name, amount in first.allocatable.items()
+    }
+    return msgspec.structs.replace(
+        in_flight, types=(msgspec.structs.replace(first, allocatable=minimum),)
+    )
+
+
+def _nominated_node(truth: GroundTruth, pod: Pod) -> str:
+    target, _ = truth.nominations.get(pod.uid, ("", 0.0))
+    return scheduling_node_name(truth, target) if target else ""
+
+
+def scheduling_node_name(truth: GroundTruth, target: str) -> str:
+    """Return the target's name in the cluster state: its node's name, once there is one.
+
+    ``target`` is ``node/NAME`` or ``machine/NAME``.
+    """
+    kind, _, name = target.partition("/")
+    machine = truth.get("Machine", name) if kind == "machine" else None
+    provider_id = ((machine or {}).get("status") or {}).get("providerID", "")
+    nodes = (
+        candidate
+        for candidate in truth.all("Node")
+        if candidate["spec"].get("providerID") == provider_id
+    )
+    node = next(nodes, None) if provider_id else None
+    if node is not None:
+        return ground_truth.name(node)
+    is_namesake = kind == "machine" and truth.get("Node", name) is not None
+    return to_state_name(name, has_name_conflict=is_namesake)
+
+
+def has_placement_constraints(pod: JSON) -> bool:
+    """Return whether the pod has affinity, spread, a node selector or volume claims."""
+    spec = pod["spec"]
+    fields = ("affinity", "topologySpreadConstraints", "nodeSelector")
+    volumes = spec.get("volumes") or ()
+    has_claims = any({"persistentVolumeClaim", "ephemeral"} & volume.keys() for volume in volumes)
+    return has_claims or any(spec.get(field) for field in fields)
+
+
+def _is_late(truth: GroundTruth, node: JSON, slack_s: float) -> bool:
+    """Return whether the node may have been unready for longer than unmoor waits."""
+    conditions = (node.get("status") or {}).get("conditions") or ()
+    stamps = [
+        condition.get("lastTransitionTime")
+        for condition in conditions
+        if condition["type"] == "Ready"
+    ]
+    since = [datetime.fromisoformat(stamp) for stamp in stamps if stamp]
+    age_s = (truth.now() - max([ground_truth.created_at(node), *since])).total_seconds()
+    was_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
+    timing = Timing()
+    is_booting = truth.is_managed_node(node) and not was_initialized
+    limit_s = timing.registration_limit_s if is_booting else timing.unready_node_limit_s
+    return age_s + slack_s >= limit_s
+
+
+def build_true_state(
+    truth: GroundTruth,
+    pods: Iterable[Pod],
+    without: Iterable[str] = (),
+    late: Iterable[str] = (),
+    overrides: Mapping[str, JSON] = MappingProxyType({}),
+) -> ClusterState:
+    """Build the true cluster state, with ``pods`` to be scheduled.
+
+    ``overrides`` adds or replaces Machines by name.
+    """
+    bodies = (
+        obj
+        for kind in SCHEDULING_KINDS
+        for obj in truth.all(kind)
+        if not _is_overridden(overrides, obj)
+    )
+    view = View.from_objects(
+        *map(truth.typed, bodies), *map(ground_truth.typed, overrides.values())
+    )
+    pairs = ((pod, view.get(PODS, pod.name, pod.namespace)) for pod in pods)
+    # A newer pod that reuses the name of a deleted one stays on its node.
+    placing = [pod.key for pod, current in pairs if current is not None and current.uid == pod.uid]
+    lingering = frozenset(
+        ground_truth.name(node)
+        for node in truth.all("Node")
+        if not truth.is_managed_node(node)
+        and any(
+            map(
+                ground_truth.is_deleting,
+                (node, *truth.machines_for(node["spec"].get("providerID", ""))),
+            )
+        )
+    )
+    exclusions = Exclusions(overdue_taint_nodes=frozenset(late), externally_drained=lingering)
+    return build_cluster_state(
+        view, truth.types, without=tuple(without), rescheduling=placing, exclusions=exclusions
+    )
+
+
+def _is_overridden(machines: Mapping[str, JSON], obj: JSON) -> bool:
+    return obj["kind"] == "Machine" and ground_truth.name(obj) in machines

@@ -1,0 +1,1 @@
+"""Simulated kubelets, hosts and instances."""

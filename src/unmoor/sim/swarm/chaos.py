@@ -1,0 +1,313 @@
+"""Chaos for a swarm run: failures of instances, the API server and unmoor's processes.
+
+There are three processes. The first runs nearly always, the second joins briefly as a standby, and
+the third runs briefly without leader election. Event times are drawn in advance. ``recover`` ends
+all faults and leaves one healthy process.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from functools import partial
+from itertools import count
+from random import Random
+
+from unmoor.runtime.leader_election import LeaseTimes
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.runtime.ports import Api, Cloud
+from unmoor.runtime.reconcile.reconciler import Reconciler
+from unmoor.runtime.reconcile.registry import RECONCILERS
+from unmoor.runtime.trace import StepRecord, Trace
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.faults.crash_points import CrashPoint, CrashTiming
+from unmoor.sim.faults.injectors import FaultyApi, FaultyCloud
+from unmoor.sim.invariants import nominations
+from unmoor.sim.invariants.audit import AuditLog
+from unmoor.sim.invariants.nominations import NominationChecker
+from unmoor.sim.invariants.safety import InvariantChecker
+from unmoor.sim.swarm.scenario import CLUSTER, SwarmScenario
+
+LEASE = LeaseTimes(duration_s=60.0, renew_deadline_s=40.0, retry_s=10.0)
+"""Four times the defaults, to keep long simulations fast."""
+WARM_UP_S = 60.0
+CRASH_POINT_TIMEOUT_S = 300.0
+"""How long an armed crash point waits for its write."""
+
+CloudFactory = Callable[[Api], Cloud]
+
+
+class ChaosReplica:
+    """One unmoor process with its fault injectors and crash point."""
+
+    def __init__(self, chaos: ChaosRunner, identity: str, lease: LeaseTimes | None) -> None:
+        """If ``lease`` is None, the process runs without leader election."""
+        env, scenario = chaos.env, chaos.scenario
+        self.identity = identity
+        self.crash_point = CrashPoint()
+        self.trace = Trace()
+        clock = env.clock
+        rng = Random(f"{identity}/{scenario.seed}")
+        audited = chaos.audit_log.audited_api(identity, env.api, self.crash_point)
+        self.api = FaultyApi(audited, rng, clock, scenario.api)
+        cloud_api = chaos.audit_log.audited_api(
+            f"{identity} in the cloud", env.api, self.crash_point
+        )
+        self.cloud = FaultyCloud(chaos.cloud(cloud_api), rng, clock, scenario.cloud)
+        self.process = ControllerProcess(
+            env,
+            OperatorOptions(identity=identity, cluster=CLUSTER, lease=lease),
+            api=chaos.interceptor.wrap_api(self.api),
+            cloud=chaos.interceptor.wrap_cloud(self.cloud),
+            observers=(self.trace, partial(chaos.check_step, identity)),
+            reconcilers=chaos.reconcilers,
+        )
+
+    async def start(self) -> None:
+        """Start the process with its crash point disarmed, unless it is running."""
+        if not self.process.is_running:
+            self.crash_point.disarm()
+            await self.process.start()
+
+
+class Interceptor:
+    """Hooks that let a test inject a bug, to check that the invariants catch it."""
+
+    def wrap_api(self, api: Api) -> Api:
+        """Wrap a process's API port, outside its fault injector."""
+        return api
+
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
+        """Wrap a process's cloud port, outside its fault injector."""
+        return cloud
+
+    def wrap_reconcilers(self, reconcilers: tuple[Reconciler, ...]) -> tuple[Reconciler, ...]:
+        """Replace or wrap the reconcilers."""
+        return reconcilers
+
+
+class ChaosRunner:
+    """Runs the unmoor processes of one swarm run and injects its chaos events."""
+
+    def __init__(
+        self,
+        env: Environment,
+        scenario: SwarmScenario,
+        cloud: CloudFactory,
+        audit_log: AuditLog,
+        checker: InvariantChecker,
+        interceptor: Interceptor,
+    ) -> None:
+        """Nothing runs before ``start``."""
+        self.env = env
+        self.scenario = scenario
+        self.cloud = cloud
+        self.audit_log = audit_log
+        self.checker = checker
+        self.interceptor = interceptor
+        self.reconcilers = interceptor.wrap_reconcilers(RECONCILERS)
+        self.counts: Counter[str] = Counter()
+        self._nominations = NominationChecker(checker.truth, checker.report)
+        self.primary = ChaosReplica(self, "unmoor-a", LEASE)
+        self.standby = ChaosReplica(self, "unmoor-b", LEASE)
+        self.unelected = ChaosReplica(self, "unmoor-c", None)
+        checker.watch_stall_s = self._watch_stall_s
+        self._rng = Random(f"mischief/{scenario.seed}")
+        self._sequence = count()
+        self._schedule: list[tuple[float, int, Callable[[], Awaitable[None]]]] = []
+
+    @property
+    def replicas(self) -> tuple[ChaosReplica, ...]:
+        """All processes, running or not."""
+        return (self.primary, self.standby, self.unelected)
+
+    def check_step(self, identity: str, record: StepRecord) -> None:
+        """Check that a step did not crash and that its nominations are valid."""
+        if record.crash:
+            last_line = record.crash.strip().splitlines()[-1]
+            self.checker.report("no-step-crashes", f"{record.reconciler} {record.key}: {last_line}")
+        batch = nominations.extract_nominations(identity, record)
+        if batch is not None:
+            watch_lag_s = self.checker.tolerances.watch_lag_s
+            self._nominations.check(batch, self._watch_stall_s(identity) + watch_lag_s)
+
+    def _watch_stall_s(self, identity: str) -> float:
+        """Return for how long a process's watches have been hanging, or 0."""
+        now_s = self.env.clock.now().mono
+        stale_since = (
+            replica.api.stale_since for replica in self.replicas if replica.identity == identity
+        )
+        return max((now_s - since for since in stale_since if since is not None), default=0.0)
+
+    async def run(self, until_s: float) -> None:
+        """Schedule the scenario's chaos events before ``until_s``, and run them."""
+        for kind, times in sorted(self.scenario.chaos_events.items()):
+            for _ in range(times):
+                self._schedule_at(self._rng.uniform(WARM_UP_S, until_s), CHAOS_HANDLERS[kind], kind)
+        while self._schedule:
+            at, _, handler = heapq.heappop(self._schedule)
+            await self.env.clock.sleep(at - self.env.clock.now().mono)
+            await handler()
+
+    async def recover(self) -> None:
+        """Disable all faults and leave only the primary running, with a correct clock."""
+        for replica in self.replicas:
+            replica.api.disable_faults()
+            replica.cloud.disable_faults()
+        for replica in (self.standby, self.unelected):
+            await replica.process.stop()
+            replica.process.clock.skew_s = 0.0
+        self.primary.process.clock.skew_s = 0.0
+        self.primary.crash_point.disarm()
+        await self.primary.start()
+
+    async def stop(self) -> None:
+        """Kill all processes; an exception from one is a violation."""
+        for replica in self.replicas:
+            try:
+                await replica.process.kill()
+            except Exception as error:  # noqa: BLE001  # any exception is reported as a violation
+                self.checker.report("no-process-crashes", f"{replica.identity}: {error!r}")
+
+    def fault_counts(self) -> Counter[str]:
+        """Return how often each fault has occurred."""
+        counts = Counter(self.counts)
+        for replica in self.replicas:
+            counts.update({f"api {fault}": total for fault, total in replica.api.counts.items()})
+            counts.update(
+                {f"cloud {fault}": total for fault, total in replica.cloud.counts.items()}
+            )
+        return counts
+
+    # Scheduling.
+
+    def _schedule_at(
+        self, at: float, handler: Callable[[ChaosRunner], Awaitable[None]], kind: str = ""
+    ) -> None:
+        async def fire() -> None:
+            if kind:
+                self.counts[kind] += 1
+            await handler(self)
+
+        heapq.heappush(self._schedule, (at, next(self._sequence), fire))
+
+    def _schedule_after(
+        self, seconds: tuple[float, float], handler: Callable[[ChaosRunner], Awaitable[None]]
+    ) -> None:
+        self._schedule_at(self.env.clock.now().mono + self._rng.uniform(*seconds), handler)
+
+    async def start(self) -> None:
+        """Start the primary, unless it is running."""
+        await self.primary.start()
+
+    # Chaos events.
+
+    async def kill_instance(self) -> None:
+        """Terminate a random instance without notice."""
+        running = [
+            instance["metadata"]["name"]
+            for instance in self.env.server.store.tables["Instance"].objects.values()
+            if (instance.get("status") or {}).get("phase") == "Running"
+            and instance["spec"].get("cluster") == CLUSTER
+        ]
+        if running:
+            await self.env.machines.kill(self._rng.choice(running))
+
+    async def crash_kubelet(self) -> None:
+        """Stop a random kubelet for a while; its containers keep running."""
+        nodes = [key[1] for key in self.env.server.store.tables["Node"].objects]
+        if nodes:
+            self.env.kubelets.crash(self._rng.choice(nodes), self._rng.uniform(10, 400))
+
+    async def restart(self) -> None:
+        """Stop the primary gracefully and restart it later."""
+        await self.primary.process.stop()
+        self._schedule_after((0.0, 30.0), ChaosRunner.start)
+
+    async def kill(self) -> None:
+        """Kill the primary now, or just before or after one of its next writes."""
+        primary = self.primary
+        if self._rng.randrange(3) == 0:
+            await primary.process.kill()
+            self._schedule_after((0.0, 60.0), ChaosRunner.start)
+            return
+        crashed = asyncio.Event()
+
+        def on_crash() -> None:
+            primary.process.disconnect()
+            crashed.set()
+
+        primary.crash_point.arm(
+            self._rng.randint(1, 8),
+            self._rng.choice((CrashTiming.BEFORE, CrashTiming.AFTER)),
+            on_crash,
+        )
+        try:
+            async with asyncio.timeout(CRASH_POINT_TIMEOUT_S):
+                await crashed.wait()
+        except TimeoutError:
+            primary.crash_point.disarm()
+            return
+        await primary.process.kill()
+        self._schedule_after((0.0, 60.0), ChaosRunner.start)
+
+    async def drop_memory(self) -> None:
+        """Drop all non-essential in-memory state."""
+        for replica in self.replicas:
+            if replica.process.is_running and replica.process.controller is not None:
+                replica.process.controller.loop.clear_memory()
+
+    async def start_standby(self) -> None:
+        """Start a second process that waits for the lease."""
+        await self.standby.start()
+        self._schedule_after((60.0, 900.0), ChaosRunner.stop_standby)
+
+    async def stop_standby(self) -> None:
+        """Stop or kill the standby."""
+        await (
+            self.standby.process.kill() if self._rng.randrange(2) else self.standby.process.stop()
+        )
+
+    async def start_unelected(self) -> None:
+        """Briefly run a process that ignores the lease."""
+        await self.unelected.start()
+        self._schedule_after((5.0, 120.0), ChaosRunner.kill_unelected)
+
+    async def kill_unelected(self) -> None:
+        """Kill the process that ignores the lease."""
+        await self.unelected.process.kill()
+
+    async def skew_clock(self) -> None:
+        """Give a random process a random clock skew."""
+        self._set_skew(self._rng.uniform(-120.0, 120.0))
+
+    async def jump_clock(self) -> None:
+        """Step a random process's clock to one of several fixed offsets."""
+        self._set_skew(self._rng.choice((0.0, -90.0, -20.0, 20.0, 45.0, 600.0)))
+
+    def _set_skew(self, skew_s: float) -> None:
+        tolerances = self.checker.tolerances
+        tolerances.skew_s = max(tolerances.skew_s, abs(skew_s))
+        self._rng.choice(self.replicas).process.clock.skew_s = skew_s
+
+    async def restart_server(self) -> None:
+        """Close all watches, and sometimes compact the event history."""
+        if self._rng.randrange(2):
+            self.env.server.compact()
+        self.env.server.close_watches()
+
+
+CHAOS_HANDLERS: dict[str, Callable[[ChaosRunner], Awaitable[None]]] = {
+    "machine death": ChaosRunner.kill_instance,
+    "kubelet crash": ChaosRunner.crash_kubelet,
+    "restart": ChaosRunner.restart,
+    "kill": ChaosRunner.kill,
+    "memory wiped": ChaosRunner.drop_memory,
+    "two instances": ChaosRunner.start_standby,
+    "two instances without a lease": ChaosRunner.start_unelected,
+    "skew": ChaosRunner.skew_clock,
+    "clock jump": ChaosRunner.jump_clock,
+    "server restart": ChaosRunner.restart_server,
+}

@@ -1,0 +1,49 @@
+"""Swarm coverage: which command phases and faults the runs have exercised.
+
+An invariant proves nothing about states that were never reached. The expected points derive from
+the method contracts and the fault lists, so additions to either are covered automatically.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from unmoor.sim.invariants.methods import METHODS
+from unmoor.sim.swarm import interruptions
+from unmoor.sim.swarm.scenario import CONSISTENCY_FAULTS, FAULT_KINDS
+from unmoor.sim.swarm.shutdown.scenario import OUTAGES, OUTCOMES
+
+FAULTS = (*FAULT_KINDS, *CONSISTENCY_FAULTS)
+DELETE_PHASES = ("Pending", "Deleting", "Settling", "Succeeded", "Cancelled")
+"""The phases of a delete-only command, in order."""
+REPLACE_PHASES = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "Cancelled")
+
+
+def expected_points(*, shutdowns: bool = False) -> list[str]:
+    """Return the points that enough runs, or enough shutdown runs, must reach."""
+    if shutdowns:
+        return [*(f"outcomes {point}" for point in OUTCOMES), *OUTAGES, *FAULTS]
+    points: list[str] = []
+    for method, contract in METHODS.items():
+        points += [f"{method}/delete {phase}" for phase in DELETE_PHASES]
+        points += [f"{method}/replace {phase}" for phase in REPLACE_PHASES if contract.evicts_pods]
+    return [
+        *points,
+        *(f"interruptions {point}" for point in interruptions.COVERAGE_POINTS),
+        *FAULTS,
+    ]
+
+
+def uncovered_points(hits: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:
+    """Return the expected points that were never reached."""
+    return [point for point in expected_points(shutdowns=shutdowns) if not hits.get(point)]
+
+
+def format_coverage(hits: Mapping[str, int], *, shutdowns: bool = False) -> Iterator[str]:
+    """Yield one line for each kind of command and one for the faults."""
+    groups: dict[str, list[str]] = {}
+    for point in expected_points(shutdowns=shutdowns):
+        is_fault = point in FAULTS or point in OUTAGES
+        kind, _, phase = ("faults", "", point) if is_fault else point.partition(" ")
+        groups.setdefault(kind, []).append(f"{phase} {hits.get(point, 0):,}")
+    yield from (f"{kind}: {', '.join(counts)}" for kind, counts in groups.items())

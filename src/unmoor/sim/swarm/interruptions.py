@@ -1,0 +1,178 @@
+"""Interruptions in a swarm run: the notices, queue faults and invariants.
+
+They use their own random generators, so that no other draw of a seed changes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from random import Random
+
+from unmoor.model import kinds
+from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
+from unmoor.model.cluster import MAINTENANCE, REBALANCE, SPOT_WARNING
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.runtime.ports import CloudError, Interruptions, Unreachable, get_interruptions
+from unmoor.sim.environment import Environment
+from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.safety import InvariantChecker
+
+SETTINGS = {"aws.interruptionQueueName": "interruptions"}
+_LABELS = {"spot warning": SPOT_WARNING, "rebalance": REBALANCE, "maintenance": MAINTENANCE}
+EVENTS = (*_LABELS, "instance stop")
+COVERAGE_POINTS = (*EVENTS, "queue error", "duplicate message", "late message", "drained in time")
+"""What ``--coverage`` reports."""
+FAULT_RATE = 0.1
+LAST_CHECKS_S = 15
+"""A PDB that blocks a pod this close to the end excuses it: evictions back off for 10 s."""
+_DELETING = frozenset(
+    {InterruptionKind.SPOT_WARNING, InterruptionKind.SCHEDULED_CHANGE, InterruptionKind.TERMINATING}
+)
+
+
+def has_interruptions(seed: int) -> bool:
+    """Return whether a seed has interruptions; about one in three does."""
+    return Random(f"has interruptions/{seed}").randrange(3) == 0
+
+
+class InterruptionInjector:
+    """Interrupts instances of any cluster, and acts as unmoor's unreliable queue."""
+
+    def __init__(self, env: Environment, checker: InvariantChecker, seed: int) -> None:
+        """Nothing is interrupted before ``run``."""
+        queue = get_interruptions(env.cloud, env.clock)
+        assert queue is not None, "the world's cloud sends no interruptions"
+        self._queue: Interruptions = queue
+        self._env = env
+        self._checker = checker
+        self._truth = checker.truth
+        self._event_rng = Random(f"interruptions/{seed}")
+        self._fault_rng = Random(f"interruption queue/{seed}")
+        self._unacknowledged: set[str] = set()
+        self.faults_disabled = False
+        self.counts: Counter[str] = Counter()
+
+    async def run(self, end_s: float) -> None:
+        """Send a few interruptions until ``end_s``."""
+        clock, rng = self._env.clock, self._event_rng
+        start_s = clock.now().mono
+        for at_s in sorted(rng.uniform(start_s, end_s) for _ in range(rng.randint(2, 6))):
+            await clock.sleep(at_s - clock.now().mono)
+            event = rng.choice(("spot warning", *EVENTS))
+            instances = [
+                instance
+                for instance in self._truth.all("Instance")
+                if not ground_truth.is_terminating(instance)
+                and (event != "instance stop" or instance["spec"]["cluster"] == self._truth.cluster)
+            ]
+            if instances:
+                # The newest instance is often a command's replacement, or has no node yet.
+                await self._send(event, rng.choice((instances[-1], rng.choice(instances))))
+
+    async def _send(self, event: str, instance: JSON) -> None:
+        name = ground_truth.name(instance)
+        self.counts[event] += 1
+        if event != "rebalance":
+            self._checker.interrupted.add(name)
+        if event in _LABELS:
+            await self._env.machines.send_notice(name, _LABELS[event])
+        else:
+            await self._env.machines.power_off(name)
+
+    # The port.
+
+    async def receive(
+        self, queue: str, *, wait_s: float, visibility_s: float
+    ) -> tuple[Interruption, ...]:
+        """Receive; the response may be late, or lost."""
+        notices = await self._queue.receive(queue, wait_s=wait_s, visibility_s=visibility_s)
+        self._unacknowledged.update(notice.id for notice in notices)
+        if self._should_fail("queue error"):
+            raise Unreachable("the queue's response was lost")
+        if notices and self._should_fail("late message"):
+            await self._env.clock.sleep(self._fault_rng.uniform(5, 90))
+        return notices
+
+    async def acknowledge(self, notice: Interruption) -> None:
+        """Check that the notice has had its effect, then delete it, or fail to."""
+        for name in notice.instance_ids if notice.kind in _DELETING else ():
+            for machine in self._surviving_machines(name, self._checker.tolerances.staleness_s):
+                message = f"{notice.id} was acknowledged before its Machine was deleted"
+                self._checker.report("no-message-is-lost", message, machine)
+        if self._should_fail("duplicate message"):
+            raise CloudError("failed", "the message was not deleted")
+        await self._queue.acknowledge(notice)
+        self._unacknowledged.discard(notice.id)
+
+    async def scheduled(self) -> tuple[Interruption, ...]:
+        """Delegate to the real queue."""
+        return await self._queue.scheduled()
+
+    def _should_fail(self, fault: str) -> bool:
+        fails = not self.faults_disabled and self._fault_rng.random() < FAULT_RATE
+        self.counts[fault] += fails
+        return fails
+
+    # Invariants.
+
+    def check_liveness(self) -> Iterator[tuple[str, str, Ref]]:
+        """Yield (property, message, object) for every interruption not yet handled."""
+        for message_id in sorted(self._unacknowledged):
+            instance = kinds.INSTANCES.ref(message_id.partition("/")[0])
+            yield "no-message-is-lost", f"{message_id} is still in the queue", instance
+        for name in sorted(self._checker.interrupted):
+            for machine in self._surviving_machines(name, 0.0):
+                yield "interrupted-machines-go", f"instance {name} was interrupted", machine
+
+    async def check_drain(self) -> None:
+        """Send a spot warning to the busiest node; only a PDB may keep a pod there to the end."""
+        truth, clock = self._truth, self._env.clock
+        nodes = [
+            ground_truth.name(node) for node in truth.all("Node") if truth.is_managed_node(node)
+        ]
+        node = max(nodes, key=lambda name: len(truth.pods_on(name)), default="")
+        instance = truth.get("Instance", node)
+        if instance is None:
+            return
+        waiting = {
+            ground_truth.uid(pod) for pod in truth.pods_on(node) if ground_truth.is_workload(pod)
+        }
+        await self._send("spot warning", instance)
+        await clock.sleep(SPOT_NOTICE_S - LAST_CHECKS_S - 1)
+        for _ in range(LAST_CHECKS_S):
+            waiting -= {
+                ground_truth.uid(pod) for pod in truth.pods_on(node) if self._is_pdb_blocked(pod)
+            }
+            await clock.sleep(1)
+        self.counts["drained in time"] += 1
+        for pod in truth.pods_on(node):
+            if (
+                ground_truth.uid(pod) in waiting
+                and ground_truth.is_workload(pod)
+                and not ground_truth.is_deleting(pod)
+            ):
+                message = f"pod {ground_truth.name(pod)} was not evicted, and no PDB blocks it"
+                self._checker.report("a-warned-node-is-drained", message, kinds.NODES.ref(node))
+
+    def _is_pdb_blocked(self, pod: JSON) -> bool:
+        labels = pod["metadata"].get("labels") or {}
+        allowed = [
+            (pdb.get("status") or {}).get("disruptionsAllowed", 0)
+            for pdb in self._truth.all("PodDisruptionBudget")
+            if pdb["spec"]["selector"].get("matchLabels", {}).items() <= labels.items()
+        ]
+        return len(allowed) > 1 or allowed == [0]
+
+    def _surviving_machines(self, instance: str, known_for_s: float) -> Iterator[Ref]:
+        """Yield the live managed Machines that have had this instance for ``known_for_s``."""
+        truth = self._truth
+        for machine in truth.all("Machine"):
+            provider_id = (machine.get("status") or {}).get("providerID", "")
+            if (
+                provider_id.endswith(f"/{instance}")
+                and truth.is_managed_machine(machine)
+                and not ground_truth.is_deleting(machine)
+                and truth.launched_at[ground_truth.uid(machine)] <= truth.time_s() - known_for_s
+            ):
+                yield kinds.MACHINES.ref(ground_truth.name(machine))

@@ -1,0 +1,425 @@
+"""Runs one swarm seed: hours of user actions and faults, followed by recovery.
+
+Every write by unmoor is checked against the safety invariants. Then faults and user actions stop,
+and within a bounded time the liveness properties must hold and unmoor must stop writing. A seed
+reproduces the same run on any machine.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+
+import msgspec
+
+from unmoor.model import kinds
+from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.formatting import pluralize
+from unmoor.model.names import INSTANCE_TYPE, PROVISIONER_NAME, TERMINATION_FINALIZER
+from unmoor.runtime.ports import Api, Cloud
+from unmoor.runtime.trace import StepRecord, describe_effect, format_trace
+from unmoor.sim import fixtures, virtual_time
+from unmoor.sim.apiserver import LENIENT
+from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.environment import Environment, SimDelays
+from unmoor.sim.faults.injectors import NEVER
+from unmoor.sim.invariants import ground_truth, liveness
+from unmoor.sim.invariants.audit import AuditLog
+from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
+from unmoor.sim.node.kubelet import KubeletDelays
+from unmoor.sim.swarm import interruptions
+from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
+from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
+from unmoor.sim.swarm.scenario import (
+    APPS_NAMESPACE,
+    CLUSTER,
+    COOLDOWNS_S,
+    FOREIGN_CLUSTER,
+    SwarmScenario,
+    generate_scenario,
+)
+from unmoor.sim.swarm.user_actions import RandomUser
+
+BOOT_LIMIT_S = 600.0
+"""How long setup waits for the initial nodes."""
+CHECK_INTERVAL_S = 10.0
+"""How often to check for violations and convergence."""
+LIVENESS_LIMIT_S = 3600.0
+"""Time allowed to converge: 15 min for registration, 10 min for workload recovery, and the backoffs
+in between, with a margin.
+"""
+QUIET_S = 240.0
+"""unmoor is quiescent after writing only Leases and Events for this long."""
+BASE_WATCH_LAG_S = 15.0
+"""Watch lag without latency faults: a failed watch is retried within 10 s."""
+MAX_TRACE_RECORDS = 60
+SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
+"""Infrequent heartbeats keep long simulations fast."""
+
+
+class SeedResult(msgspec.Struct, frozen=True):
+    """The outcome of one seed. ``invariant`` is the first one violated, or ""."""
+
+    seed: int
+    ok: bool
+    summary: str
+    trace_hash: str
+    trace: str = ""
+    invariant: str = ""
+    violated_at_s: float = 0.0
+    writes: int = 0
+    methods: tuple[str, ...] = ()
+    """The methods that started a command."""
+    coverage: dict[str, int] = {}
+    """Hit counts of the coverage points."""
+
+
+def run_seed(
+    seed: int,
+    hours: float,
+    *,
+    cloud: Callable[[Api], Cloud],
+    types: Mapping[str, InstanceType],
+    interceptor: Interceptor | None = None,
+) -> SeedResult:
+    """Run one seed. ``interceptor`` lets tests inject a bug."""
+    scenario = generate_scenario(seed, sorted(types))
+
+    async def main() -> SeedResult:
+        return await SwarmRun(
+            scenario, hours * 3600.0, cloud, types, interceptor or Interceptor()
+        ).run()
+
+    return virtual_time.run(main())
+
+
+class SwarmRun:
+    """One swarm run. Subclasses define other families of scenarios."""
+
+    _server_features = LENIENT
+    _may_interrupt = True
+
+    def __init__(
+        self,
+        scenario: SwarmScenario,
+        seconds: float,
+        cloud: Callable[[Api], Cloud],
+        types: Mapping[str, InstanceType],
+        interceptor: Interceptor,
+    ) -> None:
+        """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
+        self._scenario = scenario
+        self._seconds = seconds
+        delays = (
+            SWARM_DELAYS
+            if scenario.provisioning.boot_s is None
+            else _with_boot_time(scenario.provisioning.boot_s)
+        )
+        self._env = Environment(
+            scenario.seed, cloud=cloud, types=types, delays=delays, manners=self._server_features
+        )
+        self._audit_log = AuditLog(self._time_s)
+        self._truth = GroundTruth(
+            self._env.server,
+            CLUSTER,
+            self._time_s,
+            tuple(types.values()),
+            scenario.cloud.stock_out == NEVER and not scenario.provisioning.shortages,
+        )
+        self._tolerances = InvariantTolerances(
+            watch_lag_s=_watch_lag_s(scenario),
+            staleness_s=_staleness_s(scenario),
+            cooldown_s=_cooldown_s(scenario),
+            invisible_s=_invisible_s(scenario),
+        )
+        self._checker = self._new_checker()
+        kubectl = DirectApi(self._env.server, manager="kubectl")
+        self._user = RandomUser(kubectl, self._env.clock, scenario, self._tolerances)
+        self._chaos = ChaosRunner(
+            self._env, scenario, cloud, self._audit_log, self._checker, interceptor
+        )
+        self._shortages = ShortageInjector(
+            self._env.api, self._env.clock, scenario.provisioning.shortages
+        )
+        self._nodes = 0
+        self._interruptions: interruptions.InterruptionInjector | None = None
+        if self._may_interrupt and interruptions.has_interruptions(scenario.seed):
+            self._interruptions = interruptions.InterruptionInjector(
+                self._env, self._checker, scenario.seed
+            )
+            self._scenario = msgspec.structs.replace(
+                scenario, settings=scenario.settings | interruptions.SETTINGS
+            )
+            for replica in self._chaos.replicas:
+                replica.process.interruptions = self._interruptions
+
+    def _time_s(self) -> float:
+        return asyncio.get_running_loop().time()
+
+    async def run(self) -> SeedResult:
+        """Set up, inject faults, converge and return the result."""
+        async with self._env:
+            try:
+                await self._set_up()
+                await self._run_faults()
+                await self._converge()
+            finally:
+                await self._chaos.stop()
+        return self.result(next(iter(self._checker.violations), None))
+
+    # Hooks for subclasses.
+
+    def _new_checker(self) -> InvariantChecker:
+        return InvariantChecker(self._truth, self._audit_log, self._tolerances)
+
+    def _background_tasks(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
+        return {
+            "people": self._user.run(),
+            "mischief": self._chaos.run(end_s),
+            "shortages": self._shortages.run(),
+            **({"interruptions": self._interruptions.run(end_s)} if self._interruptions else {}),
+        }
+
+    async def _recover(self) -> None:
+        await self._chaos.recover()
+        if self._interruptions is not None:
+            self._interruptions.faults_disabled = True
+        await self._shortages.end()
+        await self._user.remove_blockers()
+
+    def _liveness_gaps(self) -> list[tuple[str, str, Ref]]:
+        interrupted = self._interruptions.check_liveness() if self._interruptions else ()
+        return [*liveness.check_liveness(self._truth, self._checker.history), *interrupted]
+
+    def _fault_counts(self) -> Mapping[str, int]:
+        counts = self._interruptions.counts.items() if self._interruptions else ()
+        return {
+            **self._chaos.fault_counts(),
+            **{f"interruptions {key}": count for key, count in counts if count},
+        }
+
+    def _trace_header(self, _violation: InvariantViolation) -> Iterable[str]:
+        return self._scenario.describe()
+
+    # The three phases of a run.
+
+    async def _set_up(self) -> None:
+        user, scenario = self._user, self._scenario
+        await user.apply(
+            fixtures.manifest(kinds.NAMESPACES, NAMESPACE),
+            fixtures.manifest(kinds.NAMESPACES, APPS_NAMESPACE),
+            fixtures.settings_config_map(CONFIG_MAP_NAME, NAMESPACE, scenario.settings),
+            *scenario.provisioners,
+            *(
+                fixtures.machine(name, owner, cluster=CLUSTER, types=scenario.types)
+                for name, owner in scenario.machines
+            ),
+            *scenario.apps[::2],
+        )
+        for index in range(scenario.foreign_nodes):
+            await self._launch_foreign_instance(index)
+        await self._chaos.start()
+        await self._until(self._is_up, BOOT_LIMIT_S)
+        await self._create_foreign_machine()
+        await user.apply(*scenario.apps, *scenario.pdbs)
+
+    async def _run_faults(self) -> None:
+        end = self._time_s() + self._seconds
+        tasks = [
+            asyncio.create_task(task, name=name)
+            for name, task in self._background_tasks(end).items()
+        ]
+        try:
+            await self._until(lambda: bool(self._checker.violations), self._seconds)
+        finally:
+            for task in tasks:
+                task.cancel()
+            for result in await asyncio.gather(*tasks, return_exceptions=True):
+                if isinstance(result, Exception):
+                    raise result
+
+    async def _converge(self) -> None:
+        if self._checker.violations:
+            return
+        await self._recover()
+        self._nodes = sum(1 for _ in self._truth.all("Node"))
+        await self._until_quiet()
+        if self._interruptions is not None and self._is_quiet() and not self._checker.violations:
+            await self._interruptions.check_drain()
+            await self._until_quiet()
+        for invariant, message, ref in self._liveness_gaps():
+            self._checker.report(invariant, message, ref)
+        if not self._checker.violations and not self._is_quiet():
+            self._checker.report("unmoor-comes-to-rest", "it goes on writing")
+        self._check_user_cordons()
+
+    async def _until_quiet(self) -> None:
+        await self._until(
+            lambda: bool(self._checker.violations) or self._is_quiet(), LIVENESS_LIMIT_S
+        )
+
+    def _check_user_cordons(self) -> None:
+        """A user's cordon stays until a user removes it (R27)."""
+        for node in self._truth.all("Node"):
+            if ground_truth.uid(node) in self._user.cordons and not node["spec"].get(
+                "unschedulable"
+            ):
+                message = f"the cordon of node {ground_truth.name(node)} was a person's and is gone"
+                self._checker.report("a-cordon-of-a-person-stays", message)
+
+    async def _until(self, predicate: Callable[[], bool], limit_s: float) -> None:
+        end = self._time_s() + limit_s
+        while not predicate() and self._time_s() < end:
+            await self._env.clock.sleep(min(CHECK_INTERVAL_S, end - self._time_s()))
+
+    def _is_up(self) -> bool:
+        expected = len(self._scenario.machines)
+        nodes = [node for node in self._truth.all("Node") if self._truth.is_managed_node(node)]
+        return len(nodes) >= expected
+
+    def _is_quiet(self) -> bool:
+        is_idle = self._time_s() - self._audit_log.last_effect_s >= QUIET_S
+        return is_idle and not self._liveness_gaps()
+
+    # Unmanaged nodes.
+
+    async def _launch_foreign_instance(self, index: int) -> None:
+        """Launch another cluster's instance in the same cloud."""
+        request = LaunchRequest(
+            token=f"karpenter-{index}-1",
+            cluster=FOREIGN_CLUSTER,
+            machine=f"karpenter-{index}",
+            requirements=((INSTANCE_TYPE, "In", self._scenario.types),),
+            labels={PROVISIONER_NAME: "red"} if index == 0 else {},
+        )
+        await self._env.cloud.create(request)
+
+    async def _create_foreign_machine(self) -> None:
+        """Give the first foreign node a Karpenter Machine, with the finalizer that unmoor
+        shares.
+        """
+        api = self._env.api
+        for instance in list(self._truth.all("Instance")):
+            name = ground_truth.name(instance)
+            is_first = instance["spec"].get("token") == "karpenter-0-1"
+            node = self._truth.get("Node", name)
+            if not is_first or node is None:
+                continue
+            machine, body = fixtures.machine(
+                "karpenter-0", "red", cluster="", types=self._scenario.types
+            )
+            body["metadata"]["finalizers"] = [TERMINATION_FINALIZER]
+            await api.create(machine, body)
+            status: JSON = {"providerID": node["spec"]["providerID"], "nodeName": name}
+            await api.patch(machine, {"status": status}, subresource="status")
+            finalizer_patch = {"metadata": {"finalizers": [TERMINATION_FINALIZER]}}
+            await api.patch(kinds.NODES.ref(name), finalizer_patch)
+
+    # The result.
+
+    def result(self, violation: InvariantViolation | None) -> SeedResult:
+        """Summarize the run."""
+        faults = self._fault_counts()
+        fault_summary = (
+            ", ".join(f"{key} {count}" for key, count in sorted(faults.items())) or "none"
+        )
+        writes = self._audit_log.writes
+        command_counts = sorted(self._truth.command_counts.items())
+        commands = (
+            ", ".join(
+                f"{pluralize(count, 'command')} by {method}" for method, count in command_counts
+            )
+            or "no commands"
+        )
+        activity = (
+            f"{pluralize(writes['eviction Pod'], 'eviction')}, "
+            f"{pluralize(writes['delete Node'], 'node')} deleted, {commands}, "
+            f"{pluralize(writes['create Instance'], 'instance')} launched"
+        )
+        total = sum(
+            count for key, count in writes.items() if not key.endswith((" Lease", " Event"))
+        )
+        verdict = "ok" if violation is None else f"FAILED {violation}"
+        summary = (
+            f"seed={self._scenario.seed} {verdict}; "
+            f"{pluralize(len(self._scenario.machines), 'machine')}, {pluralize(total, 'write')}, "
+            f"{activity}; faults: {fault_summary}"
+        )
+        return SeedResult(
+            seed=self._scenario.seed,
+            ok=violation is None,
+            summary=summary,
+            trace_hash=self._audit_log.trace_hash,
+            trace="" if violation is None else self._format_trace(violation),
+            invariant="" if violation is None else violation.invariant,
+            violated_at_s=0.0 if violation is None else violation.at_s,
+            writes=total,
+            methods=tuple(method for method, _ in command_counts),
+            coverage={**self._checker.history.coverage, **faults},
+        )
+
+    def _format_trace(self, violation: InvariantViolation) -> str:
+        lines = [*self._trace_header(violation), f"seed={self._scenario.seed} {violation}"]
+        keys = self._trace_keys(violation.refs)
+        for replica in self._chaos.replicas:
+            records = [record for record in replica.trace.all() if _is_relevant(record, keys)]
+            if records:
+                lines += [f"--- {replica.identity}", format_trace(records[-MAX_TRACE_RECORDS:])]
+        return "\n".join(lines)
+
+    def _trace_keys(self, refs: Iterable[Ref]) -> frozenset[str]:
+        """Return the reconcile keys of these objects."""
+        keys: set[str] = set()
+        for ref in refs:
+            keys.add(ref.name)
+            obj = self._truth.get(ref.kind, ref.name, ref.namespace)
+            if ref.kind == "Pod" and obj is not None:
+                keys.add(obj["spec"].get("nodeName", ""))
+            if ref.kind == "Instance" and obj is not None:
+                keys.add(obj["spec"].get("machine", ""))
+            for instance in self._truth.all("Instance"):
+                if ground_truth.name(instance) in keys:
+                    keys.add(instance["spec"].get("machine", ""))
+        return frozenset(keys - {""})
+
+
+def _with_boot_time(boot_s: tuple[float, float]) -> SimDelays:
+    kubelet = msgspec.structs.replace(SWARM_DELAYS.kubelet, boot_s=boot_s)
+    return msgspec.structs.replace(SWARM_DELAYS, kubelet=kubelet)
+
+
+def _watch_lag_s(scenario: SwarmScenario) -> float:
+    """Return the longest time until a pod's binding can affect an instance termination."""
+    api, cloud = scenario.api, scenario.cloud
+    lag_s = BASE_WATCH_LAG_S + (api.slow_s[1] if api.slow != NEVER else 0.0)
+    return lag_s + (cloud.slow_s[1] if cloud.slow != NEVER else 0.0)
+
+
+def _staleness_s(scenario: SwarmScenario) -> float:
+    """Return the maximum cache age, including the hung watch timeout if watches can hang."""
+    hangs = scenario.api.watch_silent != NEVER
+    return _watch_lag_s(scenario) + (Timing().watch_silence_s if hangs else 0.0)
+
+
+def _invisible_s(scenario: SwarmScenario) -> float:
+    cloud = scenario.cloud
+    if cloud.invisible != NEVER:
+        return cloud.invisible_s[1]
+    return cloud.lag_s[1] if cloud.lagging != NEVER else 0.0
+
+
+def _cooldown_s(scenario: SwarmScenario) -> float:
+    value = scenario.settings.get("unmoor.movedWorkloadRespect", "")
+    return COOLDOWNS_S.get(value, InvariantTolerances(watch_lag_s=0.0).cooldown_s)
+
+
+def _is_relevant(record: StepRecord, keys: frozenset[str]) -> bool:
+    """Return whether the record has one of the keys, affects one, or crashed."""
+    if not keys or record.key in keys or record.crash:
+        return True
+    descriptions = [describe_effect(outcome.effect) for outcome in record.outcomes]
+    return any(key in text for key in keys for text in descriptions)

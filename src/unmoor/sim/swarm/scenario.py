@@ -1,0 +1,445 @@
+"""Derives a swarm scenario from a seed: cluster, workloads, user actions and faults.
+
+Everything is drawn before the run starts. Separate concerns use separate random generators, so
+changing one does not change the others. Each seed has at least three kinds of faults.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Sequence
+from random import Random
+from typing import Any
+
+import msgspec
+
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON
+from unmoor.model.formatting import pluralize
+from unmoor.sim import fixtures
+from unmoor.sim.faults.injectors import ALWAYS, ApiFaults, CloudFaults, Ratio
+from unmoor.sim.fixtures import Manifest
+from unmoor.sim.node.kubelet import RUN_SECONDS, STOP_SECONDS
+from unmoor.sim.swarm.provisioning_scenario import (
+    ProvisioningScenario,
+    generate_provisioning_scenario,
+)
+
+OVERSIZED_TYPES = ("c6i.8xlarge", "m5.8xlarge")
+OVERSIZED_ONE_IN = 8
+
+
+def _is_oversized(seed: int) -> bool:
+    """Some scenarios start with oversized machines, for consolidation to replace."""
+    return Random(f"swarm/dear/{seed}").randrange(OVERSIZED_ONE_IN) == 0
+
+
+def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
+    """Return the oversized instance types for such a scenario, and () for any other."""
+    return tuple(name for name in OVERSIZED_TYPES if name in choices) if _is_oversized(seed) else ()
+
+
+def with_disruption_settings(seed: int, provisioners: Sequence[Manifest]) -> Iterator[Manifest]:
+    """Add limits, consolidation, budgets and expiration to the Provisioners."""
+    consolidated = _with_consolidation(seed, _with_limits(seed, provisioners))
+    yield from _with_expiration(seed, _with_budgets(seed, consolidated))
+
+
+def _with_limits(seed: int, provisioners: Sequence[Manifest]) -> Iterator[Manifest]:
+    rng = Random(f"swarm/limits/{seed}")
+    for ref, body in provisioners:
+        cores = None if _is_oversized(seed) else rng.choice((None, None, 4, 16, 40))
+        limits = {} if cores is None else {"limits": {"resources": {"cpu": str(cores)}}}
+        yield ref, {**body, "spec": {**body["spec"], **limits}}
+
+
+def _with_consolidation(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
+    """Sometimes enable consolidation on Provisioners without an emptiness TTL, or on all."""
+    rng = Random(f"swarm/consolidation/{seed}")
+    is_on, is_everywhere = rng.randrange(3) == 0, rng.randrange(2) == 0
+    if _is_oversized(seed):
+        is_on = is_everywhere = True
+    for ref, body in provisioners:
+        has_ttl = "ttlSecondsAfterEmpty" in body["spec"]
+        if not is_on or (has_ttl and not is_everywhere):
+            yield ref, body
+            continue
+        kept = {key: value for key, value in body["spec"].items() if key != "ttlSecondsAfterEmpty"}
+        yield ref, {**body, "spec": {**kept, "consolidation": {"enabled": True}}}
+
+
+NODE_BUDGETS: tuple[list[JSON], ...] = (
+    [{"nodes": "1"}],
+    [{"nodes": "0", "reasons": ["Underutilized"]}],
+    [{"nodes": "34%"}, {"nodes": "3", "reasons": ["Empty"]}],
+    [{"nodes": "0", "schedule": "10 * * * *", "duration": "30m"}],
+    [{"nodes": "1", "reasons": ["Empty"], "schedule": "0 * * * *", "duration": "20m"}],
+)
+"""The disruption budgets that can be drawn."""
+COOLDOWNS_S = {"5m": 300.0, "1h": 3600.0}
+"""The workload cooldown values that can be drawn, in seconds."""
+
+
+def _with_budgets(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
+    rng = Random(f"swarm/node budgets/{seed}")
+    is_on = rng.randrange(3) == 0
+    for ref, body in provisioners:
+        budgets = rng.choice(NODE_BUDGETS)
+        if not is_on or rng.randrange(3) == 0:
+            yield ref, body
+            continue
+        budget_annotations = {names.BUDGETS: json.dumps(budgets)}
+        yield ref, {**body, "metadata": {**body["metadata"], "annotations": budget_annotations}}
+
+
+def draw_cooldown_setting(seed: int) -> dict[str, str]:
+    """Return the workload cooldown setting, or {} for the default."""
+    rng = Random(f"swarm/respect/{seed}")
+    value = "5m" if _is_oversized(seed) else rng.choice((None, None, *COOLDOWNS_S))
+    return {} if value is None else {"unmoor.movedWorkloadRespect": value}
+
+
+def _with_expiration(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
+    rng = Random(f"swarm/expiration/{seed}")
+    for ref, body in provisioners:
+        ttl_s = rng.choice((None, None, None, 900, 1800))
+        expiration = {} if ttl_s is None else {"ttlSecondsUntilExpired": ttl_s}
+        yield ref, {**body, "spec": {**body["spec"], **expiration}}
+
+
+CLUSTER = "swarm"
+FOREIGN_CLUSTER = "elsewhere"
+"""Another cluster with instances in the same cloud."""
+APPS_NAMESPACE = "apps"
+SWARM_INSTANCE_TYPES = frozenset(
+    f"{family}.{size}"
+    for families, sizes in (
+        ("c6i m5", "large xlarge 2xlarge 4xlarge 8xlarge"),
+        ("c7g m6i r6i r7g", "large xlarge 2xlarge 4xlarge"),
+        ("m7g", "medium large xlarge 2xlarge 4xlarge"),
+        ("t3", "small medium large xlarge 2xlarge"),
+        ("t4g", "small medium large xlarge"),
+    )
+    for family in families.split()
+    for size in sizes.split()
+)
+"""A fixed list, so that scenarios do not change when the catalog grows."""
+MIN_FAULTS = 3
+MAX_FAULTS = 9
+
+API_FAULTS = (
+    "lost_request",
+    "lost_answer",
+    "conflict",
+    "too_many",
+    "server_error",
+    "slow",
+    "watch_cut",
+    "watch_expired",
+    "watch_late",
+    "watch_silent",
+)
+CLOUD_FAULTS = (
+    "lost_request",
+    "lost_answer",
+    "rate_limited",
+    "stock_out",
+    "failed",
+    "slow",
+    "lagging",
+)
+CHAOS_EVENTS = (
+    "machine death",
+    "kubelet crash",
+    "restart",
+    "kill",
+    "memory wiped",
+    "two instances",
+    "two instances without a lease",
+    "skew",
+    "clock jump",
+    "server restart",
+)
+"""Faults of instances, the API server and unmoor's processes."""
+FAULT_KINDS = (
+    *(f"api {name}" for name in API_FAULTS),
+    *(f"cloud {name}" for name in CLOUD_FAULTS),
+    *CHAOS_EVENTS,
+)
+CONSISTENCY_FAULTS = ("cloud invisible", "cloud keeps_token", "cloud token_pending")
+"""Eventual consistency faults. They are drawn together, from their own generator."""
+
+RATES: dict[str, tuple[Ratio, ...]] = {
+    "watch_cut": ((1, 100), (1, 30)),
+    "watch_expired": ((1, 3), (2, 3)),
+    "watch_late": ((1, 60), (1, 25)),
+    "watch_silent": ((1, 300), (1, 100)),
+    "stock_out": ((1, 4), (1, 2)),
+    "lagging": ((1, 2), (1, 1)),
+}
+DEFAULT_RATES: tuple[Ratio, ...] = ((1, 100), (1, 30), (1, 8), (1, 4))
+
+
+class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a seed determines before its run starts."""
+
+    seed: int
+    types: tuple[str, ...]
+    provisioners: tuple[Manifest, ...]
+    machines: tuple[tuple[str, str], ...]
+    """(name, Provisioner) of each managed Machine."""
+    foreign_nodes: int
+    apps: tuple[Manifest, ...]
+    pdbs: tuple[Manifest, ...]
+    settings: dict[str, str]
+    faults: tuple[str, ...]
+    api: ApiFaults
+    cloud: CloudFaults
+    chaos_events: dict[str, int]
+    """Number of occurrences of each event."""
+    action_weights: tuple[tuple[str, int], ...]
+    """The user actions and their relative weights."""
+    action_interval_s: float
+    """Mean time between user actions."""
+    provisioning: ProvisioningScenario
+    """Already applied to ``provisioners`` and ``apps``."""
+
+    def describe(self) -> Iterator[str]:
+        """Yield a readable summary."""
+        provisioners = ", ".join(
+            f"{ref.name} ({_describe_provisioner(body)})" for ref, body in self.provisioners
+        )
+        yield f"seed {self.seed}: {pluralize(len(self.machines), 'machine')} of {provisioners}"
+        yield f"  {pluralize(self.foreign_nodes, 'node')} of others; types {', '.join(self.types)}"
+        yield f"  workloads: {', '.join(str(ref) for ref, _ in self.apps)}"
+        yield from self.provisioning.describe()
+        pdbs = ", ".join(f"{ref.name} {_describe_pdb(body)}" for ref, body in self.pdbs)
+        yield f"  budgets: {pdbs or 'none'}"
+        yield f"  settings: {', '.join(f'{k}={v}' for k, v in sorted(self.settings.items()))}"
+        yield f"  faults: {', '.join(self.faults)}"
+        actions = ", ".join(f"{action} {weight}" for action, weight in self.action_weights)
+        yield f"  people, every {self.action_interval_s:.0f} s: {actions}"
+
+
+def _describe_pdb(body: JSON) -> str:
+    return " ".join(f"{k}={v}" for k, v in body["spec"].items() if k != "selector")
+
+
+def _describe_provisioner(body: JSON) -> str:
+    fields = {**body["spec"], **body["metadata"].get("annotations", {})}
+    fields.pop("providerRef")
+    return " ".join(f"{k}={v}" for k, v in fields.items()) or "its nodes stay"
+
+
+def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
+    """Draw a seed's scenario, using those ``types`` in SWARM_INSTANCE_TYPES if any are."""
+    rng = Random(f"swarm/{seed}")
+    choices = sorted(SWARM_INSTANCE_TYPES.intersection(types)) or sorted(types)
+    default_types = tuple(sorted(rng.sample(choices, min(2, len(choices)))))
+    types = oversized_types(seed, choices) or default_types
+    provisioners = tuple(with_disruption_settings(seed, _draw_provisioners(rng)))
+    machines = tuple(
+        (f"m{index}", rng.choice(provisioners)[0].name) for index in range(rng.randint(5, 9))
+    )
+    apps = tuple(_draw_apps(rng))
+    provisioning = generate_provisioning_scenario(seed, APPS_NAMESPACE, apps)
+    pdbs = tuple(_draw_pdbs(rng, apps))
+    faults = tuple(sorted(rng.sample(FAULT_KINDS, rng.randint(MIN_FAULTS, MAX_FAULTS))))
+    api = {name: _draw_rate(rng, name) for name in API_FAULTS if f"api {name}" in faults}
+    cloud: dict[str, Any]
+    cloud = {name: _draw_rate(rng, name) for name in CLOUD_FAULTS if f"cloud {name}" in faults}
+    consistency = _draw_consistency(seed)
+    return SwarmScenario(
+        seed=seed,
+        types=types,
+        provisioners=(*provisioners, *provisioning.provisioners),
+        machines=machines,
+        foreign_nodes=rng.randint(1, 2),
+        apps=provisioning.apply(apps),
+        pdbs=pdbs,
+        settings=_draw_settings(rng) | draw_cooldown_setting(seed),
+        faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
+        api=ApiFaults(**api),
+        cloud=CloudFaults(**cloud, **consistency),
+        chaos_events={kind: rng.randint(1, 6) for kind in CHAOS_EVENTS if kind in faults},
+        action_weights=(*_draw_action_weights(rng), *_draw_drift_edits(seed)),
+        action_interval_s=rng.choice((60.0, 120.0, 240.0, 400.0)),
+        provisioning=provisioning,
+    )
+
+
+def _draw_consistency(seed: int) -> dict[str, Any]:
+    """Return the CloudFaults of an eventually consistent cloud for a quarter of the seeds."""
+    rng = Random(f"swarm/consistency/{seed}")
+    if rng.randrange(4):
+        return {}
+    return {
+        "invisible": rng.choice(((1, 2), ALWAYS)),
+        "keeps_token": rng.choice(((1, 8), (1, 3))),
+        "token_pending": ALWAYS,
+        "consistency_seed": seed,
+    }
+
+
+def _draw_rate(rng: Random, name: str) -> Ratio:
+    return rng.choice(RATES.get(name, DEFAULT_RATES))
+
+
+def _draw_provisioners(rng: Random) -> tuple[Manifest, ...]:
+    """Usually one has an emptiness TTL, often both, rarely neither."""
+    ttls = rng.choice(((30, None), (60, None), (300, None), (30, 120), (0, 300), (None, None)))
+    specs: list[JSON] = [{} if ttl_s is None else {"ttlSecondsAfterEmpty": ttl_s} for ttl_s in ttls]
+    return (fixtures.provisioner("red", **specs[0]), fixtures.provisioner("blue", **specs[1]))
+
+
+def _draw_apps(rng: Random) -> Iterator[Manifest]:
+    for index in range(rng.randint(3, 5)):
+        app = f"web{index}"
+        yield fixtures.workload(
+            kinds.DEPLOYMENTS,
+            app,
+            APPS_NAMESPACE,
+            _draw_pod_template(rng, app),
+            replicas=rng.randint(1, 6),
+        )
+    if rng.randrange(4):
+        pod = _draw_pod_template(rng, "db")
+        policy = rng.choice(("OrderedReady", "Parallel"))
+        yield fixtures.workload(
+            kinds.STATEFUL_SETS,
+            "db",
+            APPS_NAMESPACE,
+            pod,
+            replicas=rng.randint(1, 3),
+            serviceName="db",
+            podManagementPolicy=policy,
+        )
+    if rng.randrange(2):
+        yield fixtures.workload(
+            kinds.DAEMON_SETS, "agent", APPS_NAMESPACE, fixtures.pod_template("agent", {})
+        )
+    if rng.randrange(2):
+        pod = fixtures.pod_template("batch", {RUN_SECONDS: str(rng.randint(30, 900))})
+        yield fixtures.job("batch", APPS_NAMESPACE, pod, rng.randint(1, 4))
+    for index in range(rng.randint(0, 2)):
+        yield draw_bare_pod(rng, f"naked{index}")
+
+
+def draw_bare_pod(rng: Random, name: str) -> Manifest:
+    """Draw a pod without a controller, sometimes with a third-party finalizer."""
+    finalizers = ["example.org/hold"] if rng.randrange(4) == 0 else []
+    stop = {STOP_SECONDS: str(rng.choice((1, 5, 400)))}
+    spec = fixtures.pod_spec(terminationGracePeriodSeconds=rng.choice((0, 5, 30)))
+    return fixtures.bare_pod(name, APPS_NAMESPACE, spec, annotations=stop, finalizers=finalizers)
+
+
+def _draw_pod_template(rng: Random, app: str) -> JSON:
+    annotations: dict[str, str] = {}
+    overrides: dict[str, Any] = {"terminationGracePeriodSeconds": rng.choice((0, 5, 10, 30, 120))}
+    if rng.randrange(4) == 0:
+        annotations[STOP_SECONDS] = str(rng.choice((1, 20, 300)))
+    if rng.randrange(6) == 0:
+        annotations[names.DO_NOT_EVICT] = names.TRUE
+    if rng.randrange(5) == 0:
+        overrides["tolerations"] = [{"operator": "Exists"}]
+    if rng.randrange(4) == 0:
+        overrides["priorityClassName"] = rng.choice(
+            (names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
+        )
+    return fixtures.pod_template(app, annotations, **overrides)
+
+
+def _draw_pdbs(rng: Random, apps: Sequence[Manifest]) -> Iterator[Manifest]:
+    for ref, body in apps:
+        if ref.kind not in {"Deployment", "StatefulSet"} or not rng.randrange(3):
+            continue
+        replicas = body["spec"]["replicas"]
+        spec = rng.choice(
+            (
+                {"minAvailable": max(replicas - 1, 0)},
+                {"maxUnavailable": 1},
+                {"maxUnavailable": "34%"},
+                {"minAvailable": "50%"},
+                {"minAvailable": replicas},
+                {"maxUnavailable": 0},
+            )
+        )
+        if rng.randrange(4) == 0:
+            spec = {**spec, "unhealthyPodEvictionPolicy": "AlwaysAllow"}
+        yield fixtures.pdb(ref.name, APPS_NAMESPACE, ref.name, **spec)
+        if rng.randrange(6) == 0:
+            yield fixtures.pdb(f"{ref.name}-too", APPS_NAMESPACE, ref.name, maxUnavailable=1)
+
+
+def _draw_settings(rng: Random) -> dict[str, str]:
+    """Intervals are longer than the defaults, to keep long simulations fast."""
+    data = {
+        "aws.clusterName": CLUSTER,
+        "cadence.drainPoll": rng.choice(("5s", "10s")),
+        "cadence.deprovisioningPoll": rng.choice(("15s", "30s")),
+        "cadence.evictionBackoffMost": rng.choice(("20s", "40s")),
+    }
+    if rng.randrange(4) == 0:
+        data["unmoor.drainDeadline"] = rng.choice(("3m", "10m"))
+    if rng.randrange(4) == 0:
+        data["unmoor.loadBalancerWait"] = rng.choice(("5s", "45s"))
+    return data
+
+
+VALID_SETTINGS = (
+    {"unmoor.loadBalancerWait": "20s"},
+    {"unmoor.returningPodsRounds": "2"},
+    {"unmoor.keptDisruptions": "3"},
+    {"cadence.drainPoll": "3s"},
+    {"cadence.machineGc": "45s"},
+    {"unmoor.drainDeadline": "8m"},
+)
+INVALID_SETTINGS = (
+    {"unmoor.drainDeadline": "soon"},
+    {"cadence.drainPoll": "-1s"},
+    {"unmoor.returningPodsRounds": "many"},
+    {"cadence.evictionBackoff": "1h", "cadence.evictionBackoffMost": "1s"},
+    {"no.such.key": "1"},
+)
+
+EDIT_PROVISIONER = "edit a provisioner"  # drawn separately, so other draws are unchanged
+BASE_ACTIONS = (
+    "delete a node",
+    "delete a machine",
+    "create a machine",
+    "create a bad machine",
+    "scale",
+    "scale to nothing",
+    "cordon",
+    "uncordon",
+    "edit the settings",
+    "edit the settings badly",
+    "remove a budget",
+    "create a budget",
+    "create a pod",
+    "delete a pod",
+    "force a pod",
+    "interfere",
+    "delete a command",
+    "protect a node",
+    "delete a provisioner",
+    "change a TTL",
+    "delete a foreign node",
+    "annotate a deadline",
+)
+USER_ACTIONS = (*BASE_ACTIONS, EDIT_PROVISIONER)
+
+
+def _draw_drift_edits(seed: int) -> tuple[tuple[str, int], ...]:
+    """In a third of the scenarios a user edits Provisioners, which causes drift."""
+    rng = Random(f"swarm/drift/{seed}")
+    return ((EDIT_PROVISIONER, rng.randint(1, 3)),) if rng.randrange(3) == 0 else ()
+
+
+def _draw_action_weights(rng: Random) -> tuple[tuple[str, int], ...]:
+    """Draw a subset of the actions, with weights; a few are always included."""
+    sampled = sorted(rng.sample(BASE_ACTIONS, rng.randint(6, len(BASE_ACTIONS))))
+    always = {"delete a node", "create a machine", "scale to nothing", "interfere", "force a pod"}
+    weights = {action: rng.randint(1, 6) for action in sampled}
+    weights |= {action: rng.randint(2, 6) for action in sorted(always - set(sampled))}
+    return tuple(sorted(weights.items()))

@@ -1,0 +1,47 @@
+"""The fencing plug-in for shutdown runs.
+
+Each response was true when it was read, but can be stale when it arrives.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from random import Random
+
+from unmoor.model.fencing import FencingTarget, PowerState
+from unmoor.runtime.ports import Unreachable
+from unmoor.sim.swarm.chaos import ChaosRunner
+from unmoor.sim.swarm.shutdown.invariants import OFF_PHASES, get_phase, get_taints
+
+RESPONSE_DELAYS_S = (0.5, 2.0, 9.0)
+
+
+class FaultyFencing:
+    """Is slow, fails and races with power-ons, until ``faults_disabled`` is set."""
+
+    def __init__(self, chaos: ChaosRunner, power_on: Callable[[str], Awaitable[None]]) -> None:
+        """``power_on`` starts an instance by name. Faults are counted in ``chaos.counts``."""
+        self.faults_disabled = False
+        self._chaos, self._power_on = chaos, power_on
+        self._rng = Random(f"fencing/{chaos.scenario.seed}")
+
+    async def power_state(self, target: FencingTarget) -> PowerState:
+        """Read the machine's Instance. Raises Unreachable."""
+        truth = self._chaos.checker.truth
+        instance_phase = get_phase(truth.get("Instance", target.name))
+        if self._should_inject("fencing failed", 8):
+            raise Unreachable("the BMC does not answer (injected)")
+        if not instance_phase or self._should_inject("fencing unknown", 8):
+            return PowerState.UNKNOWN
+        is_proof = instance_phase == "Stopped" and not get_taints(truth.get("Node", target.name))
+        if is_proof and self._should_inject("power-on during the proof", 3):
+            await self._power_on(target.name)
+        if not self.faults_disabled:
+            await self._chaos.env.clock.sleep(self._rng.choice(RESPONSE_DELAYS_S))
+        return PowerState.OFF if instance_phase in OFF_PHASES else PowerState.ON
+
+    def _should_inject(self, fault: str, one_in: int) -> bool:
+        if self.faults_disabled or self._rng.randrange(one_in):
+            return False
+        self._chaos.counts[fault] += 1
+        return True

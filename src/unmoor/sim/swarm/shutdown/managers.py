@@ -1,0 +1,111 @@
+"""Installs a shutdown manager on a node and checks that it kills pods in priority order.
+
+When the kill of a pod starts, every pod of a lower bucket has stopped, or its kill has started and
+its bucket's period has passed since the signal. An agent's kill starts with its first request.
+"""
+
+from __future__ import annotations
+
+import math
+from random import Random
+
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import NODES
+from unmoor.policy.shutdown.config import Bucket, Config
+from unmoor.runtime.middleware import ApiCall
+from unmoor.sim.faults.crash_points import ApiGate
+from unmoor.sim.faults.injectors import WATCH_CATCH_UP_S, FaultyApi
+from unmoor.sim.invariants import ground_truth
+from unmoor.sim.node.host import unmoor_agent
+from unmoor.sim.swarm.chaos import ChaosRunner
+from unmoor.sim.swarm.shutdown.invariants import (
+    AGENT_PREFIX,
+    ShutdownInvariantChecker,
+    has_running_containers,
+)
+from unmoor.sim.swarm.shutdown.scenario import CRITICAL, PRIORITY_TABLES
+
+MAX_DOWNTIME_S = 20.0
+"""The longest outage of a manager or its bus."""
+
+
+class MonitoredShutdownManager:
+    """One node's shutdown manager: in its kubelet, or an agent subject to API faults."""
+
+    def __init__(self, chaos: ChaosRunner, checker: ShutdownInvariantChecker, name: str) -> None:
+        """Draw its mode and priority table, and start it."""
+        env, rng = chaos.env, Random(f"manager/{chaos.scenario.seed}/{name}")
+        self.host = env.host(name)
+        self.mode = rng.choice(("a kubelet", "an agent"))
+        self.table = table = rng.choice(PRIORITY_TABLES)
+        self._network = ApiGate(chaos.audit_log.audited_api(AGENT_PREFIX + name, env.api))
+        self.api = FaultyApi(self._network, rng, env.clock, chaos.scenario.api)
+        self._checker = checker
+        self._truth = checker.truth
+        self._killed: set[str] = set()
+        self._signal_at = self._known_until = self._same_run_until = -math.inf
+        self._cut_at = self._healed_at = -math.inf
+        config = Config(by_priority=tuple(Bucket(*entry) for entry in reversed(table.items())))
+        if table is PRIORITY_TABLES[0]:
+            config = Config(period_s=sum(table.values()), critical_period_s=table[CRITICAL])
+        agent = unmoor_agent(ApiGate(self.api, before=self._on_request), name)
+        self.host.pods.on_kill = self._on_kill
+        self.host.configure(config, agent if self.mode == "an agent" else None)
+
+    def partition(self, *, is_cut: bool) -> None:
+        """Cut the agent off from the API server, or connect it again."""
+        now_s = self._truth.time_s()
+        if is_cut and now_s > self._healed_at + WATCH_CATCH_UP_S:
+            self._cut_at = now_s
+        self._network.is_closed = is_cut
+        self._healed_at = math.inf if is_cut else now_s
+
+    def record_signal(self) -> None:
+        """Call before a shutdown is requested.
+
+        A manager that has missed a cancel goes on with the earlier shutdown, so one that follows
+        closely is measured from the earlier signal.
+        """
+        now_s = self._truth.time_s()
+        if now_s > self._same_run_until:
+            self._signal_at = now_s
+            self._killed.clear()
+            cut_at = self._cut_at if now_s < self._healed_at + WATCH_CATCH_UP_S else now_s
+            synced_at = min(cut_at, self.api.stale_since or now_s)
+            self._known_until = synced_at - self._checker.tolerances.watch_lag_s
+        self._same_run_until = now_s + sum(self.table.values()) + MAX_DOWNTIME_S
+
+    def _on_request(self, call: ApiCall) -> None:
+        if call.is_write and call.ref.kind == "Pod":
+            self._on_kill(call.ref.namespace, call.ref.name)
+
+    def _on_kill(self, namespace: str, name: str) -> None:
+        pod, node = self._truth.get("Pod", name, namespace), self.host.name
+        if (
+            pod is None
+            or pod["spec"].get("nodeName") != node
+            or ground_truth.uid(pod) in self._killed
+        ):
+            return
+        self._killed.add(ground_truth.uid(pod))
+        elapsed_s = self._truth.time_s() - self._signal_at
+        for other in self._truth.pods_on(node):
+            uid, bucket = ground_truth.uid(other), self._bucket(other)
+            if bucket >= self._bucket(pod) or self._truth.bound_at[uid] > self._known_until:
+                continue
+            self._checker.count(f"later phase in {self.mode}")
+            is_period_over = uid in self._killed and round(elapsed_s, 3) >= self.table[bucket]
+            if has_running_containers(other) and not is_period_over:
+                message = (
+                    f"{self.mode} kills pod {name} on {node} {elapsed_s:.1f} s after the signal, "
+                    f"while {ground_truth.name(other)} of bucket {bucket} in {self.table} still "
+                    "runs"
+                )
+                self._checker.report("lower-priorities-stop-first", message, NODES.ref(node))
+
+    def _bucket(self, pod: JSON) -> int:
+        priority = pod["spec"].get("priority", 0)
+        return max(
+            (threshold for threshold in self.table if threshold <= priority),
+            default=min(self.table),
+        )

@@ -1,0 +1,448 @@
+"""Simulated user actions: deleting, cordoning, scaling and editing, sensibly or not.
+
+Each action is one or two requests, as kubectl would send them, and does nothing if it has no
+target. Users never touch fields that only unmoor writes. When the faults end, they remove what only
+a user can: unsatisfiable PDBs and their own finalizers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from random import Random
+from typing import Any
+
+from unmoor.model import kinds, names
+from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.kinds import Resource
+from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions
+from unmoor.sim import fixtures
+from unmoor.sim.fixtures import Manifest
+from unmoor.sim.invariants.ground_truth import (
+    InvariantTolerances,
+    controller_ref,
+    get_annotations,
+    is_deleting,
+)
+from unmoor.sim.swarm.scenario import (
+    APPS_NAMESPACE,
+    CLUSTER,
+    INVALID_SETTINGS,
+    VALID_SETTINGS,
+    SwarmScenario,
+    draw_bare_pod,
+)
+
+DEADLINES_S = {"3m": 180.0, "8m": 480.0, "10m": 600.0}
+"""The valid drain deadlines, in seconds."""
+
+
+class UserClient:
+    """A user's kubectl, and a record of what was applied. API errors are raised."""
+
+    def __init__(
+        self, api: Api, clock: Clock, scenario: SwarmScenario, tolerances: InvariantTolerances
+    ) -> None:
+        """``tolerances`` is widened when the user changes deadlines or eviction rounds."""
+        self.api = api
+        self.clock = clock
+        self.scenario = scenario
+        self.rng = Random(f"people/{scenario.seed}")
+        self.tolerances = tolerances
+        self.provisioners = {ref.name: (ref, body) for ref, body in scenario.provisioners}
+        """The original manifests, for recreating a deleted Provisioner."""
+        self.cordons: set[str] = set()
+        """UIDs of the nodes that the user has cordoned and not uncordoned."""
+        self._name_count = 0
+        self.allow_deadline(scenario.settings.get("unmoor.drainDeadline"))
+
+    def next_name(self, prefix: str) -> str:
+        """Return an unused name."""
+        self._name_count += 1
+        return f"{prefix}{self._name_count - 1}"
+
+    def allow_deadline(self, value: str | None) -> None:
+        """Tell the invariants that drains may be forced after this deadline."""
+        deadline_s = DEADLINES_S.get(value or "")
+        if deadline_s is not None:
+            current = self.tolerances.deadline_s
+            self.tolerances.deadline_s = deadline_s if current is None else min(current, deadline_s)
+
+    def provisioners_with(self, field: str) -> list[str]:
+        """Return the names of the Provisioners that set a spec field."""
+        return sorted(
+            name for name, (_, body) in self.provisioners.items() if field in body["spec"]
+        )
+
+    # Reads.
+
+    async def all(self, resource: Resource[Any]) -> list[JSON]:
+        """List every object of a kind."""
+        return list((await self.api.list(resource.raw())).items)
+
+    async def managed_machines(self) -> list[JSON]:
+        """Return this cluster's Machines."""
+        machines = await self.all(kinds.MACHINES)
+        return [
+            machine
+            for machine in machines
+            if get_annotations(machine).get(names.MANAGED_BY) == CLUSTER
+        ]
+
+    async def nodes_with_machine(self) -> list[JSON]:
+        """Return the nodes that a Machine owns."""
+        return [node for node in await self.all(kinds.NODES) if machine_name(node)]
+
+    # Writes.
+
+    async def apply(self, *objects: Manifest) -> None:
+        """Create objects, leaving existing ones unchanged."""
+        for ref, body in objects:
+            try:
+                await self.api.create(ref, body)
+            except ApiError as error:
+                if error.reason != "AlreadyExists":
+                    raise
+
+    async def patch(self, obj: JSON, body: JSON) -> None:
+        """Apply a merge patch."""
+        await self.api.patch(name_ref(obj), body)
+
+    async def delete(self, obj: JSON, options: DeleteOptions = DeleteOptions()) -> None:
+        """Delete an object."""
+        await self.api.delete(name_ref(obj), options)
+
+    async def delete_random(self, candidates: list[JSON]) -> None:
+        """Delete one of the candidates, if there are any."""
+        if candidates:
+            await self.delete(self.rng.choice(candidates))
+
+    async def cordon(self, node: JSON) -> None:
+        """Cordon a node."""
+        await self.patch(node, {"spec": {"unschedulable": True}})
+        self.cordons.add(node["metadata"]["uid"])
+
+    async def uncordon(self, node: JSON) -> None:
+        """Uncordon a node."""
+        await self.patch(node, {"spec": {"unschedulable": None}})
+        self.cordons.discard(node["metadata"]["uid"])
+
+
+def name_ref(obj: JSON) -> Ref:
+    """Return a reference without a UID, as kubectl uses."""
+    meta = obj["metadata"]
+    return Ref(obj["kind"], meta["name"], namespace=meta.get("namespace", ""))
+
+
+def machine_name(node: JSON) -> str:
+    """Return the name of the node's Machine, or ""."""
+    owners = node["metadata"].get("ownerReferences") or []
+    return next((str(owner["name"]) for owner in owners if owner["kind"] == "Machine"), "")
+
+
+MAX_MACHINES = 9
+INTERFERENCE_POLL_S = 2.0
+MAX_INTERFERENCE_POLLS = 300
+"""Wait at most ten minutes for a command."""
+EMPTY_TTL = "ttlSecondsAfterEmpty"
+
+# Nodes and machines.
+
+
+async def delete_node(user: UserClient) -> None:
+    """Delete a node, preferring one with pods."""
+    nodes = [node for node in await user.nodes_with_machine() if not is_deleting(node)]
+    used = {pod["spec"].get("nodeName") for pod in await user.all(kinds.PODS)}
+    busy = [node for node in nodes if node["metadata"]["name"] in used]
+    await user.delete_random(busy if busy and user.rng.randrange(3) else nodes)
+
+
+async def delete_machine(user: UserClient) -> None:
+    """Delete a managed Machine."""
+    await user.delete_random(await user.managed_machines())
+
+
+async def delete_foreign_node(user: UserClient) -> None:
+    """Delete an unmanaged node, which unmoor must leave alone."""
+    await user.delete_random(
+        [node for node in await user.all(kinds.NODES) if not machine_name(node)]
+    )
+
+
+async def create_machine(user: UserClient) -> None:
+    """Create a Machine, unless there are already ``MAX_MACHINES``."""
+    if len(await user.managed_machines()) < MAX_MACHINES:
+        name = user.next_name("n")
+        provisioner = user.rng.choice(sorted(user.provisioners))
+        await user.apply(_machine_manifest(user, name, provisioner))
+
+
+async def create_invalid_machine(user: UserClient) -> None:
+    """Create a Machine that cannot be launched."""
+    ref, body = _machine_manifest(user, user.next_name("bad"), "red")
+    requirements: list[JSON] = body["spec"]["requirements"]
+    requirements[0] = user.rng.choice(
+        (
+            {**requirements[0], "operator": "Near"},
+            {**requirements[0], "values": ["no-such-type"]},
+            {"key": "karpenter.k8s.aws/instance-cpu", "operator": "Gt", "values": ["lots"]},
+        )
+    )
+    await user.apply((ref, body))
+
+
+def _machine_manifest(user: UserClient, name: str, provisioner: str) -> fixtures.Manifest:
+    return fixtures.machine(name, provisioner, cluster=CLUSTER, types=user.scenario.types)
+
+
+async def cordon(user: UserClient) -> None:
+    """Cordon a schedulable node."""
+    nodes = [node for node in await user.all(kinds.NODES) if not node["spec"].get("unschedulable")]
+    if nodes:
+        used = {pod["spec"].get("nodeName") for pod in await user.all(kinds.PODS)}
+        empty = [node for node in nodes if node["metadata"]["name"] not in used]
+        node = user.rng.choice(empty if empty and user.rng.randrange(2) else nodes)
+        await user.cordon(node)
+
+
+async def uncordon(user: UserClient) -> None:
+    """Uncordon a node, regardless of who cordoned it."""
+    nodes = [node for node in await user.all(kinds.NODES) if node["spec"].get("unschedulable")]
+    if nodes:
+        await user.uncordon(user.rng.choice(nodes))
+
+
+async def protect_node(user: UserClient) -> None:
+    """Toggle ``karpenter.sh/do-not-disrupt`` on a node."""
+    nodes = await user.nodes_with_machine()
+    if nodes:
+        node = user.rng.choice(nodes)
+        value = None if names.DO_NOT_DISRUPT in get_annotations(node) else names.TRUE
+        await user.patch(node, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: value}}})
+
+
+async def annotate_deadline(user: UserClient) -> None:
+    """Set a drain deadline on a node; the value is sometimes invalid."""
+    nodes = await user.nodes_with_machine()
+    if nodes:
+        value = user.rng.choice(("240s", "900s", "later"))
+        body = {"metadata": {"annotations": {names.DRAIN_DEADLINE: value}}}
+        await user.patch(user.rng.choice(nodes), body)
+
+
+# Provisioners, settings and commands.
+
+
+async def delete_provisioner(user: UserClient) -> None:
+    """Delete a Provisioner with background or foreground propagation, then recreate it."""
+    name = user.rng.choice(sorted(user.provisioners))
+    background = DeleteOptions(propagation="Background")
+    foreground = DeleteOptions(propagation="Foreground")
+    options = user.rng.choice((background, foreground))
+    await user.api.delete(kinds.PROVISIONERS.ref(name), options)
+    await user.clock.sleep(user.rng.uniform(30, 600))
+    await user.apply(user.provisioners[name])
+
+
+async def change_ttl(user: UserClient) -> None:
+    """Change the emptiness TTL of a Provisioner that has one."""
+    with_ttl = user.provisioners_with(EMPTY_TTL)
+    if with_ttl:
+        provisioner = await user.api.get(kinds.PROVISIONERS.ref(user.rng.choice(with_ttl)))
+        await user.patch(provisioner, {"spec": {EMPTY_TTL: user.rng.randint(0, 400)}})
+
+
+async def edit_provisioner(user: UserClient) -> None:
+    """Edit a Provisioner so that its nodes drift."""
+    name = user.rng.choice(sorted(user.provisioners))
+    provisioner = await user.api.get(kinds.PROVISIONERS.ref(name))
+    edition = str(user.rng.randint(1, 3))
+    await user.patch(provisioner, {"spec": {"annotations": {"example.org/edition": edition}}})
+
+
+async def edit_settings(user: UserClient) -> None:
+    """Set a setting, or reset it to its default."""
+    change: dict[str, str | None] = dict(user.rng.choice(VALID_SETTINGS))
+    if user.rng.randrange(3) == 0:
+        change = dict.fromkeys(change)
+    user.allow_deadline(change.get("unmoor.drainDeadline"))
+    rounds = change.get("unmoor.returningPodsRounds")
+    if rounds:
+        user.tolerances.returning_pod_rounds = min(
+            user.tolerances.returning_pod_rounds, int(rounds)
+        )
+    await _patch_settings(user, change)
+
+
+async def set_invalid_settings(user: UserClient) -> None:
+    """Set a setting to an invalid value."""
+    await _patch_settings(user, dict(user.rng.choice(INVALID_SETTINGS)))
+
+
+async def _patch_settings(user: UserClient, change: JSON) -> None:
+    await user.api.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": change})
+
+
+async def delete_command(user: UserClient) -> None:
+    """Delete a Disruption."""
+    await user.delete_random(await user.all(kinds.DISRUPTIONS))
+
+
+async def interfere(user: UserClient) -> None:
+    """Create an empty node, wait for a command to annotate it, then race with the command."""
+    with_ttl = user.provisioners_with(EMPTY_TTL)
+    if not with_ttl:
+        return
+    provisioner, name = user.rng.choice(with_ttl), user.next_name("e")
+    await user.apply(_machine_manifest(user, name, provisioner))
+    should_cordon = user.rng.randrange(3) > 0
+    for _ in range(MAX_INTERFERENCE_POLLS):
+        await user.clock.sleep(INTERFERENCE_POLL_S)
+        node = next(
+            (node for node in await user.nodes_with_machine() if machine_name(node) == name), None
+        )
+        if node is None:
+            continue
+        if is_deleting(node):
+            return
+        if names.DISRUPTION in get_annotations(node):
+            await user.clock.sleep(user.rng.uniform(0.0, 3.0))
+            await _interfere_with(user, node)
+            return
+        if should_cordon:
+            await user.cordon(node)
+            should_cordon = False
+
+
+async def _interfere_with(user: UserClient, node: JSON) -> None:
+    match user.rng.randrange(4):
+        case 0:
+            await user.uncordon(node)
+        case 1:
+            command = get_annotations(node)[names.DISRUPTION]
+            await user.api.delete(kinds.DISRUPTIONS.ref(command), DeleteOptions())
+        case 2:
+            body = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: names.TRUE}}}
+            await user.patch(node, body)
+        case _:
+            spec = fixtures.pod_spec(nodeName=node["metadata"]["name"])
+            await user.apply(fixtures.bare_pod(user.next_name("late"), APPS_NAMESPACE, spec))
+
+
+# Workloads.
+
+
+async def scale(user: UserClient) -> None:
+    """Scale a workload up or down."""
+    await _scale_to(user, user.rng.randint(1, 6))
+
+
+async def scale_to_zero(user: UserClient) -> None:
+    """Scale a workload to zero, which can leave nodes empty."""
+    await _scale_to(user, 0)
+
+
+async def _scale_to(user: UserClient, replicas: int) -> None:
+    owners = [*await user.all(kinds.DEPLOYMENTS), *await user.all(kinds.STATEFUL_SETS)]
+    if owners:
+        await user.patch(user.rng.choice(owners), {"spec": {"replicas": replicas}})
+
+
+async def delete_pdb(user: UserClient) -> None:
+    """Delete a PDB."""
+    await user.delete_random(await user.all(kinds.PDBS))
+
+
+async def create_pdb(user: UserClient) -> None:
+    """Create a PDB, possibly for a workload that already has one."""
+    app = f"web{user.rng.randrange(3)}"
+    spec = user.rng.choice(({"maxUnavailable": 1}, {"minAvailable": "50%"}))
+    await user.apply(fixtures.pdb(user.next_name(f"{app}-"), APPS_NAMESPACE, app, **spec))
+
+
+async def create_pod(user: UserClient) -> None:
+    """Create a bare pod."""
+    await user.apply(draw_bare_pod(user.rng, user.next_name("bare")))
+
+
+async def delete_pod(user: UserClient) -> None:
+    """Delete a pod."""
+    await user.delete_random(await user.all(kinds.PODS))
+
+
+async def force_delete_pods(user: UserClient) -> None:
+    """Delete a node and force delete its pods; StatefulSet pods reappear elsewhere."""
+    managed = {node["metadata"]["name"]: node for node in await user.nodes_with_machine()}
+    pods = [pod for pod in await user.all(kinds.PODS) if pod["spec"].get("nodeName") in managed]
+    stateful = [pod for pod in pods if controller_ref(pod).get("kind") == "StatefulSet"]
+    if not pods:
+        return
+    name = user.rng.choice(stateful or pods)["spec"]["nodeName"]
+    if not is_deleting(managed[name]):
+        await user.delete(managed[name])
+        await user.clock.sleep(user.rng.uniform(0.0, 3.0))
+    for pod in (pod for pod in stateful or pods if pod["spec"]["nodeName"] == name):
+        await user.delete(pod, DeleteOptions(grace_s=0))
+
+
+ACTION_HANDLERS: dict[str, Callable[[UserClient], Awaitable[None]]] = {
+    "delete a node": delete_node,
+    "delete a machine": delete_machine,
+    "create a machine": create_machine,
+    "create a bad machine": create_invalid_machine,
+    "scale": scale,
+    "scale to nothing": scale_to_zero,
+    "cordon": cordon,
+    "uncordon": uncordon,
+    "edit the settings": edit_settings,
+    "edit the settings badly": set_invalid_settings,
+    "remove a budget": delete_pdb,
+    "create a budget": create_pdb,
+    "create a pod": create_pod,
+    "delete a pod": delete_pod,
+    "force a pod": force_delete_pods,
+    "interfere": interfere,
+    "delete a command": delete_command,
+    "protect a node": protect_node,
+    "delete a provisioner": delete_provisioner,
+    "change a TTL": change_ttl,
+    "delete a foreign node": delete_foreign_node,
+    "annotate a deadline": annotate_deadline,
+    "edit a provisioner": edit_provisioner,
+}
+"""Every action that can be drawn."""
+
+
+EXPIRATION_TTL = "ttlSecondsUntilExpired"
+RECOVERY_EXPIRATION_TTL_S = 86_400
+"""Longer than any run: a cluster whose nodes keep expiring never converges."""
+
+
+class RandomUser(UserClient):
+    """Performs the scenario's actions at random intervals."""
+
+    async def run(self) -> None:
+        """Perform actions until cancelled."""
+        actions = [action for action, _ in self.scenario.action_weights]
+        weights = [weight for _, weight in self.scenario.action_weights]
+        while True:
+            await self.clock.sleep(self.rng.expovariate(1 / self.scenario.action_interval_s))
+            (action,) = self.rng.choices(actions, weights)
+            try:
+                await ACTION_HANDLERS[action](self)
+            except ApiError:
+                continue
+
+    async def remove_blockers(self) -> None:
+        """Remove whatever would block drains forever or keep starting new ones."""
+        for provisioner in await self.all(kinds.PROVISIONERS):
+            if (
+                provisioner["spec"].get(EXPIRATION_TTL, RECOVERY_EXPIRATION_TTL_S)
+                < RECOVERY_EXPIRATION_TTL_S
+            ):
+                await self.patch(provisioner, {"spec": {EXPIRATION_TTL: RECOVERY_EXPIRATION_TTL_S}})
+        for pdb in await self.all(kinds.PDBS):
+            await self.delete(pdb)
+        for pod in await self.all(kinds.PODS):
+            if pod["metadata"].get("finalizers"):
+                await self.patch(pod, {"metadata": {"finalizers": None}})

@@ -1,0 +1,245 @@
+"""Tests each check rule on a cluster with the problem and a similar one without it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.support.analysis.explain import (
+    NODE_A,
+    SSD_SELECTOR,
+    SUCCEEDED_COMMAND,
+    TIMED_PROTECTION,
+    WEB,
+    annotated_provisioner,
+    budgeted_provisioner,
+)
+from tests.support.app import explain_shutdown
+from tests.support.builders import at, condition, pdb, replace_fields
+from tests.support.policy.priced_cluster import SMALL, consolidating_pool, make_context, node, pod
+from unmoor.analysis.check.finding import RULES, Finding
+from unmoor.analysis.check.runner import run_checks
+from unmoor.lifecycle.shutdown import node_patches
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import Condition, without_nulls
+from unmoor.model.core.taint import Taint
+from unmoor.model.core.workload import DaemonSet
+from unmoor.model.disruption import ReplacementSpec
+from unmoor.policy.shutdown.out_of_service_taint import TAINT
+from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
+
+
+def run_check(*objects: Any) -> tuple[Finding, ...]:
+    ctx = make_context(*objects)
+    return run_checks(ctx.view, ctx.moment)
+
+
+def two_replicas(**overrides: Any) -> tuple[Any, ...]:
+    return (*NODE_A, *node("b"), pod("web-1", "a", **overrides), pod("web-2", "b", **overrides))
+
+
+def anti_affinity(key: str, app: str = "web") -> dict[str, Any]:
+    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}}
+    required = {"requiredDuringSchedulingIgnoredDuringExecution": [term]}
+    return {"affinity": {"podAntiAffinity": required}}
+
+
+def daemon_set(cpu: str) -> DaemonSet:
+    spec = {"containers": [{"name": "main", "resources": {"requests": {"cpu": cpu}}}]}
+    meta = {"name": "agent", "namespace": "system", "uid": "uid-agent"}
+    return msgspec.convert({"metadata": meta, "spec": {"template": {"spec": spec}}}, DaemonSet)
+
+
+def zonal_provisioner(name: str, value: str) -> Any:
+    requirement = {"key": names.ZONE, "operator": "In", "values": [value]}
+    return consolidating_pool(name, requirements=[requirement])
+
+
+def max_unavailable_pdb(value: int | str) -> Any:
+    return pdb(min_available=None, max_unavailable=value)
+
+
+def pod_with_grace(seconds: int) -> Any:
+    return pod("web-1", "a", spec={"terminationGracePeriodSeconds": seconds})
+
+
+def closed_window_provisioner(duration: str, ttl_s: int | None = None) -> Any:
+    provisioner = budgeted_provisioner({"nodes": "0", "schedule": "@daily", "duration": duration})
+    return replace_fields(provisioner, spec__ttl_seconds_until_expired=ttl_s)
+
+
+def cpu_limited_provisioner(limit: str, **overrides: Any) -> Any:
+    return consolidating_pool(limits={"resources": {"cpu": limit}}, **overrides)
+
+
+def expiring_provisioner(seconds: int) -> Any:
+    return consolidating_pool(ttlSecondsUntilExpired=seconds)
+
+
+def agent_node(period_s: int = 70, **overrides: Any) -> Any:
+    return node(
+        "a",
+        annotations=explain_shutdown.node_with_agent(period_s, **overrides)["metadata"][
+            "annotations"
+        ],
+    )
+
+
+def unmanaged_node(ready: str, *taints: Taint) -> Any:
+    bare = msgspec.convert({"metadata": {"name": "a"}}, kinds.NODES.type)
+    return replace_fields(
+        bare, status__conditions=(condition("Ready", ready),), spec__taints=taints
+    )
+
+
+def shutdown_tainted_node(ago_s: int, ready: str = "True") -> Any:
+    shutdown = Condition(
+        type=node_patches.CONDITION, status="True", last_transition_time=at(-ago_s)
+    )
+    tainted = unmanaged_node(ready, node_patches.TAINT)
+    return replace_fields(tainted, status__conditions=(*tainted.status.conditions, shutdown))
+
+
+def failed_pods(count: int, message: str = TERMINATED_MESSAGE) -> Any:
+    pods = (pod(f"web-{n}", "a") for n in range(count))
+    return tuple(
+        replace_fields(failed_pod, status__phase="Failed", status__message=message)
+        for failed_pod in pods
+    )
+
+
+def database_with_plugin(plugin_priority: int) -> Any:
+    bodies = (
+        explain_shutdown.DB,
+        explain_shutdown.csi_plugin_pod(plugin_priority),
+        *explain_shutdown.STORAGE,
+    )
+    return tuple(
+        msgspec.convert(without_nulls(body), kinds.KINDS[body["kind"]].type) for body in bodies
+    )
+
+
+OVERDUE = replace_fields(WEB, metadata__deletion_timestamp=at(-10))
+SLOW_REPLACEMENT = replace_fields(
+    SUCCEEDED_COMMAND, spec__replacements=(ReplacementSpec("new"),), status__started_at=at(-3000)
+)
+DEADLINE = node("a", annotations={names.DRAIN_DEADLINE: "5m"})
+ZONAL: tuple[Any, ...] = (*node("a"), *node("b", labels={names.ZONE: "test-zone-2"}))
+ZONAL += tuple(pod(f"web-{on}", on, spec=anti_affinity(names.ZONE)) for on in "ab")
+CASES: list[tuple[str, Any, Any, Any]] = [
+    ("pdb-never-allows", two_replicas(), max_unavailable_pdb(0), max_unavailable_pdb(1)),
+    ("pdb-never-allows", two_replicas(), max_unavailable_pdb("0%"), max_unavailable_pdb("1%")),
+    ("pdb-never-allows", two_replicas(), pdb(min_available=2), pdb(min_available=1)),
+    ("pdb-never-allows", two_replicas(), pdb(min_available="51%"), pdb(min_available="50%")),
+    ("pdb-single-replica", (*NODE_A, WEB), pdb(), max_unavailable_pdb(1)),
+    ("pdb-overlap", (*two_replicas(), pdb()), pdb("other"), ()),
+    ("pdb-invalid", two_replicas(), max_unavailable_pdb("some"), max_unavailable_pdb(1)),
+    ("pdb-selects-nothing", two_replicas(), pdb(selector={"app": "wbe"}), pdb()),
+    ("pod-without-owner", NODE_A, pod("web-1", "a", owners=[]), WEB),
+    (
+        "pod-tolerates-cordon",
+        (),
+        two_replicas(spec={"tolerations": [{"operator": "Exists"}]}),
+        two_replicas(),
+    ),
+    ("grace-exceeds-deadline", DEADLINE, pod_with_grace(301), pod_with_grace(300)),
+    ("grace-exceeds-deadline", pod_with_grace(121), node("a", kind=names.SPOT), NODE_A),
+    (
+        "do-not-evict-everywhere",
+        (),
+        two_replicas(annotations={names.DO_NOT_EVICT: "true"}),
+        two_replicas(**TIMED_PROTECTION),
+    ),
+    ("pod-immovable", (), two_replicas(spec=SSD_SELECTOR), two_replicas()),
+    ("pod-immovable", ZONAL, zonal_provisioner("default", "test-zone-1"), consolidating_pool()),
+    (
+        "one-pod-per-node",
+        (),
+        two_replicas(spec=anti_affinity(names.HOSTNAME)),
+        two_replicas(spec=anti_affinity(names.HOSTNAME, "x")),
+    ),
+    ("daemonset-does-not-fit", (*node("a", SMALL), WEB), daemon_set("1500m"), daemon_set("500m")),
+    ("daemonset-does-not-fit", (), daemon_set("40"), daemon_set("20")),
+    ("provisioner-unusable", (), consolidating_pool(weight=500), consolidating_pool(weight=50)),
+    (
+        "provisioner-unusable",
+        (),
+        zonal_provisioner("x", "mars"),
+        zonal_provisioner("x", "test-zone-1"),
+    ),
+    ("provisioner-annotation", (), annotated_provisioner("unmoor.dev/pausd", "true"), ()),
+    (
+        "provisioner-overlap",
+        zonal_provisioner("x", "test-zone-1"),
+        consolidating_pool(),
+        zonal_provisioner("y", "test-zone-2"),
+    ),
+    (
+        "provisioner-shadowed",
+        consolidating_pool("x"),
+        consolidating_pool(weight=9),
+        cpu_limited_provisioner("99", weight=9),
+    ),
+    ("limit-reached", NODE_A, cpu_limited_provisioner("33"), cpu_limited_provisioner("34")),
+    (
+        "node-budget-never-allows",
+        NODE_A,
+        closed_window_provisioner("24h"),
+        closed_window_provisioner("23h"),
+    ),
+    ("expiry-too-short", two_replicas(), expiring_provisioner(400), expiring_provisioner(440)),
+    ("expiry-too-short", (*two_replicas(), expiring_provisioner(3600)), SLOW_REPLACEMENT, ()),
+    (
+        "expiry-too-short",
+        two_replicas(),
+        closed_window_provisioner("23h", 3600),
+        closed_window_provisioner("1h", 3600),
+    ),
+    ("shutdown-exceeds-limit", (), agent_node(limit_s=69), agent_node(limit_s=70)),
+    ("shutdown-agent-failed", (), agent_node(error="no bus"), agent_node()),
+    ("shutdown-cuts-off", agent_node(), pod_with_grace(61), pod_with_grace(60)),
+    ("shutdown-cuts-off", pod_with_grace(30), agent_node(10), agent_node(30)),
+    (
+        "shutdown-csi-order",
+        agent_node(),
+        database_with_plugin(1000),
+        database_with_plugin(2_000_000_000),
+    ),
+    ("shutdown-pods-left", NODE_A, failed_pods(6), failed_pods(5)),
+    ("shutdown-pods-left", NODE_A, failed_pods(6), failed_pods(6, "out of memory")),
+    ("shutdown-marks-left", (), shutdown_tainted_node(1000), shutdown_tainted_node(800)),
+    ("shutdown-marks-left", (), shutdown_tainted_node(1000), shutdown_tainted_node(1000, "False")),
+    ("ready-but-out-of-service", (), unmanaged_node("True", TAINT), unmanaged_node("True")),
+    ("pods-stuck-on-lost-node", OVERDUE, unmanaged_node("Unknown"), unmanaged_node("False")),
+    ("node-out-of-service", OVERDUE, unmanaged_node("Unknown", TAINT), unmanaged_node("False")),
+    ("node-lost", WEB, unmanaged_node("Unknown"), unmanaged_node("False")),
+]
+
+
+@pytest.mark.parametrize(("rule", "common", "bad", "good"), CASES)
+def test_rule_reports_only_its_own_problem(rule: str, common: Any, bad: Any, good: Any) -> None:
+    assert [finding.rule for finding in run_check(common, bad)] == [rule]
+    assert run_check(common, good) == ()
+
+
+def test_every_rule_is_tested_and_documented() -> None:
+    page = (Path(__file__).parents[3] / "docs/check.md").read_text()
+
+    assert {rule for rule, *_ in CASES} == set(RULES)
+    assert [rule for rule, (level, _) in RULES.items() if f"`{rule}` | {level}" not in page] == []
+
+
+def test_finding_includes_object_cause_cost_and_fix() -> None:
+    [finding] = run_check(two_replicas(), pdb(min_available="100%"))
+
+    assert (finding.object, finding.nodes, finding.nodes_cost_per_hour) == (
+        "pdb/shop/web",
+        ("a", "b"),
+        3.2,
+    )
+    assert finding.why == "minAvailable is 100%: it needs 2 of 2 pods"
+    assert "2,336 USD a month" in finding.cost
+    assert "lower minAvailable" in finding.fix

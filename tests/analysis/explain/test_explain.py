@@ -1,0 +1,290 @@
+"""Tests that explain agrees with the controller, and that its times are exact."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support import builders
+from tests.support.analysis.explain import (
+    NODE_A,
+    SSD_SELECTOR,
+    SUCCEEDED_COMMAND,
+    TIMED_PROTECTION,
+    WEB,
+    annotated_provisioner,
+    budgeted_provisioner,
+)
+from tests.support.builders import NOW, at, disruption, pdb, replace_fields
+from tests.support.engine.states import instance_type
+from tests.support.policy.priced_cluster import (
+    EXHAUSTED_PDB,
+    LARGE,
+    MEDIUM,
+    SMALL,
+    consolidating_pool,
+    make_context,
+    node,
+    pod,
+)
+from unmoor.analysis import history, v1_terms
+from unmoor.analysis.explain import provisioner
+from unmoor.analysis.explain.disruption import explain_disruption
+from unmoor.analysis.explain.node import explain_node
+from unmoor.analysis.explain.pod import explain_pod
+from unmoor.analysis.explain.schema import Explanation, GateResult
+from unmoor.analysis.plan.projection import Projection
+from unmoor.lifecycle.disruption import controller as disruption_controller
+from unmoor.lifecycle.effects import Create
+from unmoor.model import kinds, names
+from unmoor.model.disruption import (
+    ActualCosts,
+    DisruptionPhase,
+    ExclusionReason,
+    MovedOwner,
+    NodeExclusion,
+    PricedNode,
+)
+from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.moment import rfc3339
+from unmoor.policy.disruption import budgets
+
+
+def explain_node_a(*objects: Any, **overrides: Any) -> Explanation:
+    ctx = make_context(*objects, **overrides)
+    return explain_node(ctx.view, ctx.moment, ctx.view.all(kinds.NODES)["", "a"])
+
+
+def explain_web_pod(*objects: Any, **overrides: Any) -> Explanation:
+    ctx = make_context(*objects, **overrides)
+    return explain_pod(ctx.view, ctx.moment, ctx.view.all(kinds.PODS)["shop", "web-1"])
+
+
+def controller_acts(*objects: Any, **overrides: Any) -> bool:
+    ctx = make_context(*objects, **overrides)
+    step = disruption_controller.reconcile(Projection(ctx.view, ctx.moment), "", None, ctx.moment)
+    created = (effect.body for effect in step.effects if isinstance(effect, Create))
+    return any(not body["spec"].get("observed") for body in created)
+
+
+def cancelled_command(reason: ExclusionReason | None) -> Any:
+    excluded = {"a": NodeExclusion(reason=reason)} if reason else {}
+    phase = DisruptionPhase.CANCELLED
+    return disruption(method="consolidation", phase=phase, finished_at=NOW, excluded=excluded)
+
+
+PERMANENT_BLOCKERS: dict[str, tuple[Any, ...]] = {
+    "no-machine": (NODE_A[0],),
+    "not-initialized": (node("a", labels={names.INITIALIZED: "false"}),),
+    "provisioner-missing": (node("a", provisioner="gone"),),
+    "provisioner-invalid": (NODE_A, consolidating_pool(weight=500)),
+    "do-not-disrupt": (node("a", annotations={names.DO_NOT_DISRUPT: "true"}),),
+    "do-not-consolidate": (node("a", annotations={names.DO_NOT_CONSOLIDATE: "true"}),),
+    "budget": (NODE_A, WEB, EXHAUSTED_PDB),
+    "two-budgets": (NODE_A, WEB, pdb("x", allowed=1), pdb("y", allowed=1)),
+    "observed": (NODE_A, annotated_provisioner(names.OBSERVE, "true")),
+    "budget-spent": (NODE_A, budgeted_provisioner({"nodes": "0"})),
+    "no-place": (NODE_A, pod("web-1", "a", spec=SSD_SELECTOR)),
+    "not-cheaper": (node("a", SMALL), WEB),
+    "spot-to-spot": (node("a", kind=names.SPOT), WEB),
+}
+
+
+@pytest.mark.parametrize("reason", PERMANENT_BLOCKERS)
+def test_blocked_node_reports_controller_reason(reason: str) -> None:
+    explanation = explain_node_a(*PERMANENT_BLOCKERS[reason])
+
+    assert not controller_acts(*PERMANENT_BLOCKERS[reason])
+    assert explanation.answer.startswith("Node a stays")
+    assert [gate.until for gate in explanation.because if gate.reason == reason] == [None]
+
+
+OWNER = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
+EMPTY = (*builders.machine().status.conditions, builders.condition(MACHINE_EMPTY, since=NOW))
+AGE_S = int((NOW - builders.LONG_AGO).total_seconds())
+EXPIRING_BLOCKERS: dict[str, tuple[Any, ...]] = {
+    "paused": (
+        node("a", annotations={names.PAUSED: f"until={rfc3339(at(60))}"}),
+        annotated_provisioner(names.PAUSED, f"until={rfc3339(at(600))}"),
+    ),
+    "taken-back": (NODE_A, cancelled_command(ExclusionReason.UNCORDONED)),
+    "write-refused": (NODE_A, cancelled_command(ExclusionReason.WRITE_REFUSED)),
+    "replacement-failed": (NODE_A, WEB, cancelled_command(ExclusionReason.REPLACEMENT_FAILED)),
+    "withdrawn": (NODE_A, cancelled_command(None)),
+    "not-worth-it": (NODE_A, WEB, replace_fields(SUCCEEDED_COMMAND, spec__moved=(OWNER,))),
+    "do-not-evict": (NODE_A, pod("web-1", "a", **TIMED_PROTECTION)),
+    "not-expired": (
+        NODE_A,
+        consolidating_pool(consolidation={}, ttlSecondsUntilExpired=AGE_S + 77),
+    ),
+    "ttl-running": (
+        NODE_A[0],
+        replace_fields(NODE_A[1], status__conditions=EMPTY),
+        consolidating_pool(consolidation={}, ttlSecondsAfterEmpty=30),
+    ),
+    "budget-spent": (
+        NODE_A,
+        budgeted_provisioner(
+            {"nodes": "0", "schedule": f"0 {NOW.hour} * * *", "duration": "2h"},
+            {"nodes": "0", "schedule": f"* {NOW.hour + 1} * * *", "duration": "3h"},
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("reason", EXPIRING_BLOCKERS)
+def test_controller_acts_exactly_at_reported_time(reason: str) -> None:
+    objects = EXPIRING_BLOCKERS[reason]
+    [until] = [gate.until for gate in explain_node_a(*objects).because if gate.reason == reason]
+
+    assert until is not None
+    after_s = (until - NOW).total_seconds()
+    assert not controller_acts(*objects, after_s=after_s - 1)
+    assert controller_acts(*objects, after_s=after_s)
+    assert explain_node_a(*objects, after_s=after_s).outcome == "removable"
+
+
+def test_gapless_budget_windows_never_expire() -> None:
+    pool = budgeted_provisioner({"nodes": "0", "schedule": "@daily", "duration": "24h"})
+
+    assert budgets.get_next_allowed_time(pool, budgets.EMPTY, 5, 0, NOW) is None
+
+
+def test_all_blockers_are_reported_with_start_times() -> None:
+    closed = builders.condition("DisruptionAllowed", "False", since=at(-90))
+    pdb = replace_fields(EXHAUSTED_PDB, status__conditions=(closed,))
+    protected = pod("web-1", "a", annotations={names.DO_NOT_EVICT: "true"})
+
+    explanation = explain_node_a(
+        NODE_A, protected, pdb, cancelled_command(ExclusionReason.UNCORDONED)
+    )
+
+    since = [(gate.reason, gate.since) for gate in explanation.because]
+    assert since == [("taken-back", NOW), ("budget", at(-90)), ("do-not-evict", None)]
+    assert {gate.result for gate in explanation.sections[-1].gates[1:]} == {GateResult.SKIP}
+
+
+def test_removable_node_shows_saving_and_moves_or_waits_for_command() -> None:
+    explanation = explain_node_a(NODE_A, WEB)
+
+    assert (
+        "replaced by consolidation, which saves 1.5 USD/h (1,095 USD a month)" in explanation.answer
+    )
+    assert explanation.moves == {"shop/web-1": "a new small (0.1 USD/h) of provisioner default"}
+    assert explain_node_a(NODE_A, WEB, disruption(nodes=("b",))).outcome == "waiting"
+
+
+def test_node_removable_only_with_others_is_stays_alone() -> None:
+    both = (NODE_A, node("b"), pod("web-1", "a", cpu="20"), pod("api-1", "b", cpu="20"))
+    types = (LARGE, instance_type("huge", cpu=64, memory_gib=256, pods=100, price=2.0))
+
+    assert controller_acts(*both, types=types)
+    assert explain_node_a(*both, types=types).outcome == "stays-alone"
+
+
+@pytest.mark.parametrize(("on", "outcome"), [("a", "blocking"), ("", "unplaceable")])
+def test_unschedulable_pod_lists_closest_destinations(on: str, outcome: str) -> None:
+    ssd = {"disk": "ssd"}
+    others = (node("b", SMALL), node("c", SMALL, labels=ssd), node("d", MEDIUM, labels=ssd))
+
+    explanation = explain_web_pod(
+        *([NODE_A] if on else []), *others, pod("web-1", on, cpu="5", spec=SSD_SELECTOR)
+    )
+
+    [unplaced] = explanation.unplaced
+    short = [5000 - node_type.allocatable["cpu"] for node_type in (MEDIUM, SMALL)]
+    assert explanation.outcome == outcome
+    assert [
+        (
+            destination.destination,
+            [(unmet.constraint, unmet.short) for unmet in destination.missing],
+        )
+        for destination in unplaced.destinations
+    ] == [
+        ("node d", [("resources", short[0])]),
+        ("node c", [("resources", short[1])]),
+        ("node b", [("node selector", 0), ("resources", short[1])]),
+        ("a new node of provisioner default", [("requirements", 0)]),
+    ]
+    assert unplaced.nodes_refusing == {"resources": 3, "node selector": 1}
+
+
+@pytest.mark.parametrize(
+    ("objects", "outcome"),
+    [
+        ((NODE_A, WEB), "movable"),
+        ((NODE_A, WEB, EXHAUSTED_PDB), "blocking"),
+        ((NODE_A, pod("web-1", "a", **TIMED_PROTECTION)), "blocking"),
+        ((NODE_A, pod("web-1", "a", status={"phase": "Succeeded"}), EXHAUSTED_PDB), "ignored"),
+        ((WEB,), "orphaned"),
+        ((pod("web-1", ""),), "placeable"),
+        ((pod("web-1", "", cpu="lots"),), "unplaceable"),
+        ((pod("web-1", "", spec={"schedulingGates": [{"name": "x"}]}),), "not-provisioned"),
+    ],
+)
+def test_pod_outcomes(objects: tuple[Any, ...], outcome: str) -> None:
+    assert explain_web_pod(*objects).outcome == outcome
+
+
+def test_provisioner_reports_limits_and_groups_nodes_by_reason() -> None:
+    pool: Any = consolidating_pool(limits={"resources": {"cpu": "10"}})
+    ctx = make_context(pool, NODE_A, WEB, EXHAUSTED_PDB, node("b"), node("c"))
+
+    explanation = provisioner.explain_provisioner(ctx.view, ctx.moment, pool)
+
+    assert "3 nodes and cannot launch more" in explanation.answer
+    assert [gate.name for gate in explanation.because] == ["limits"]
+    groups = [(gate.reason, gate.evidence["names"]) for gate in explanation.sections[-1].gates]
+    assert groups == [("underutilized", "b,c"), ("budget", "a")]
+
+
+def test_stuck_command_and_node_name_the_blocking_pdb() -> None:
+    command = disruption(phase=DisruptionPhase.DELETING, phase_since=at(-300))
+    objects = (node("a", deleted_at=NOW, disruption=command.name), WEB, EXHAUSTED_PDB, command)
+    ctx = make_context(*objects)
+
+    explanation, node_explanation = (
+        explain_disruption(ctx.view, ctx.moment, command),
+        explain_node_a(*objects),
+    )
+
+    assert [gate.result for gate in explanation.sections[0].gates] == ["pass", "refuse", "skip"]
+    assert explanation.because[0].since == at(-300)
+    assert "shop/held" in explanation.because[-1].message
+    assert (node_explanation.outcome, node_explanation.because[-1]) == (
+        "leaving",
+        explanation.because[-1],
+    )
+
+
+@pytest.mark.parametrize(("price", "real"), [("0.25", 0.75), ("3", -2), ("", None), ("nan", None)])
+def test_actual_saving_counts_only_removed_nodes(price: str, real: float | None) -> None:
+    command = disruption(
+        nodes=("a", "b"),
+        phase=DisruptionPhase.SUCCEEDED,
+        finished_at=at(95),
+        excluded={"b": NodeExclusion(reason=ExclusionReason.UNCORDONED)},
+        actual=ActualCosts(
+            (PricedNode("a", "1", 3), PricedNode("b", "1", 4)), (PricedNode("new", price),)
+        ),
+    )
+
+    entry = history.build_entry(replace_fields(command, spec__saving_per_hour="1.9"))
+
+    assert (entry.real_saving_per_hour, entry.pods_moved, entry.duration_seconds) == (real, 3, 95)
+    totals = history.sum_entries([entry, history.build_entry(SUCCEEDED_COMMAND)])
+    assert totals.compared_predicted_per_hour == (0 if real is None else 1.9)
+
+
+def test_only_converted_provisioners_are_called_node_pools() -> None:
+    view = make_context(
+        annotated_provisioner(names.CONVERTED_FROM, names.FROM_NODE_POOL), consolidating_pool("old")
+    ).view
+    unchanged = ("provisioner old sets ttlSecondsUntilExpired", "pod x/csi-provisioner default")
+
+    translated = v1_terms.translate_report(
+        view, ("provisioner default sets ttlSecondsUntilExpired", *unchanged)
+    )
+
+    assert translated == ("NodePool default sets expireAfter", *unchanged)

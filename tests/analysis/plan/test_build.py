@@ -1,0 +1,243 @@
+"""Tests plans for clusters small enough to verify by hand."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.builders import pdb as budget
+from tests.support.builders import replace_fields
+from tests.support.engine.states import instance_type
+from tests.support.policy.priced_cluster import (
+    EXHAUSTED_PDB,
+    MEDIUM,
+    SMALL,
+    consolidating_pool,
+    make_context,
+    node,
+    pod,
+)
+from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.planner import PlanScope
+from unmoor.analysis.plan.schema import BudgetUse, PlanDocument, PlanMove
+from unmoor.model import kinds, names
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import ConditionState
+
+WEB = {"app": "web"}
+DO_NOT_EVICT = {names.DO_NOT_EVICT: "true"}
+OVERSIZED = (node("a"), pod("web-1", "a", labels=WEB))
+"""1.6 USD/h for a pod that 0.1 USD/h would hold."""
+
+
+def make_plan(*objects: Any, scope: PlanScope = PlanScope(), **overrides: Any) -> PlanDocument:
+    ctx = make_context(*objects, **overrides)
+    return build_plan(ctx.view, ctx.moment, scope)
+
+
+def disrupted_nodes(plan: PlanDocument) -> list[tuple[str, ...]]:
+    return [entry.nodes for entry in plan.commands]
+
+
+def test_commands_continue_until_no_saving_remains() -> None:
+    plan = make_plan(*OVERSIZED, node("b", MEDIUM))
+    empty, replaced = plan.commands
+
+    assert (empty.nodes, empty.saving_per_hour, empty.is_estimate) == (("b",), 0.2, False)
+    assert (replaced.saving_per_hour, replaced.saving_per_month) == (1.5, 1095.0)
+    assert replaced.is_estimate
+    assert "USD" not in replaced.reason  # only the saving row may state an amount
+    assert replaced.start_seconds == empty.duration_seconds
+    assert replaced.moves == (PlanMove("shop/web-1", "replacement-0", "a"),)
+    assert replaced.replacements[0].instance_types == ("small", "medium")
+    assert (plan.before.price_per_hour, plan.after.price_per_hour) == (1.8, 0.1)
+    assert (plan.is_complete, plan.end) == (True, "nothing more pays")
+    assert [(entry.added_by, entry.removed_by) for entry in plan.nodes] == [
+        (None, 1),
+        (None, 0),
+        (1, None),
+    ]
+    assert plan.bound is not None
+    assert 0 < plan.bound.price_per_hour <= 0.1
+
+
+@pytest.mark.parametrize("slots", [0, 1, 2])
+def test_r01_r03_pods_move_only_into_available_capacity(slots: int) -> None:
+    full = [
+        (*node(f"n{index}", SMALL), pod(f"app{index}-1", f"n{index}", "1500m"))
+        for index in range(10)
+    ]
+    protected = {names.DO_NOT_CONSOLIDATE: "true"}
+    free = [node(f"free{index}", SMALL, annotations=protected) for index in range(slots)]
+    plan = make_plan(*full, *free, types=(SMALL,))
+
+    assert sum(map(len, disrupted_nodes(plan))) == slots
+    assert sorted(move.to for entry in plan.commands for move in entry.moves) == [
+        f"free{index}" for index in range(slots)
+    ]
+
+
+def test_planning_does_not_modify_view() -> None:
+    ctx = make_context(*OVERSIZED)
+    before = [ctx.view.sorted(kind) for kind in kinds.KINDS.values()]
+
+    assert build_plan(ctx.view, ctx.moment).commands
+    assert [ctx.view.sorted(kind) for kind in kinds.KINDS.values()] == before
+
+
+@pytest.mark.parametrize(
+    ("scope", "expected"),
+    [
+        (PlanScope(steps=1), [("b",)]),
+        (PlanScope(nodes=frozenset("a")), [("a",)]),
+        (PlanScope(provisioners=frozenset({"other"})), [("b",)]),
+        (PlanScope(methods=frozenset({"drift"})), []),
+    ],
+)
+def test_scope_restricts_commands(scope: PlanScope, expected: list[tuple[str, ...]]) -> None:
+    more = (
+        node("b", MEDIUM, provisioner="other"),
+        consolidating_pool(),
+        consolidating_pool("other"),
+    )
+    plan = make_plan(*OVERSIZED, *more, scope=scope)
+
+    assert disrupted_nodes(plan) == expected
+    assert plan.is_complete == (scope.steps is None)
+
+
+@pytest.mark.parametrize(("ttl_s", "expected"), [(600, [("a",)]), (3600, [])])
+def test_plan_waits_only_for_short_empty_ttl(ttl_s: int, expected: list[tuple[str, ...]]) -> None:
+    plan = make_plan(node("a"), consolidating_pool(consolidation=None, ttlSecondsAfterEmpty=ttl_s))
+
+    assert disrupted_nodes(plan) == expected
+    assert all(entry.start_seconds >= ttl_s for entry in plan.commands)
+    assert ("--wait" in plan.end) == (not expected)
+
+
+def test_plan_terminates_with_ttl_shorter_than_a_command() -> None:
+    plan = make_plan(*OVERSIZED, consolidating_pool(ttlSecondsUntilExpired=1), after_s=10)
+
+    assert [entry.method for entry in plan.commands] == ["expiration"]
+
+
+def test_replacement_name_does_not_collide_with_node() -> None:
+    plan = make_plan(node("replacement-0"), *OVERSIZED)
+
+    assert len({entry.name for entry in plan.nodes}) == 3
+
+
+def test_unknown_price_is_not_reported_as_zero() -> None:
+    plan = make_plan(node("a", instance_type("rare", cpu=2, memory_gib=8, pods=10)))
+
+    assert [entry.saving_per_hour for entry in plan.commands] == [None]
+    assert (plan.before.price_per_hour, plan.before.unpriced_nodes, plan.bound) == (None, 1, None)
+
+
+@pytest.mark.parametrize(
+    ("overrides", "deadline_s", "expected"),
+    [
+        ({}, None, []),
+        ({"metadata__owner_references": ()}, None, ["naked-pod"]),
+        ({"spec__termination_grace_period_seconds": 900}, None, ["long-grace"]),
+        ({"spec__termination_grace_period_seconds": 900}, 60.0, ["cut-off"]),
+    ],
+)
+def test_pod_risks(
+    overrides: dict[str, Any], deadline_s: float | None, expected: list[str]
+) -> None:
+    risky = replace_fields(pod("web-2", "a"), **overrides)
+    [command] = make_plan(
+        *OVERSIZED, risky, settings=Settings(drain_deadline_s=deadline_s)
+    ).commands
+
+    assert [entry.kind for entry in command.risks if entry.pod == "shop/web-2"] == expected
+
+
+def test_single_replica_and_relaxed_preference_are_risks() -> None:
+    term = {"matchExpressions": [{"key": names.ZONE, "operator": "In", "values": ["nowhere"]}]}
+    preferred = {
+        "preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1, "preference": term}]
+    }
+    only = pod("web-1", "a", spec={"affinity": {"nodeAffinity": preferred}})
+    ready = (ConditionState("Ready", "True"),)
+    [command] = make_plan(node("a"), replace_fields(only, status__conditions=ready)).commands
+
+    assert [entry.kind for entry in command.risks] == ["single-replica", "preference-given-up"]
+
+
+def test_command_lists_budget_use() -> None:
+    limited = replace_fields(
+        consolidating_pool(), metadata__annotations={names.BUDGETS: '[{"nodes": "3"}]'}
+    )
+    pdb = budget("web", namespace="shop", allowed=1, selector=WEB)
+    [command] = make_plan(*OVERSIZED, pod("web-2", "a", labels=WEB), limited, pdb).commands
+
+    assert command.budgets == (
+        BudgetUse("Provisioner", "default", 1, 3),
+        BudgetUse("PodDisruptionBudget", "shop/web", 2, 1),
+    )
+
+
+def test_r17_deleted_node_is_drained_despite_protections() -> None:
+    huge = pod("huge-1", "a", "100", annotations=DO_NOT_EVICT)
+    plan = make_plan(*OVERSIZED, huge, EXHAUSTED_PDB, scope=PlanScope(deleted=("a",)))
+    [command] = plan.commands
+
+    assert command.method == "termination"
+    assert [entry.pod for entry in command.risks if entry.kind == "no-place"] == ["shop/huge-1"]
+    assert plan.warnings == ("the drain of a waits until shop/held allows an eviction",)
+
+
+def annotated_provisioner(key: str, value: str) -> Any:
+    return replace_fields(consolidating_pool(), metadata__annotations={key: value})
+
+
+@pytest.mark.parametrize(
+    ("extra", "settings", "expected"),
+    [
+        (EXHAUSTED_PDB, Settings(), "PodDisruptionBudget shop/held"),
+        (pod("web-1", "a", annotations=DO_NOT_EVICT), Settings(), "ReplicaSet shop/web"),
+        (node("a", annotations={names.DO_NOT_CONSOLIDATE: "true"}), Settings(), "Node a"),
+        (node("a", annotations={names.DO_NOT_DISRUPT: "true"}), Settings(), "Node a"),
+        (consolidating_pool(consolidation=None), Settings(), "Provisioner default"),
+        (
+            annotated_provisioner(names.BUDGETS, '[{"nodes": "0"}]'),
+            Settings(),
+            "Provisioner default",
+        ),
+        (annotated_provisioner(names.PAUSED, "true"), Settings(), "Provisioner default"),
+        (annotated_provisioner(names.OBSERVE, "true"), Settings(), "Provisioner default"),
+        ((), Settings(least_saving=0.99), "Setting unmoor.leastSaving"),
+        ((), Settings(paused="true"), "Setting unmoor.paused"),
+        ((), Settings(nodes_going_most=0), "Setting unmoor.nodesGoingMost"),
+    ],
+)
+def test_blocker_saving_is_the_gain_from_removing_it(
+    extra: Any, settings: Settings, expected: str
+) -> None:
+    plan = make_plan(*OVERSIZED, extra, settings=settings)
+    [blocker] = plan.blockers
+
+    assert disrupted_nodes(plan) == []
+    assert (f"{blocker.kind} {blocker.name}", blocker.saving_per_hour, blocker.is_simulated) == (
+        expected,
+        1.5,
+        True,
+    )
+
+
+def test_blockers_rank_by_saving_and_shared_node_saves_nothing() -> None:
+    protected = [
+        pod(f"{name}-1", on, "100m", annotations=DO_NOT_EVICT, labels={"app": name})
+        for name, on in zip("xyz", "bcc", strict=True)
+    ]
+    plan = make_plan(*OVERSIZED, node("b", SMALL), node("c", MEDIUM), EXHAUSTED_PDB, *protected)
+
+    assert [(blocker.name, blocker.saving_per_hour) for blocker in plan.blockers] == [
+        ("shop/held", 1.6),
+        ("shop/x", 0.1),
+        ("shop/y", 0),
+        ("shop/z", 0),
+    ]

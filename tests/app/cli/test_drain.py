@@ -1,0 +1,296 @@
+"""``unmoor drain`` as a subprocess against a loopback API server."""
+
+import asyncio
+import json
+import signal
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.app import loopback_cluster
+from tests.support.app.drain import TIMEOUT_S, drain, start, wait_for_exit
+from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.kube.listener import Listener, pump
+from unmoor.model.core.meta import Ref
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback_cluster.serve_cluster(tmp_path) as served:
+        await served.create_node("a")
+        yield served
+
+
+async def wait_for_pods(cluster: LoopbackCluster, count: int, node: str = "a") -> None:
+    def is_ready() -> bool:
+        if len(cluster.running_pods(node)) != count:
+            return False
+        pdbs = list(cluster.server.store.tables["PodDisruptionBudget"].objects.values())
+        return all(b.get("status", {}).get("currentHealthy") == count for b in pdbs)
+
+    await cluster.wait_until(f"{count} pods run and are counted", is_ready)
+
+
+def is_cordoned(cluster: LoopbackCluster, node: str) -> bool:
+    return bool(cluster.server.get(Ref("Node", node))["spec"].get("unschedulable"))
+
+
+async def test_drain_respects_pdb_and_leaves_node_cordoned(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=1)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
+
+    code, lines, err = await drain(cluster, "node/a")
+
+    assert (code, err) == (0, "")
+    assert lines[0] == "node/a cordoned"
+    assert sum(line.endswith(" gone") for line in lines) == 2
+    assert lines[-1].startswith("node/a drained: 2 pods in ")
+    assert cluster.running_pods("a") == []
+    assert is_cordoned(cluster, "a")
+    assert not is_cordoned(cluster, "b")
+
+
+@pytest.mark.slow
+async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
+    cluster: LoopbackCluster,
+) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
+
+    code, lines, err = await drain(cluster, "a", "b", "--timeout", "6s", "-o", "json")
+
+    events = [json.loads(line) for line in lines]
+    assert code == 1
+    first, *pods, advice, not_started = err.splitlines()
+    assert first == "unmoor: node/a is not drained and stays cordoned"
+    assert len(pods) == 2
+    assert all("is held by disruption budget default/web: 0 disruptions" in pod for pod in pods)
+    assert advice == "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back"
+    assert not_started == "  not begun: b"
+    assert {"node": "a", "state": "cordoned"}.items() <= events[0].items()
+    assert {event["state"] for event in events[:-1]} == {"cordoned", "waiting", "held"}
+    assert events[-1]["drained"] == []
+    assert events[-1]["not_begun"] == ["b"]
+    assert len(events[-1]["nodes"][0]["left"]) == 2
+    assert len(cluster.running_pods("a")) == 2
+    assert not is_cordoned(cluster, "b")
+
+
+async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    process = await start(cluster, "a")
+    await cluster.wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
+    assert process.stdout is not None
+    seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), TIMEOUT_S)
+
+    process.send_signal(signal.SIGINT)
+    process.send_signal(signal.SIGTERM)  # `timeout` signals the process and its group
+    code, _, err = await wait_for_exit(process)
+
+    assert b"node/a cordoned" in seen
+    assert code == 1
+    assert err == (
+        "unmoor: interrupted: node/a stays cordoned with 2 pods to go\n"
+        "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back\n"
+    )
+    assert is_cordoned(cluster, "a")
+
+
+async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
+    process = await start(cluster, "a", "b", "-o", "json")
+    assert process.stdout is not None
+    await asyncio.wait_for(process.stdout.readuntil(b'"held"'), TIMEOUT_S)
+
+    process.send_signal(signal.SIGINT)
+    code, lines, err = await wait_for_exit(process)
+
+    last = json.loads(lines[-1])
+    assert code == 1
+    assert (last["interrupted"], last["drained"], last["not_begun"]) == (True, [], ["b"])
+    (node,) = last["nodes"]
+    assert (node["node"], node["is_drained"], node["is_cordoned"]) == ("a", False, True)
+    assert len(node["left"]) == 2
+    assert err.splitlines()[-1] == "  not begun: b"
+
+
+@pytest.mark.parametrize(
+    ("timeout", "expected"),
+    [
+        ("0", "0 leaves no time: leave --timeout out to wait for ever"),
+        ("5", "5 s are too few: no node is drained before its cordon is 5 s old"),
+        ("300ms", "0.3 s are too few"),
+    ],
+)
+async def test_too_short_timeout_is_rejected(
+    cluster: LoopbackCluster, timeout: str, expected: str
+) -> None:
+    code, _, err = await drain(cluster, "a", "--timeout", timeout)
+
+    assert code == 2
+    assert expected in err
+    assert not is_cordoned(cluster, "a")
+
+
+@pytest.mark.slow
+async def test_result_is_unknown_if_pods_were_never_listed(cluster: LoopbackCluster) -> None:
+    cluster.hanging_kinds.add("Pod")
+
+    code, lines, err = await drain(cluster, "a", "--timeout", "5100ms", "-o", "json")
+
+    (node,) = json.loads(lines[-1])["nodes"]
+    assert code == 1
+    assert (node["is_cordoned"], node["left"]) == (None, None)
+    assert err.startswith("unmoor: node/a is not drained and was not changed\n")
+    assert err.endswith("  `unmoor drain a` tries again\n")
+    assert not is_cordoned(cluster, "a")
+
+
+class Relay(Listener):
+    """A TCP proxy that can be closed."""
+
+    def __init__(self, port: int) -> None:
+        super().__init__()
+        self._target = port
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", self._target)
+        self.writers.add(upstream_writer)
+        await asyncio.gather(pump(reader, upstream_writer), pump(upstream_reader, writer))
+
+
+async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    config = json.loads(cluster.kubeconfig.read_text())
+    endpoint = config["clusters"][0]["cluster"]
+    async with Relay(int(endpoint["server"].rpartition(":")[2])) as relay:
+        endpoint["server"] = f"https://127.0.0.1:{relay.port}"
+        cluster.kubeconfig.write_text(json.dumps(config))
+        process = await start(cluster, "a")
+        assert process.stdout is not None
+        seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), TIMEOUT_S)
+    seen += await asyncio.wait_for(process.stdout.readuntil(b" tried again"), TIMEOUT_S)
+
+    process.send_signal(signal.SIGINT)
+    code, lines, err = await wait_for_exit(process)
+
+    output = seen.decode() + "\n".join(lines)
+    assert code == 1
+    assert output.count("node/a: the cluster cannot be reached: ") == 1
+    assert " until it can. Ctrl-C ends that and leaves the node as it is" in output
+    assert "cannot be followed" not in output
+    assert "Error" not in output
+    assert "stays cordoned with 2 pods to go" in err
+
+
+async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=1)
+    await wait_for_pods(cluster, 2)
+    before = cluster.server.version
+
+    code, lines, _ = await drain(cluster, "a", "--dry-run")
+
+    assert code == 0
+    assert lines[0] == "node/a would be cordoned"
+    assert [line.split()[0] for line in lines[1:3]] == ["evicted", "evicted"]
+    assert lines[3] == (
+        "  note: budget default/web lets 1 pod go at once, and this node has 2 under it"
+    )
+    assert lines[4] == "  nothing was written"
+    assert len(cluster.running_pods("a")) == 2
+    assert cluster.server.version == before
+    assert not is_cordoned(cluster, "a")
+
+
+@pytest.mark.slow
+async def test_risky_pods_are_listed_before_first_eviction(
+    cluster: LoopbackCluster,
+) -> None:
+    meta = {
+        "name": "lonely",
+        "namespace": "default",
+        "annotations": {"karpenter.sh/do-not-evict": "true"},
+    }
+    spec = {
+        "containers": [{"name": "c", "image": "c"}],
+        "volumes": [{"name": "scratch", "emptyDir": {}}],
+    }
+    bare_pod = Ref("Pod", "lonely", namespace="default")
+    await cluster.api.create(bare_pod, {"metadata": meta, "spec": spec})
+    await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a") == ["lonely"])
+
+    _, dry_run, _ = await drain(cluster, "a", "--dry-run")
+    code, lines, _ = await drain(cluster, "a", "-o", "json")
+
+    assert dry_run[1].split(maxsplit=2)[2] == (
+        "grace 30 s, nobody makes another one, its emptyDir data are lost, "
+        "it is annotated karpenter.sh/do-not-evict, which a drain by hand does not heed"
+    )
+    events = [json.loads(line) for line in lines]
+    assert code == 0
+    assert (events[0]["state"], events[1]["state"]) == ("note", "cordoned")
+    assert events[0]["message"] == (
+        "evicted all the same: 1 that nobody makes again (default/lonely); "
+        "1 whose emptyDir data are lost (default/lonely); "
+        "1 annotated karpenter.sh/do-not-evict (default/lonely)"
+    )
+    expected_pods = ["default/lonely"]
+    assert events[-1]["nodes"][0]["caveats"] == {
+        "bare": expected_pods,
+        "do-not-evict": expected_pods,
+        "emptyDir": expected_pods,
+    }
+
+
+async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) -> None:
+    scratch = [{"name": "scratch", "emptyDir": {}}]
+    await cluster.create_deployment("web", 1, available=1, volumes=scratch)
+    await wait_for_pods(cluster, 1)
+
+    code, lines, err = await drain(cluster, "a", "--dry-run", "-o", "json")
+
+    (pod,) = json.loads(lines[0])["pods"]
+    assert code == 1
+    assert pod["what"] == "held"
+    assert pod["why"].endswith("; its emptyDir data are lost")
+    assert err == "unmoor: pods would be held on a; nothing was written\n"
+
+
+@pytest.mark.slow
+async def test_closed_stdout_causes_no_traceback(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    process = await start(cluster, "a", "--timeout", "6s")
+    assert process.stdout is not None
+    await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
+
+    process.stdout._transport.close()  # type: ignore[attr-defined]
+    assert process.stderr is not None
+    err = await asyncio.wait_for(process.stderr.read(), TIMEOUT_S)
+
+    assert await process.wait() == 1
+    assert b"Traceback" not in err
+
+
+async def test_missing_node_fails_before_any_change(cluster: LoopbackCluster) -> None:
+    code, _, err = await drain(cluster, "a", "nope")
+
+    assert code == 1
+    assert err == "unmoor: node/nope: no such node; `kubectl get nodes` lists them\n"
+    assert not is_cordoned(cluster, "a")
+
+
+async def test_forbidden_cordon_fails_immediately(cluster: LoopbackCluster) -> None:
+    cluster.forbidden.add(("patch", "Node"))
+
+    code, _, err = await drain(cluster, "a")
+
+    assert code == 1
+    assert err == "unmoor: node/a cannot be cordoned: you may not patch nodes\n"

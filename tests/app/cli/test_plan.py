@@ -1,0 +1,259 @@
+"""``unmoor plan`` on the sample dump: its JSON, and each what-if."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import jsonschema_rs
+import msgspec
+import pytest
+from click.testing import CliRunner, Result
+
+from tests.support.analysis import random_dumps
+from tests.support.analysis.random_dumps import N100
+from tests.support.app import node_group_dumps
+from tests.support.app.kubectl_dumps import CAPACITY, encode_list, node_with_claim, pod, pool
+from tests.tidy.tree import ROOT
+from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.app.cli import main
+from unmoor.app.render import plan_summary
+
+SAMPLE = str(ROOT / "examples/sample-cluster.json.gz")
+CART_NODE = "ip-10-0-13-200.ec2.internal"
+GENERAL = "provisioner/general.spec"
+
+
+def run(*arguments: str) -> Result:
+    return CliRunner().invoke(main, ["plan", "--from", SAMPLE, *arguments], catch_exceptions=False)
+
+
+def plan_json(*arguments: str) -> Any:
+    result = run(*arguments, "-o", "json")
+    assert result.exit_code == 0, result.stderr
+    return json.loads(result.stdout)
+
+
+def test_json_matches_published_schema_and_totals_add_up() -> None:
+    plan = plan_json()
+    schema = json.loads((ROOT / "docs/reference/plan.schema.json").read_text())
+    saved = plan["before"]["pricePerHour"] - plan["after"]["pricePerHour"]
+
+    jsonschema_rs.validate(schema, plan)
+    assert not jsonschema_rs.is_valid(schema, plan | {"commands": [{}]})
+    assert sum(command["savingPerHour"] for command in plan["commands"]) == pytest.approx(saved)
+    assert saved > 0
+
+
+@pytest.mark.parametrize(
+    ("what_if", "reason"),
+    [
+        (f"--set {GENERAL}.weight=7", None),
+        (f"--set {GENERAL}.labels.example.com/team=7", "example.com/team"),
+        (f'--set {GENERAL}.startupTaints[0]={{"key":"a","effect":"NoSchedule"}}', "startupTaints"),
+        (f"--set {GENERAL}.ttlSecondsUntilExpired=60", "(1m)"),
+        ("--at +99.5d12h", "ttlSecondsUntilExpired"),
+        (f"--set {GENERAL}.ttlSecondsUntilExpired=null --at +2400h", None),
+        ("--image ami-new", "-> ami-new"),
+        ("--set settings.featureGates.driftEnabled=false --image ami-new", None),
+    ],
+)
+def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None) -> None:
+    scope = "--provisioner general --method drift --method expiration --steps 1"
+    plan = plan_json(*what_if.split(), *scope.split())
+
+    assert " ".join(plan["whatIf"]) == what_if
+    assert [reason in command["reason"] for command in plan["commands"]] == (
+        [True] if reason else []
+    )
+    assert ("more nodes, roughly" in plan["end"]) == bool(reason)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ("--set provisioner/generl.spec.weight=1", 'did you mean "general"?'),
+        (f"--set {GENERAL}.wieght=1", 'did you mean "weight"?'),
+        (f'--set {GENERAL}.consolidation={{"enable":true}}', 'did you mean "enabled"?'),
+        (f"--set {GENERAL}.weight=heavy", 'spec.weight cannot be "heavy"'),
+        (f"--set {GENERAL}.weight.x=1", "a plain value"),
+        (f"--set {GENERAL}.taints[5].key=a", 'no index "5"'),
+        (f"--set {GENERAL}.ttlSecondsUntilExpired=-1", "spec.ttlSecondsUntilExpired"),
+        ("--set provisioner/general.metadata.name=x", "write KIND/NAME.spec.FIELD=VALUE"),
+        ("--set settings.unmoor.leastSaving=much", "data[unmoor.leastSaving]"),
+        ("--set pdb/shop/cart.spec.maxUnavailable=1", "the other one to null"),
+        ("--set pdb/shop/cart.spec.minAvailable=-1", "write 2, or 50%"),
+        ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "another selector"),
+        ("--delete service/a", "one of node, pod, pdb"),
+        ("--delete pdb/shop/kart", 'did you mean "shop/cart"?'),
+        ("--image nobody=ami-1", 'no node template in use "nobody"'),
+        ("--at 2001-01-01", "not within ten years after the input"),
+        ("--at +1.2.3d", "is no time"),
+        ("dump.json", "write --from dump.json"),
+        ("--at soon", "is no time"),
+        ("--node nobody", 'there is no node "nobody"'),
+    ],
+)
+def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
+    result = run(*arguments.split())
+
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert expected in result.stderr
+
+
+def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:
+    scope = ("--provisioner", "cart", "--steps", "1")
+
+    assert "3 nodes due for drift" in run(*scope, "--image", "ami-new").stdout
+    assert "Held back" not in run(*scope).stdout
+
+
+def test_consolidation_remedy_names_both_fields() -> None:
+    remedies = {
+        blocker["name"]: blocker["remedy"]
+        for blocker in plan_json("--provisioner", "batch")["blockers"]
+    }
+
+    assert "enabled to true, and remove spec.ttlSecondsAfterEmpty" in remedies["batch"]
+
+
+def test_followed_hint_is_not_repeated() -> None:
+    edit = "nodepool/default.spec.disruption.consolidateAfter=0s"
+    policy = "nodepool/default.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
+    call = ["plan", "--from", str(N100), "--method", "drift", "-o", "json"]
+
+    for extra in ([], ["--set", edit, "--set", policy]):
+        warnings = json.loads(CliRunner().invoke(main, call + extra).stdout)["warnings"]
+        assert any(edit in line for line in warnings) == (not extra)
+
+
+def run_on_node_pool(*arguments: str) -> Result:
+    dump = encode_list(pool(), *node_with_claim("a"), pod("p", "a"))
+    return CliRunner().invoke(
+        main, ["plan", "--from", "-", *arguments], dump, catch_exceptions=False
+    )
+
+
+@pytest.mark.parametrize(
+    ("edit", "code", "expected"),
+    [
+        ("weight=3", 0, "a (consolidation)"),
+        ("disruption.consolidateAfter=Never", 0, "No command"),
+        ("disruption.consolidationPolicy=WhenEmpty", 0, "No command"),
+        ("disruption.budgets[0].nodes=0", 0, "budget-spent"),
+        ("limits.nodes=0", 0, "pool-bound"),
+        ("template.spec.expireAfter=1h", 0, "a (expiration)"),
+        ("template.metadata.labels.acme.io/team=x", 0, "a (drift)"),
+        ("consolidation.enabled=false", 0, "No command"),
+        ("disruptoin.consolidateAfter=1m", 2, 'did you mean "disruption"?'),
+        ("disruption.consolidateAfter=soon", 2, "write a duration"),
+        ("weight=heavy", 2, 'nodepool/main: spec.weight cannot be "heavy"'),
+    ],
+)
+def test_node_pool_is_edited_by_v1_fields(edit: str, code: int, expected: str) -> None:
+    result = run_on_node_pool("--steps", "2", "--set", f"nodepool/main.spec.{edit}")
+
+    assert result.exit_code == code
+    assert expected in result.output
+
+
+def test_other_autoscaler_is_mentioned_once() -> None:
+    assert " ".join(run_on_node_pool().stdout.split()).count("predicts unmoor") == 1
+
+
+def test_missing_kubeconfig_suggests_dump() -> None:
+    result = CliRunner().invoke(main, ["plan"], env={"KUBECONFIG": "/nonexistent"})
+
+    assert result.exit_code == 1
+    assert "--from FILE" in result.stderr
+
+
+def test_replacement_is_priced_in_cheapest_and_most_expensive_zone(tmp_path: Path) -> None:
+    def instance_type(name: str, cpu: str, **prices: float) -> object:
+        offerings = [
+            {"zone": f"eu-west-1{zone}", "capacityType": "on-demand", "price": price}
+            for zone, price in prices.items()
+        ]
+        return {"name": name, "resources": CAPACITY | {"cpu": cpu}, "offerings": offerings}
+
+    path = tmp_path / "types.json"
+    path.write_text(
+        json.dumps(
+            [instance_type("m5.2xlarge", "8", a=1), instance_type("small", "2", a=0.2, b=0.3)]
+        )
+    )
+    output = " ".join(run_on_node_pool("--prices", str(path)).stdout.split())
+
+    assert "(0.8000 USD/h), unverified in the dearest zone" in output
+    assert "assume: might save 511 USD a month (0.7000 USD/h)" in output
+
+
+@pytest.mark.parametrize(
+    ("edits", "allowed"),
+    [
+        (["minAvailable=2"], 1),
+        (["minAvailable=34%"], 1),
+        (["minAvailable=null", "maxUnavailable=2"], 2),
+        (["minAvailable=null", "maxUnavailable=0"], 0),
+    ],
+)
+def test_edited_pdb_status_is_recomputed(edits: list[str], allowed: int) -> None:
+    options = [f"--set=pdb/shop/cart.spec.{edit}" for edit in edits]
+    [command] = plan_json(f"--delete=node/{CART_NODE}", "--steps=1", *options)["commands"]
+
+    assert [
+        budget["allowed"] for budget in command["budgets"] if budget["name"] == "shop/cart"
+    ] == [allowed]
+
+
+def test_blocked_drain_is_flagged_next_to_headline() -> None:
+    output = " ".join(run(f"--delete=node/{CART_NODE}", "--steps=1").stdout.split())
+
+    assert "Command 1 hangs until shop/cart allows an eviction" in output.partition("Goes first")[0]
+
+
+def effect_row(plan: Any) -> str:
+    return dict(plan_summary.summarize(msgspec.convert(plan, PlanDocument))).get("Its effect", "")
+
+
+def test_what_if_is_compared_with_baseline() -> None:
+    base, without_pdb = plan_json(), plan_json("--delete=pdb/shop/cart")
+    assert ("baseline" in base, effect_row(base)) == (False, "")
+    assert without_pdb["baseline"]["after"] == base["after"] != without_pdb["after"]
+    old, new = (plan["after"]["pricePerMonth"] for plan in (base, without_pdb))
+    assert f"ends at {old:,.0f} USD a month: saves {old - new:,.0f} USD a month" in effect_row(
+        without_pdb
+    )
+    assert effect_row(without_pdb).endswith("a longer --wait may change that")
+
+
+FULL = [
+    node_group_dumps.protected_node("a"),
+    node_group_dumps.node("b"),
+    *(node_group_dumps.pod(f"{n}-0", n, "1500m") for n in "ab"),
+]
+UNPRICED = node_group_dumps.protected_node("b")
+UNPRICED["metadata"]["labels"]["node.kubernetes.io/instance-type"] = "x9.odd"
+TIGHT_CPU_LIMIT = "--set=provisioner/workers.spec.limits.resources.cpu=1"
+
+
+@pytest.mark.parametrize(
+    ("objects", "options", "expected"),
+    [
+        (FULL, ["--delete=node/b", TIGHT_CPU_LIMIT], "; leaves 1 more pod without a node"),
+        (
+            [node_group_dumps.protected_node("a"), UNPRICED],
+            ["--delete=node/b"],
+            "saving unknown (no price)",
+        ),
+        (FULL, ["--delete=node/b", "--steps=1"], "is cut short"),
+        (FULL, ["--at=+1h", "--delete=pod/default/b-0"], "unverified"),
+    ],
+)
+def test_what_if_effect_discloses_caveats(
+    tmp_path: Path, objects: list[Any], options: list[str], expected: str
+) -> None:
+    assert effect_row(
+        random_dumps.run_plan(node_group_dumps.write_dump(tmp_path, *objects), *options)
+    ).endswith(expected)

@@ -1,0 +1,298 @@
+"""``unmoor run`` as a subprocess: ports, logs and shutdown."""
+
+import asyncio
+import json
+import signal
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.app import loopback_cluster
+from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.app.run import TIMEOUT_S, run_controller, start
+from unmoor.app.cli.run import CLUSTER_NAME_PLACEHOLDER
+from unmoor.model import names
+from unmoor.model.core.meta import Ref
+from unmoor.runtime.ports import ApiError
+
+MAX_STOP_S = 2.0
+LEASE = Ref("Lease", "unmoor", namespace="karpenter")
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback_cluster.serve_cluster(tmp_path) as served:
+        await served.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+        yield served
+
+
+async def run_expecting_failure(cluster: LoopbackCluster, *args: str) -> tuple[int, str]:
+    """Return the exit code and last stderr line of a process that fails to start."""
+    process = await start(cluster, *args)
+    _, err = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
+    assert process.returncode is not None
+    assert b"Traceback" not in err
+    return process.returncode, err.decode().splitlines()[-1]
+
+
+def lease_holder(cluster: LoopbackCluster) -> str | None:
+    try:
+        identity: str = cluster.server.get(LEASE)["spec"].get("holderIdentity", "")
+    except ApiError:
+        return None
+    return identity
+
+
+async def test_serves_probes_and_metrics_and_releases_lease(cluster: LoopbackCluster) -> None:
+    async with run_controller(cluster, "--identity=one") as unmoor:
+        await unmoor.wait_for_log(cluster, "acting")
+
+        assert lease_holder(cluster) == "one"
+        assert await unmoor.get("health_port", "/healthz") == (200, "ok\n")
+        assert await unmoor.get("health_port", "/readyz") == (200, "ok\n")
+        code, text = await unmoor.get("metrics_port", "/metrics")
+        assert code == 200
+        assert "# TYPE karpenter_nodes_terminated counter" in text
+        assert "karpenter_nodes_leases_deleted 0.0" in text
+
+        code, duration_s = await unmoor.stop()
+
+    assert code == 0
+    assert duration_s < MAX_STOP_S
+    assert lease_holder(cluster) == ""
+    assert unmoor.messages()[-1] == "stopped"
+
+
+async def test_second_replica_waits_and_takes_over(cluster: LoopbackCluster) -> None:
+    async with run_controller(cluster, "--identity=one") as first:
+        await first.wait_for_log(cluster, "acting")
+        async with run_controller(cluster, "--identity=two") as second:
+            assert await second.get("health_port", "/readyz") == (200, "ok\n")
+            await second.wait_for_log(cluster, "waiting for the lease")
+            assert "acting" not in second.messages()
+
+            await first.stop()
+            await second.wait_for_log(cluster, "acting")
+
+            assert lease_holder(cluster) == "two"
+
+
+async def test_machine_is_launched_and_deleted_node_is_drained(cluster: LoopbackCluster) -> None:
+    await cluster.create_machine("m1", cluster_name="shop")
+    await cluster.create_deployment("web", 1)
+    async with run_controller(cluster, "--no-leader-election") as unmoor:
+        await unmoor.wait_for_log(cluster, "launched machine")
+        await unmoor.wait_for_log(cluster, "machine initialized")
+        name = cluster.server.get(Ref("Machine", "m1"))["status"]["nodeName"]
+        await cluster.wait_until("the pod runs", lambda: cluster.running_pods(name))
+        await cluster.api.delete(Ref("Node", name))
+        await unmoor.wait_for_log(cluster, "released machine")
+        await unmoor.wait_for_log(cluster, "created machine")
+        messages = unmoor.messages()
+        launched = await unmoor.wait_for_log(cluster, "launched machine")
+        _, metrics = await unmoor.get("metrics_port", "/metrics")
+        await unmoor.stop()
+
+    order = ["cordoned node", "evicted pod", "terminated instance", "released node"]
+    assert [message for message in messages if message in order] == order
+    assert launched["machine"] == "m1"
+    assert launched["provider-id"].startswith("sim:///")
+    assert launched["instance-type"] == "m5.large"
+    assert lease_holder(cluster) is None
+    assert 'karpenter_nodes_terminated{provisioner="default"} 1.0' in metrics
+    assert 'karpenter_machines_launched{provisioner="default"}' in metrics
+    created = 'karpenter_machines_created{provisioner="default",reason="provisioning"} 1.0'
+    assert created in metrics, "the pod of the deleted node needs another"
+    assert 'cloudprovider_duration_seconds_count{controller="unmoor",method="Create"' in metrics
+    assert "karpenter_pods_state{" in metrics
+    assert "karpenter_pods_startup_time_seconds_count" in metrics
+    assert 'controller_runtime_active_workers{controller="machine"}' in metrics
+
+
+async def test_missing_crds_are_reported_with_remedy(cluster: LoopbackCluster) -> None:
+    cluster.unserved_kinds |= {"Machine", "Disruption"}
+
+    code, error = await run_expecting_failure(cluster)
+
+    assert code == 1
+    assert error == (
+        "unmoor: the API server does not serve disruptions.unmoor.dev/v1alpha1, "
+        "machines.karpenter.sh/v1alpha5: apply the definitions with "
+        "`unmoor crds | kubectl apply -f -`"
+    )
+
+
+async def test_missing_permissions_are_reported_with_remedy(cluster: LoopbackCluster) -> None:
+    cluster.forbidden.add(("list", "Machine"))
+
+    code, error = await run_expecting_failure(cluster)
+
+    assert code == 1
+    assert error == (
+        "unmoor: we may not list machines (you may not list machines): "
+        "grant what deploy/rbac.yaml lists"
+    )
+
+
+async def test_port_in_use_is_reported_with_remedy(cluster: LoopbackCluster) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+
+        code, error = await run_expecting_failure(cluster, f"--health-port={port}")
+
+    assert code == 1
+    assert error.startswith(f"unmoor: --health-port: 127.0.0.1:{port} cannot be listened on: ")
+    assert error.endswith("; choose another, or 0 for a free one")
+
+
+async def test_unreachable_server_is_reported_with_remedy(cluster: LoopbackCluster) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        port = silent.getsockname()[1]
+    text = json.loads(cluster.kubeconfig.read_text())
+    text["clusters"][0]["cluster"]["server"] = f"http://127.0.0.1:{port}"
+    cluster.kubeconfig.write_text(json.dumps(text))
+
+    code, error = await run_expecting_failure(cluster)
+
+    assert code == 1
+    assert error.startswith(f"unmoor: http://127.0.0.1:{port}: GET /apis/")
+    assert f"check the server's address in {cluster.kubeconfig}" in error
+
+
+def _has_event(cluster: LoopbackCluster, reason: str) -> bool:
+    events = cluster.server.store.tables["Event"].objects.values()
+    return any(event["reason"] == reason for event in events)
+
+
+async def test_settings_are_read_and_invalid_value_is_logged_once(cluster: LoopbackCluster) -> None:
+    name = "karpenter-global-settings"
+    await cluster.api.create(
+        Ref("ConfigMap", name, namespace="karpenter"),
+        {
+            "metadata": {"name": name, "namespace": "karpenter"},
+            "data": {"aws.clusterName": "from-settings", "batchMaxDuration": "soon"},
+        },
+    )
+    async with run_controller(cluster, "--cluster-name=") as unmoor:
+        starting = await unmoor.wait_for_log(cluster, "starting")
+        await cluster.wait_until("an event about it", lambda: _has_event(cluster, "InvalidSetting"))
+
+    assert starting["cluster"] == "from-settings"
+    (logged,) = (line for line in unmoor.log if "batchMaxDuration" in str(line))
+    assert (logged["message"], logged["level"]) == ("object refused", "error")
+    assert "data[batchMaxDuration] is 'soon'" in logged["error"]
+
+
+async def test_custom_prices_are_recorded_on_launched_machine(
+    cluster: LoopbackCluster, tmp_path: Path
+) -> None:
+    file = tmp_path / "mine.json"
+    file.write_text('{"m5.large": {"*": {"on-demand": 0.25}}, "m5.lrage": {"*": {"spot": 1}}}')
+    await cluster.create_machine("m-a", cluster_name="test")
+
+    def annotations() -> dict[str, str]:
+        current: dict[str, str] = cluster.server.get(Ref("Machine", "m-a"))["metadata"][
+            "annotations"
+        ]
+        return current
+
+    async with run_controller(cluster, "--cluster-name=test", f"--prices={file}") as unmoor:
+        starting = await unmoor.wait_for_log(cluster, "starting")
+        warning = await unmoor.wait_for_log(cluster, "some prices count for nothing")
+        await cluster.wait_until("a price", lambda: names.PRICE in annotations())
+
+    assert starting["prices"] == "mine.json"
+    assert warning["problem"].endswith("prices what is not on sale: m5.lrage * spot")
+    assert annotations()[names.PRICE] == "0.25"
+    assert annotations()[names.PRICE_BOOK] == "mine.json"
+
+
+async def test_missing_cloud_and_cluster_name_are_warned_about(cluster: LoopbackCluster) -> None:
+    async with run_controller(cluster, "--cluster-name=", "--cloud=none") as unmoor:
+        messages = unmoor.messages()
+
+    assert "no cluster name, so no machine is ours" in messages
+    assert "no cloud provider, so no machine is ours" in messages
+
+
+@pytest.mark.slow
+async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackCluster) -> None:
+    await cluster.create_machine("m1", cluster_name="shop")
+    async with run_controller(cluster, "--cluster-name=shpo") as unmoor:
+        await unmoor.wait_for_log(cluster, "acting")
+        warning = await unmoor.wait_for_log(cluster, "our cluster name is on no machine")
+        messages = unmoor.messages()
+    async with run_controller(cluster) as unmoor:
+        await unmoor.wait_for_log(cluster, "launched machine")
+        messages_with_correct_name = unmoor.messages()
+
+    assert warning["level"] == "warning"
+    assert warning["problem"] == (
+        "no Machine is annotated unmoor.dev/managed-by: shpo; annotated for others: 1 of shop"
+    )
+    assert warning["remedy"].startswith("check --cluster-name")
+    assert messages.count("our cluster name is on no machine") == 1
+    assert "our cluster name is on no machine" not in messages_with_correct_name
+
+
+async def test_cluster_name_placeholder_is_rejected(cluster: LoopbackCluster) -> None:
+    deploy = Path(__file__).parents[3] / "deploy"
+    for file in ("deployment.yaml", "unmoor.service"):
+        assert "--cluster-name" in (deploy / file).read_text()
+        assert CLUSTER_NAME_PLACEHOLDER in (deploy / file).read_text()
+
+    code, error = await run_expecting_failure(cluster, f"--cluster-name={CLUSTER_NAME_PLACEHOLDER}")
+
+    assert code == 2
+    assert "CHANGE-ME stands for the name of your cluster" in error
+
+
+async def test_hanging_lease_release_does_not_delay_exit(cluster: LoopbackCluster) -> None:
+    async with run_controller(cluster) as unmoor:
+        await unmoor.wait_for_log(cluster, "acting")
+        cluster.hanging_kinds.add("Lease")
+
+        code, duration_s = await unmoor.stop()
+
+    assert code == 0
+    assert duration_s < MAX_STOP_S
+    assert unmoor.messages()[-1] == "stopped"
+
+
+async def test_duplicate_signal_still_releases_lease(cluster: LoopbackCluster) -> None:
+    async with run_controller(cluster, "--identity=one") as unmoor:
+        await unmoor.wait_for_log(cluster, "acting")
+
+        unmoor.process.send_signal(signal.SIGINT)
+        code, _ = await unmoor.stop(signal.SIGTERM)
+
+    assert code == 0
+    assert lease_holder(cluster) == ""
+    assert unmoor.messages()[-1] == "stopped"
+
+
+async def test_systemd_is_notified_of_readiness_and_stop(
+    cluster: LoopbackCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = tmp_path / "notify"
+    notifications: list[str] = []
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(address))
+        manager.setblocking(False)
+        asyncio.get_running_loop().add_reader(
+            manager.fileno(), lambda: notifications.append(manager.recv(4096).decode())
+        )
+        monkeypatch.setenv("NOTIFY_SOCKET", str(address))
+        monkeypatch.setenv("WATCHDOG_USEC", "500000")
+        async with run_controller(cluster) as unmoor:
+            await cluster.wait_until(
+                "a second sign of life", lambda: notifications.count("WATCHDOG=1") >= 2
+            )
+            await cluster.wait_until("the lease", lambda: "STATUS=acting" in notifications)
+            await unmoor.stop()
+        await cluster.wait_until("the last word", lambda: notifications[-1] == "STOPPING=1")
+        asyncio.get_running_loop().remove_reader(manager.fileno())
+
+    assert notifications.index("READY=1") < notifications.index("STATUS=acting")

@@ -1,0 +1,102 @@
+"""``unmoor sim cluster``: the output matches the options and can be loaded."""
+
+import json
+from collections import Counter
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from unmoor.app.cli import main
+from unmoor.app.manifests import seed
+from unmoor.app.manifests.instances import add_simulated_instances
+from unmoor.app.manifests.reader import (
+    ManifestList,
+    ManifestReport,
+    infer_cluster_name,
+    read_manifests,
+)
+from unmoor.model import kinds
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
+from unmoor.sim.clusters.profile import ClusterFeature
+
+SMALL = ("--nodes", "6", "--pods", "30", "--seed", "7")
+
+
+def run(*args: str) -> tuple[int, str, str]:
+    result = CliRunner().invoke(main, ("sim", "cluster", *args))
+    return result.exit_code, result.stdout, result.stderr
+
+
+def read(tmp_path: Path, *args: str) -> ManifestList:
+    code, out, _ = run(*args)
+    assert code == 0
+    (file := tmp_path / "cluster").write_text(out)
+    report = ManifestReport()
+    objects = read_manifests(file, report=report)
+    assert report.warning == ""
+    return objects
+
+
+def test_yaml_and_json_output_are_equal_and_deterministic() -> None:
+    _, listed, _ = run(*SMALL, "-o", "json")
+    _, text, _ = run(*SMALL)
+
+    assert json.loads(listed)["kind"] == "List"
+    assert list(yaml.safe_load_all(text)) == json.loads(listed)["items"]
+    assert run(*SMALL, "-o", "json")[1] == listed
+
+
+def test_summary_mentions_in_flight_machines() -> None:
+    _, listed, stderr = run("--nodes", "20", "-o", "json")
+
+    kind_counts = Counter(item["kind"] for item in json.loads(listed)["items"])
+    assert kind_counts["Node"] == 20
+    assert stderr.startswith(
+        f"unmoor: 20 nodes and {kind_counts['Pod']} pods made up; 1 Machine besides"
+    )
+
+
+@pytest.mark.parametrize("args", [SMALL, (*SMALL, "-o", "json"), ("--hard", "--seed", "4")])
+async def test_generated_cluster_can_be_loaded(args: tuple[str, ...], tmp_path: Path) -> None:
+    """Follows the steps of `unmoor sim up --load`."""
+    objects = read(tmp_path, *args)
+    cluster = infer_cluster_name(objects, "")
+    all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
+    server = ApiServer(lambda: datetime(2026, 1, 6, tzinfo=UTC), features=CONFORMANT)
+    await seed.seed_cluster(server, all_objects, cluster=cluster)
+
+    assert cluster == "sim"
+    assert not replaced
+    expected = Counter(ref.kind for ref, _ in objects)
+    for resource in (kinds.NODES, kinds.PODS, kinds.MACHINES, kinds.REPLICA_SETS, kinds.CLAIMS):
+        assert len(server.list(resource).items) == expected[resource.kind]
+    launched = sum("providerID" in body["status"] for ref, body in objects if ref.kind == "Machine")
+    assert len(server.list(kinds.INSTANCES).items) == launched
+
+
+def test_cluster_has_requested_size_and_constraints(tmp_path: Path) -> None:
+    objects = read(tmp_path, *SMALL, "--only", "host-port, cordon")
+    nodes = [body for ref, body in objects if ref.kind == "Node"]
+    pods = [body for ref, body in objects if ref.kind == "Pod" and ref.namespace != "kube-system"]
+
+    assert (len(nodes), len(pods)) == (6, 30)
+    assert sum(node["spec"].get("unschedulable", False) for node in nodes) == 2
+    assert any("ports" in pod["spec"]["containers"][0] for pod in pods)
+    assert not any("affinity" in pod["spec"] for pod in pods)
+
+
+def test_the_kinds_are_listed() -> None:
+    code, out, _ = run("--only", "help")
+
+    assert code == 0
+    assert set(out.replace(":", ",").replace("\n", ", ").split(", ")) >= set(ClusterFeature)
+
+
+def test_misspelled_kind_is_rejected_with_suggestion() -> None:
+    code, out, err = run("--only", "hostport")
+
+    assert (code, out) == (2, "")
+    assert "'hostport' is no kind: write host-port, or see `unmoor sim cluster --only help`" in err

@@ -1,0 +1,402 @@
+"""The drain of one node in virtual time: progress events, result and final state."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+
+import pytest
+
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from unmoor.app.drain.dry_run import dry_run_drain
+from unmoor.app.drain.progress import format_event, format_result
+from unmoor.app.drain.runner import DrainEvent, DrainPorts, DrainResult, NodeDrainer
+from unmoor.app.errors import Failure
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import names
+from unmoor.model.core.meta import Ref
+from unmoor.model.kinds import EVENTS, PODS
+from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
+from unmoor.runtime.recorder import EventRecorder
+from unmoor.sim import virtual_time
+from unmoor.sim.environment import Environment
+from unmoor.sim.node.kubelet import HOLLOW_LABEL
+
+APP = "web"
+
+
+class DrainHarness:
+    """A simulated cluster with hollow nodes, in which node "a" is drained."""
+
+    def __init__(self, env: Environment) -> None:
+        self.env = env
+        self.api: Api = env.api
+        self.events: list[DrainEvent] = []
+
+    async def create_node(self, name: str) -> None:
+        labels = {HOLLOW_LABEL: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
+        await self.api.create(Ref("Node", name), {"metadata": {"name": name, "labels": labels}})
+
+    async def create_workload(self, replicas: int, available: int) -> None:
+        labels = {"app": APP}
+        pod = {
+            "metadata": {"labels": labels},
+            "spec": {"containers": [{"name": "c", "image": "c"}]},
+        }
+        spec = {"replicas": replicas, "selector": {"matchLabels": labels}, "template": pod}
+        meta = {"name": APP, "namespace": "default"}
+        await self.api.create(
+            Ref("Deployment", APP, namespace="default"), {"metadata": meta, "spec": spec}
+        )
+        await self.api.create(
+            Ref("PodDisruptionBudget", APP, namespace="default"),
+            {
+                "metadata": meta,
+                "spec": {"minAvailable": available, "selector": {"matchLabels": labels}},
+            },
+        )
+        await self.env.clock.sleep(self.startup_s)
+        assert len(await self.ready_pods()) == replicas
+
+    startup_s = 5.0
+
+    async def ready_pods(self, node: str = "a") -> list[str]:
+        page = await self.api.list(PODS, Query(fields=f"spec.nodeName={node}"))
+        return [pod.name for pod in page.items if pod.is_ready]
+
+    async def drain(
+        self, *, deadline_s: float | None = None, timeout_s: float | None = None
+    ) -> DrainResult:
+        recorder = EventRecorder(self.api, self.env.clock)
+        ports = DrainPorts(self.api, self.env.clock, recorder)
+        result = await NodeDrainer(ports, "a", self.events.append).run(
+            deadline_s=deadline_s, timeout_s=timeout_s
+        )
+        await recorder.flush()
+        return result
+
+    def printed_lines(self) -> list[str]:
+        return [format_event(event).partition(" ")[2] for event in self.events]
+
+
+def run_scenario(scenario: Callable[[DrainHarness], Awaitable[None]]) -> None:
+    """Run a scenario in a new cluster with one node, "a"."""
+
+    async def main() -> None:
+        async with _harness() as harness:
+            await scenario(harness)
+
+    virtual_time.run(main())
+
+
+@asynccontextmanager
+async def _harness() -> AsyncIterator[DrainHarness]:
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    async with Environment(1, cloud=SimulatedCloud, types=types, delays=FAST_DELAYS) as env:
+        harness = DrainHarness(env)
+        await harness.create_node("a")
+        yield harness
+
+
+def test_pods_are_evicted_within_pdb_and_progress_is_reported() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=1)
+        await harness.create_node("b")
+
+        result = await harness.drain()
+
+        assert result.is_drained
+        assert result.moved == 2
+        assert (result.remaining, result.blockers) == ((), ())
+        assert harness.printed_lines()[0] == "node/a cordoned"
+        by_pod = [event.state for event in harness.events if event.pod]
+        assert by_pod.count("gone") == 2
+        assert by_pod.count("terminating") == 2
+        for pod in {event.pod for event in harness.events if event.pod}:
+            states = [event.state for event in harness.events if event.pod == pod]
+            assert states in (
+                ["waiting", "terminating", "gone"],
+                ["waiting", "held", "terminating", "gone"],
+            )
+        assert "held" in by_pod
+        assert format_result(result) == f"node/a drained: 2 pods in {result.duration_s:g} s"
+        assert await harness.ready_pods("a") == []
+        assert len(await harness.ready_pods("b")) == 2
+        events = (await harness.api.list(EVENTS.raw())).items
+        assert sum(event["reason"] == "Evicted" for event in events) == 2
+
+    run_scenario(scenario)
+
+
+def test_timeout_reports_blockers() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=2)
+
+        result = await harness.drain(timeout_s=3600.0)
+
+        assert not result.is_drained
+        assert result.duration_s == 3600.0
+        assert result.remaining is not None
+        assert len(result.remaining) == 2
+        assert len(result.blockers) == 2
+        assert all(
+            "is held by disruption budget default/web" in reason for reason in result.blockers
+        )
+        assert format_result(result).startswith(
+            "node/a not drained after 3600 s; pods left: default"
+        )
+        assert len(await harness.ready_pods()) == 2
+        # Each pod is reported as blocked once, regardless of retries.
+        assert [event.state for event in harness.events].count("held") == 2
+        blocked_line = next(line for line in harness.printed_lines() if " held: " in line)
+        assert blocked_line.partition(" held: ")[2].startswith(
+            "by disruption budget default/web: 0 "
+        )
+
+    run_scenario(scenario)
+
+
+def test_deadline_overrides_pdb() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=2)
+
+        result = await harness.drain(deadline_s=60.0)
+
+        assert result.is_drained
+        assert 59.0 <= result.duration_s < 75.0
+        assert any(
+            "it is deleted past its disruption budget" in line for line in harness.printed_lines()
+        )
+
+    run_scenario(scenario)
+
+
+def test_existing_user_cordon_is_not_claimed() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.api.patch(Ref("Node", "a"), {"spec": {"unschedulable": True}})
+
+        result = await harness.drain()
+
+        node = await harness.api.get(Ref("Node", "a"))
+        assert result.is_drained
+        assert harness.printed_lines()[0] == "node/a cordoned: it was cordoned before"
+        assert names.CORDONED not in node["metadata"].get("annotations", {})
+
+    run_scenario(scenario)
+
+
+def test_daemonset_pods_are_not_waited_for() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        labels = {"app": "agent"}
+        pod = {
+            "metadata": {"labels": labels},
+            "spec": {"containers": [{"name": "c", "image": "c"}]},
+        }
+        await harness.api.create(
+            Ref("DaemonSet", "agent", namespace="default"),
+            {
+                "metadata": {"name": "agent", "namespace": "default"},
+                "spec": {"selector": {"matchLabels": labels}, "template": pod},
+            },
+        )
+        await harness.env.clock.sleep(harness.startup_s)
+
+        result = await harness.drain()
+
+        assert result.is_drained
+        assert result.moved == 0
+        assert len(await harness.ready_pods()) == 1
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize(
+    ("finalizers", "expected"),
+    [
+        ([], ["gone"]),
+        (["example.com/keep"], ["finished: its finalizers keep it: example.com/keep"]),
+    ],
+)
+def test_terminal_pod_kept_by_finalizer_is_finished(
+    finalizers: list[str], expected: list[str]
+) -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        spec = {"nodeName": "a", "containers": [{"name": "c", "image": "c"}]}
+        meta = {"name": "one", "namespace": "default", "finalizers": finalizers}
+        await harness.api.create(
+            Ref("Pod", "one", namespace="default"), {"metadata": meta, "spec": spec}
+        )
+        await harness.env.clock.sleep(harness.startup_s)
+
+        result = await harness.drain()
+
+        assert result.is_drained
+        suffixes = [line.partition("pod/default/one ")[2] for line in harness.printed_lines()]
+        assert [suffix for suffix in suffixes if suffix][2:] == expected
+
+    run_scenario(scenario)
+
+
+def test_pod_that_completes_during_drain_is_finished() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(1, available=1)
+        (pod,) = await harness.ready_pods()
+
+        def complete_once_blocked(event: DrainEvent) -> None:
+            harness.events.append(event)
+            if event.state == "held":
+                ref = Ref("Pod", pod, namespace="default")
+                body = {"status": {"phase": "Succeeded"}}
+                harness.env.server.patch(ref, body, subresource="status")
+
+        ports = DrainPorts(
+            harness.api, harness.env.clock, EventRecorder(harness.api, harness.env.clock)
+        )
+        result = await NodeDrainer(ports, "a", complete_once_blocked).run(
+            deadline_s=None, timeout_s=600.0
+        )
+
+        assert result.is_drained
+        assert [event.state for event in harness.events if event.pod][-1] == "finished"
+
+    run_scenario(scenario)
+
+
+def test_undecodable_pod_blocks_drain_and_dry_run() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        undecodable = Ref("Pod", "odd", namespace="default")
+        container = {"name": "c", "image": "c"}
+        spec = {"nodeName": "a", "hostNetwork": "yes", "containers": [container]}
+        meta = {"name": "odd", "namespace": "default"}
+        await harness.api.create(undecodable, {"metadata": meta, "spec": spec})
+        dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
+        assert [(prediction.pod, prediction.action) for prediction in dry_run.pods] == [
+            ("default/odd", "held")
+        ]
+        assert not dry_run.is_drainable
+
+        result = await harness.drain(timeout_s=60.0)
+
+        assert not result.is_drained
+        assert result.remaining == ("default/odd",)
+        (reason,) = [blocker for blocker in result.blockers if "delete the pod" in blocker]
+        assert '`$.spec.hostNetwork`, where "yes" stands' in reason
+
+        await harness.api.delete(undecodable, DeleteOptions(grace_s=0))
+        assert (await harness.drain()).is_drained
+
+    run_scenario(scenario)
+
+
+def test_node_deletion_aborts_drain() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        def delete_once_cordoned(event: DrainEvent) -> None:
+            harness.events.append(event)
+            if event.state == "cordoned":
+                harness.env.server.delete(Ref("Node", "a"), DeleteOptions())
+
+        recorder = EventRecorder(harness.api, harness.env.clock)
+        ports = DrainPorts(harness.api, harness.env.clock, recorder)
+        await harness.create_workload(1, available=1)
+
+        result = await NodeDrainer(ports, "a", delete_once_cordoned).run(
+            deadline_s=None, timeout_s=600.0
+        )
+
+        assert not result.is_drained
+        assert "the node does not exist any more" in result.blockers
+        assert result.duration_s < 1.0
+
+    run_scenario(scenario)
+
+
+def test_forbidden_cordon_aborts_drain() -> None:
+    class ForbiddingApi:
+        """Forwards all calls, but forbids patches."""
+
+        def __init__(self, api: Api) -> None:
+            self._api = api
+
+        def __getattr__(self, name: str) -> object:
+            return getattr(self._api, name)
+
+        async def patch(self, ref: Ref, *_: object, **__: object) -> object:
+            raise ApiError(403, "Forbidden", f"you may not patch {ref}")
+
+    async def scenario(harness: DrainHarness) -> None:
+        harness.api = ForbiddingApi(harness.api)  # type: ignore[assignment]
+
+        with pytest.raises(Failure, match="node/a cannot be cordoned: you may not patch node/a"):
+            await harness.drain()
+
+    run_scenario(scenario)
+
+
+def test_timeout_before_first_reconcile_gives_unknown_result() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        result = await harness.drain(timeout_s=0.0)
+
+        assert (result.is_drained, result.is_cordoned, result.remaining) == (False, None, None)
+        assert result.blockers == ("nobody had looked yet which pods are on it",)
+        assert format_result(result) == "node/a not drained after 0 s; pods left: not known"
+        node = await harness.api.get(Ref("Node", "a"))
+        assert "unschedulable" not in node["spec"]
+
+    run_scenario(scenario)
+
+
+def test_empty_node_reports_wait_after_cordon() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        result = await harness.drain()
+
+        assert result.is_drained
+        assert result.duration_s == 5.0
+        _, note = harness.printed_lines()
+        assert note == (
+            "node/a: no pod is waited for on node a, which is drained once its cordon is 5 s old: "
+            "pods that were bound just before it may still appear"
+        )
+
+    run_scenario(scenario)
+
+
+def test_stuck_pod_is_not_counted_as_moved() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(1, available=0)
+        (pod,) = await harness.ready_pods()
+        harness.env.kubelets.crash("a", for_s=3600.0)
+
+        result = await harness.drain()
+
+        assert [event.state for event in harness.events if event.pod] == [
+            "waiting",
+            "terminating",
+            "stuck",
+        ]
+        (stuck,) = [line for line in harness.printed_lines() if " stuck: " in line]
+        assert stuck.startswith(f"pod/default/{pod} stuck: should have been gone at ")
+        assert "look at its finalizers" in stuck
+        assert result.is_drained
+        assert (result.moved, result.remaining, result.abandoned) == (0, (), (f"default/{pod}",))
+        summary = format_result(result)
+        assert summary == (
+            f"node/a drained: 0 pods in {result.duration_s:g} s, but for 1 pod given up: "
+            f"default/{pod}"
+        )
+
+    run_scenario(scenario)
+
+
+def test_stuck_pod_is_not_counted_as_remaining() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=1)
+        harness.env.kubelets.crash("a", for_s=3600.0)
+
+        result = await harness.drain(timeout_s=200.0)
+
+        assert not result.is_drained
+        assert [len(pods or ()) for pods in (result.remaining, result.abandoned)] == [1, 1]
+        assert result.remaining != result.abandoned
+        (blocker,) = result.blockers
+        assert "is held by disruption budget default/web" in blocker
+
+    run_scenario(scenario)

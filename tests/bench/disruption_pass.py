@@ -1,0 +1,165 @@
+"""Measures a disruption pass in a large cluster. Runs as its own process.
+
+python -m tests.bench.disruption_pass --nodes 5000 --pods 100000
+
+First the multi-node search runs alone. Then full passes run in which every simulation is computed
+but treated as infeasible, so that all nodes are visited. Finally such a pass runs next to an idle
+event loop to measure its latency. Generating and changing the cluster is not timed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import time
+from collections.abc import Collection
+from typing import Any
+
+from tests.bench.incremental_update import change_pods
+from tests.bench.instruments import LoopLatency, Stopwatch, memory_mb, print_measured
+from tests.bench.projected_cluster import ProjectedCluster
+from unmoor.engine.results import SchedulingResult
+from unmoor.model import kinds
+from unmoor.model.moment import Moment
+from unmoor.policy.consolidation import multi_node
+from unmoor.policy.consolidation.method import should_disrupt
+from unmoor.policy.disruption import candidates, cost
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import (
+    MAX_THROTTLE_S,
+    SchedulingOutcome,
+    SchedulingSimulation,
+)
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Method, Reason
+from unmoor.runtime.gc_tuning import GcTuner
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.sim.clusters.profile import ClusterProfile
+
+INFEASIBLE_PLAN: SchedulingResult = SchedulingResult(unschedulable={("", "nobody"): ()})
+
+
+class RejectingSimulation(SchedulingSimulation):
+    """A simulation that computes every result and then reports it as infeasible."""
+
+    def __init__(self, inner: SchedulingSimulation) -> None:
+        """Share the state of ``inner``."""
+        self.__dict__ = inner.__dict__
+
+    def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+        """Run the simulation and discard its result."""
+        super().simulate_removal(nodes)
+        return SchedulingOutcome(INFEASIBLE_PLAN)
+
+
+def measure(nodes: int, pods: int) -> dict[str, Any]:
+    """Seconds of processor time."""
+    cluster = ProjectedCluster(ClusterProfile(seed=1, nodes=nodes, pods=pods))
+    gc.collect()
+    gc.freeze()
+    figures = {"nodes": nodes, "pods": pods} | _measure_search(cluster.new_context())
+    cluster.clear_caches()
+    figures |= {f"cold_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {f"same_{key}": value for key, value in _measure_pass(cluster).items()}
+    names = [node.name for node in cluster.store.sorted(kinds.NODES)]
+    figures["changed_pods"] = change_pods(cluster.store, names, 0)
+    figures |= {f"changed_{key}": value for key, value in _measure_pass(cluster).items()}
+    change_pods(cluster.store, names, 2)
+    cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_THROTTLE_S))
+    figures |= {f"rested_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {"peak_mb": memory_mb()}
+    return figures | asyncio.run(_measure_loop_latency(cluster, names))
+
+
+async def _measure_loop_latency(cluster: ProjectedCluster, names: list[str]) -> dict[str, Any]:
+    """Measure loop latency during a first and a later pass, as in ``unmoor run``."""
+    executor = ThreadExecutor(gc_tuner=GcTuner())
+    cluster.clear_caches()
+    first = await _run_pass_in_thread(executor, cluster)
+    change_pods(cluster.store, names, 1)
+    later = await _run_pass_in_thread(executor, cluster)
+    return first | {f"later_{key}": value for key, value in later.items()}
+
+
+async def _run_pass_in_thread(
+    executor: ThreadExecutor, cluster: ProjectedCluster
+) -> dict[str, Any]:
+    collections: list[float] = []
+    timed = _GcTimer(collections)
+    gc.callbacks.append(timed)
+    async with LoopLatency() as pauses:
+        figures = await executor.run(lambda: _measure_pass(cluster))
+    gc.callbacks.remove(timed)
+    longest_ms = max(collections, default=0.0) * 1000
+    return {"beside_s": figures["s"], "longest_collection_ms": longest_ms} | pauses.percentiles_ms()
+
+
+class _GcTimer:
+    """Records the CPU time of each garbage collection, which blocks all threads."""
+
+    def __init__(self, durations: list[float]) -> None:
+        self._durations = durations
+        self._since = 0.0
+
+    def __call__(self, phase: str, _info: dict[str, int]) -> None:
+        if phase == "start":
+            self._since = time.thread_time()
+        else:
+            self._durations.append(time.thread_time() - self._since)
+
+
+def _measure_search(ctx: DisruptionContext) -> dict[str, Any]:
+    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
+    order = ctx.view.settings.consolidation_order
+    ordered = cost.sort_candidates(scan.candidates, order, ctx.moment)
+    assert ctx.simulation is not None
+    ctx.simulation.simulate_removal(())  # build the arrays
+    watch = Stopwatch()
+    removal = multi_node.find_best_removal(
+        ctx, [candidate for candidate in ordered if candidate.pods]
+    )
+    return {
+        "search_s": watch.cpu_s,
+        "search_gone": len(removal.nodes) if removal is not None else 0,
+        "search_moved": len(removal.plan.placements) if removal is not None else 0,
+        "search_usd_per_h": (removal.saving_usd_per_h or 0.0) if removal is not None else 0.0,
+    }
+
+
+def _measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
+    """Measure a pass without a command, and the fraction of candidates with a verdict."""
+    eligible = _get_eligible_nodes(cluster.new_context())
+    watch = Stopwatch()
+    ctx = cluster.new_context()
+    assert ctx.simulation is not None
+    simulation = RejectingSimulation(ctx.simulation)
+    ctx.__dict__["simulation"] = simulation
+    before = simulation.simulation_count
+    proposal = methods_registry.propose(ctx)
+    cpu_s = watch.cpu_s
+    assert proposal.command is None, proposal.command
+    rejected = {
+        verdict.subject.name
+        for verdict in proposal.verdicts
+        if verdict.method is Method.CONSOLIDATION and verdict.reason is Reason.PODS_UNSCHEDULABLE
+    }
+    return {
+        "s": cpu_s,
+        "eligible": len(eligible),
+        "coverage": len(rejected & eligible) / max(len(eligible), 1),
+        "asked": simulation.simulation_count - before,
+    }
+
+
+def _get_eligible_nodes(ctx: DisruptionContext) -> set[str]:
+    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
+    return {candidate.node.name for candidate in scan.candidates}
+
+
+def main() -> None:
+    """Print the figures as JSON."""
+    print_measured(measure)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,148 @@
+"""`unmoor run --cloud aws` as a process, on a real control plane, under the RBAC of deploy/."""
+
+import asyncio
+import os
+import subprocess
+from random import Random
+
+import pytest
+
+from tests.support.aws.account import SELECTOR, Account
+from tests.support.aws.kubelets import Kubelets
+from tests.support.controlplane import ControlPlane, binaries_or_skip
+from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.settings import SETTINGS
+from unmoor.kube.client import KubeApi
+from unmoor.kube.config import loader as config_loader
+from unmoor.model import kinds
+from unmoor.model.crds.definitions import all_crds
+from unmoor.runtime.clock import SystemClock
+
+QUEUE = "interruptions"
+USER_DATA_SECRET = "s3cret-join-token"
+AWS_SETTINGS = {
+    "aws__defaultInstanceProfile": "nodes",
+    "aws__interruptionQueueName": QUEUE,
+    "cadence__discoveryMemory": "1s",
+    "cadence__interruptionWait": "1s",
+    # The default: a restart must not let garbage collection hide a second instance.
+    "cadence__instanceGcGrace": "30s",
+}
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    binaries_or_skip()
+    with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
+        started.wait_for_service_account()
+        started.create(*all_crds())
+        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
+        started.kubectl("wait", "--for=condition=Established", *crds)
+        for file in ("namespace.yaml", "rbac.yaml"):
+            started.kubectl("apply", f"--filename={DEPLOY / file}")
+        started.create(objects.settings("karpenter", **SETTINGS | AWS_SETTINGS)[1])
+        yield started
+
+
+class ControllerProcess:
+    def __init__(self, kubeconfig, log):
+        self.log, self._kubeconfig, self._process = log, kubeconfig, None
+
+    async def start(self):
+        arguments = ["--cloud=aws", "--address=127.0.0.1", "--metrics-port=0", "--health-port=0"]
+        with self.log.open("a") as log:
+            self._process = await asyncio.create_subprocess_exec(
+                *(UNMOOR, "run", *arguments, "--identity=e2e", "--log-level=debug"),
+                env=os.environ | {"KUBECONFIG": str(self._kubeconfig)},
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+
+    async def stop(self):
+        self._process.terminate()
+        assert await self._process.wait() == 0
+
+    async def kill(self):
+        if self._process.returncode is None:
+            self._process.kill()
+            await self._process.wait()
+
+
+class Cluster(ScenarioCluster):
+    """The scenario harness, with an AWS account in place of the simulated cloud."""
+
+    def __init__(self, api, account, controller):
+        super().__init__(api, SystemClock(), None, controller, None)
+        self.account, self.aws = account, account.aws
+        self._queue_url = self.aws.boto("sqs").create_queue(QueueName=QUEUE)["QueueUrl"]
+
+    async def pool(self, name, *, template=None, **spec):
+        """Create a namespace, a node template and a Provisioner, all with this name."""
+        fields = {"amiFamily": "AL2023", "userData": f"#!/bin/sh\necho {USER_DATA_SECRET}"}
+        fields |= {"subnetSelector": SELECTOR, "securityGroupSelector": SELECTOR}
+        await self.apply(
+            objects._object(kinds.NODE_TEMPLATES, name, spec=fields | (template or {}))
+        )
+        await self.create_pool(
+            name, providerRef={"name": name}, labels={objects.POOL_LABEL: name}, **spec
+        )
+
+    def send(self, body):
+        self.aws.boto("sqs").send_message(QueueUrl=self._queue_url, MessageBody=body)
+
+    def queued_messages(self):
+        names = ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible"]
+        response = self.aws.boto("sqs").get_queue_attributes(
+            QueueUrl=self._queue_url, AttributeNames=names
+        )
+        return sum(map(int, response["Attributes"].values()))
+
+    async def until_instances(self, description, condition, within_s=90):
+        """Wait until the live instances meet a condition, and return them by id."""
+
+        async def probe():
+            instances = await asyncio.to_thread(self.account.live_instances)
+            return [instances] if condition(list(instances.values())) else []
+
+        return (await self.eventually(description, probe, within_s))[0]
+
+    async def delete_pools(self):
+        for resource in (kinds.PROVISIONERS, kinds.NODE_TEMPLATES):
+            for item in await self.list_objects(resource):
+                await self.delete(resource.ref(item.name))
+        await self.until_instances("all instances are terminated", lambda live: not live)
+        for resource in (kinds.MACHINES, kinds.NODES):
+            await self.wait_until_gone(
+                *(resource.ref(item.name) for item in await self.list_objects(resource))
+            )
+
+
+@pytest.fixture
+async def cluster(aws, plane, tmp_path):
+    """After each test: no instance is left, nothing crashed, and no secret was written."""
+    controller = ControllerProcess(service_account_kubeconfig(plane), tmp_path / "unmoor.log")
+    access = config_loader.load(path=str(plane.kubeconfig))
+    async with KubeApi(access, clock=SystemClock(), random=Random(0)) as api:
+        harness = Cluster(api, Account(aws, objects.CLUSTER), controller)
+        kubelets = asyncio.create_task(Kubelets(api, harness.clock, harness.account).run())
+        await controller.start()
+        try:
+            yield harness
+            await harness.delete_pools()
+            await controller.stop()
+        finally:
+            await controller.kill()
+            print(controller.log.read_text()[-20_000:])  # noqa: T201 - pytest shows it on failure
+            if not kubelets.cancel():
+                kubelets.result()
+            await asyncio.wait([kubelets])
+        for deployment in await harness.list_objects(kinds.DEPLOYMENTS):
+            await harness.delete(kinds.DEPLOYMENTS.ref(deployment.name, deployment.namespace))
+    written = (
+        controller.log.read_text() + plane.kubectl("get", "events,disruptions", "-Aojson").stdout
+    )
+    for forbidden in ("Traceback", USER_DATA_SECRET, aws.env["AWS_SECRET_ACCESS_KEY"]):
+        assert forbidden not in written

@@ -1,0 +1,29 @@
+"""The controller policy allows nothing that the provider does not use.
+
+The `aws` fixture checks the other direction in every test.
+"""
+
+import pytest
+
+from tests.support.aws import events, policy
+from tests.support.aws.account import Account, launch_request
+from unmoor.cloud.aws.interruptions import AwsInterruptions
+from unmoor.cloud.aws.launch_templates import UNUSED_TTL_S
+
+
+@pytest.mark.slow
+async def test_every_allowed_action_is_called_in_the_life_of_a_node(aws, aws_client):
+    sqs, interruptions = aws.boto("sqs"), AwsInterruptions(aws_client)
+    url = sqs.create_queue(QueueName="shop")["QueueUrl"]
+    sqs.send_message(QueueUrl=url, MessageBody=events.rebalance("i-1"))
+
+    async with Account(aws).connect() as cloud:
+        instance = await cloud.create(launch_request(types=["m5.large"]))
+        await interruptions.scheduled()
+        (notice,) = await interruptions.receive("shop", wait_s=1, visibility_s=20)
+        await cloud.terminate(instance.provider_id)
+        await interruptions.acknowledge(notice)
+        aws.clock.advance(UNUSED_TTL_S)
+        await cloud._templates.delete_unused("shop")
+
+    assert policy.unused_actions(aws.calls) == set()

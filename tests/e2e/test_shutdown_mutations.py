@@ -1,0 +1,148 @@
+"""``unmoor swarm --shutdowns`` detects mutations of the shutdown logic.
+
+Each mutation is one edit to a copy of the package. The search starts at a seed known to detect it,
+and the detecting seed must pass without the edit.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+from functools import cache
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+import unmoor
+from tests.support.app.loopback_cluster import UNMOOR
+
+MAX_SEEDS = 60
+
+
+class Mutation(NamedTuple):
+    module: str
+    old: str
+    new: str
+    invariant: str
+    first_seed: int
+
+
+MUTATIONS = {
+    "silence is proof": Mutation(
+        "lifecycle/shutdown/out_of_service.py",
+        "if reading.state is not PowerState.OFF:",
+        "if False:",
+        "a-taint-needs-proof",
+        2,
+    ),
+    "stopped is no proof": Mutation(
+        "policy/shutdown/power_state.py",
+        "if found.state.is_powered_off else",
+        "if found.state.is_powered_off and found.state.is_going else",
+        "dead-nodes-are-tainted",
+        8,
+    ),
+    "any answer of fencing is unknown": Mutation(
+        "policy/shutdown/power_state.py",
+        "answer.result or PowerState.UNKNOWN",
+        "PowerState.UNKNOWN",
+        "dead-nodes-are-tainted",
+        5,
+    ),
+    "pod GC ignores the taint": Mutation(
+        "policy/shutdown/controller_manager.py",
+        "one.key == names.OUT_OF_SERVICE",
+        "False",
+        "stateful-pods-leave-dead-nodes",
+        8,
+    ),
+    "any answer of fencing is off": Mutation(
+        "policy/shutdown/power_state.py",
+        "answer.result or PowerState.UNKNOWN",
+        "PowerState.OFF",
+        "a-taint-needs-proof",
+        5,
+    ),
+    "every taint is ours": Mutation(
+        "lifecycle/shutdown/out_of_service.py",
+        "(ours := out_of_service_taint.ours(view, node))",
+        "(ours := next(iter(out_of_service_taint.taints_of(node)), None))",
+        "a-taint-of-a-person-stays",
+        4,
+    ),
+    "our taint stays": Mutation(
+        "lifecycle/shutdown/out_of_service.py",
+        "if not reason or view.identity.is_observing:",
+        "if True:",
+        "no-mark-on-a-healthy-node",
+        3,
+    ),
+    "highest priority first": Mutation(
+        "lifecycle/shutdown/phases.py",
+        "schedule.group(run.buckets, pods)",
+        "schedule.group(run.buckets, pods)[::-1]",
+        "lower-priorities-stop-first",
+        2,
+    ),
+    "no lock after a cancel": Mutation(
+        "lifecycle/shutdown/graceful.py",
+        "if isinstance(link.stage, Watching):",
+        "if False:",
+        "the-lock-is-held-again",
+        25,
+    ),
+    "pod GC needs no taint": Mutation(
+        "policy/shutdown/controller_manager.py",
+        "one.key == names.OUT_OF_SERVICE",
+        'one.effect == "NoExecute"',
+        "no-live-pod-is-force-deleted",
+        9,
+    ),
+    "detach does not wait": Mutation(
+        "policy/shutdown/attach_detach.py",
+        "if is_expired and not is_healthy else",
+        "if not is_healthy else",
+        "a-volume-has-one-live-node",
+        7,
+    ),
+}
+
+
+@cache
+def run_seed(seed: int, path: Path | None = None) -> str:
+    """Return one seed's summary, using the package in ``path`` if given."""
+    result = subprocess.run(
+        [UNMOOR, "swarm", "--shutdowns", "--seeds", str(seed), "--hours", "0.5", "-o", "json"],
+        env={**os.environ, **({"PYTHONPATH": str(path)} if path else {})},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert result.stdout, result.stderr
+    return str(json.loads(result.stdout.splitlines()[0])["summary"])
+
+
+def apply_mutation(mutation: Mutation, path: Path) -> None:
+    shutil.copytree(unmoor.__path__[0], path / "unmoor")
+    module = path / "unmoor" / mutation.module
+    text = module.read_text(encoding="utf-8")
+    assert text.count(mutation.old) == 1, f"{mutation} is to be planted anew"
+    module.write_text(text.replace(mutation.old, mutation.new), encoding="utf-8")
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("mutation", MUTATIONS.values(), ids=list(MUTATIONS))
+def test_shutdown_mutation_is_detected(mutation: Mutation, tmp_path: Path) -> None:
+    apply_mutation(mutation, tmp_path)
+
+    seeds = range(mutation.first_seed, mutation.first_seed + MAX_SEEDS)
+    failing_seed = next(
+        (seed for seed in seeds if f" {mutation.invariant}: " in run_seed(seed, tmp_path)), None
+    )
+
+    assert failing_seed is not None, f"no seed in {seeds} has found it"
+    assert run_seed(failing_seed).startswith(f"seed={failing_seed} ok;")

@@ -1,0 +1,202 @@
+"""Each score against numbers worked out by hand from the documented formulas."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+import pytest
+
+from unmoor.engine.kube_scheduler import score as kube_scheduler_score
+from unmoor.engine.kube_scheduler.score import ScorePlugin
+from unmoor.model.core.meta import JSON
+from unmoor.model.core.pod import Pod
+from unmoor.model.resources import CPU, MEMORY
+
+GI = 1 << 30
+MI = 1 << 20
+ALLOCATABLE = {CPU: 4000, MEMORY: 8 * GI}
+
+
+def test_container_without_requests_gets_default_requests() -> None:
+    containers: list[JSON] = [
+        {"name": "silent"},
+        {"name": "half", "resources": {"requests": {"cpu": "1"}}},
+        {"name": "limited", "resources": {"limits": {"cpu": "500m", "memory": "1Gi"}}},
+        {"name": "none", "resources": {"requests": {"cpu": "0", "memory": "0"}}},
+    ]
+    pod = msgspec.convert({"spec": {"containers": containers}}, Pod)
+
+    # 100m + 1 + 500m + 0; 200Mi + 200Mi + 1Gi + 0
+    assert kube_scheduler_score.incoming_pod_requests(pod) == {
+        CPU: 1600,
+        MEMORY: 1424 * MI,
+        "pods": 1,
+    }
+    assert kube_scheduler_score.bound_pod_requests(
+        pod
+    ) == kube_scheduler_score.incoming_pod_requests(pod)
+
+
+@pytest.mark.parametrize(
+    ("spec", "incoming", "existing"),
+    [
+        pytest.param(
+            {"containers": [{"name": "a"}], "resources": {"requests": {"cpu": "1"}}},
+            (100, 200),
+            (1000, 200),
+            id="counts when it is there",
+        ),
+        pytest.param(
+            {
+                "containers": [
+                    {"name": "a", "resources": {"requests": {"cpu": "500m"}}},
+                    {"name": "silent"},
+                ],
+                "resources": {"limits": {"cpu": "1"}},
+            },
+            (600, 400),
+            (500, 400),
+            id="all are silent about memory, one is not about cpu",
+        ),
+        pytest.param(
+            {
+                "containers": [{"name": "a"}],
+                "resources": {"requests": {"cpu": "1"}},
+                "overhead": {"cpu": "300m", "memory": "300Mi"},
+            },
+            (400, 500),
+            (1300, 300),
+            id="overhead is not silence",
+        ),
+    ],
+)
+def test_pod_level_requests_in_scoring(
+    spec: JSON, incoming: tuple[int, int], existing: tuple[int, int]
+) -> None:
+    """Measured on kube-scheduler 1.36; the e2e score tests check it against a real one."""
+    pod = msgspec.convert({"spec": spec}, Pod)
+
+    for counted, (cpu, memory) in (
+        (kube_scheduler_score.incoming_pod_requests(pod), incoming),
+        (kube_scheduler_score.bound_pod_requests(pod), existing),
+    ):
+        assert counted == {CPU: cpu, MEMORY: memory * MI, "pods": 1}
+
+
+@pytest.mark.parametrize(
+    ("counted", "allocatable", "score"),
+    [
+        pytest.param({}, ALLOCATABLE, 100, id="empty"),
+        # (4000-1000)/4000 = 75; (8-6)/8 = 25
+        pytest.param({CPU: 1000, MEMORY: 6 * GI}, ALLOCATABLE, 50, id="the mean"),
+        # 2999*100/4000 = 74 (rounded down); 100
+        pytest.param({CPU: 1001}, ALLOCATABLE, 87, id="rounded down twice"),
+        # over capacity: 0; 100
+        pytest.param({CPU: 5000}, ALLOCATABLE, 50, id="overfull"),
+        pytest.param({CPU: 1000}, {CPU: 4000}, 75, id="no memory"),
+        pytest.param({CPU: 1000}, {}, 0, id="nothing to have"),
+    ],
+)
+def test_least_allocated(counted: dict[str, int], allocatable: dict[str, int], score: int) -> None:
+    assert kube_scheduler_score.least_allocated(counted, allocatable) == score
+
+
+HALF = {CPU: 2000, MEMORY: 4 * GI}
+
+
+@pytest.mark.parametrize(
+    ("requested", "incoming", "allocatable", "score"),
+    [
+        pytest.param({}, HALF, ALLOCATABLE, 75, id="as even as before"),
+        # |0.75 - 0.25| / 2 = 0.25, so 75 instead of 100: 50 + (50 - 25) / 2, rounded down
+        pytest.param({}, {CPU: 3000, MEMORY: 2 * GI}, ALLOCATABLE, 62, id="a quarter apart"),
+        pytest.param({CPU: 1000}, {MEMORY: 2 * GI}, ALLOCATABLE, 81, id="more even than before"),
+        # |1 - 0| / 2 = 0.5
+        pytest.param({}, {CPU: 4000}, ALLOCATABLE, 50, id="as uneven as can be"),
+        pytest.param({CPU: 4000}, {MEMORY: 8 * GI}, ALLOCATABLE, 100, id="as even as can be"),
+        # 2 of 1 counts as 1
+        pytest.param({}, {CPU: 8000, MEMORY: 8 * GI}, ALLOCATABLE, 75, id="no more than all"),
+        pytest.param({}, {CPU: 1000}, {CPU: 4000}, 75, id="one resource is even"),
+        pytest.param(
+            {CPU: 1000}, {"pods": 1}, ALLOCATABLE, 0, id="who asks for neither is not judged"
+        ),
+    ],
+)
+def test_balanced(
+    requested: dict[str, int], incoming: dict[str, int], allocatable: dict[str, int], score: int
+) -> None:
+    assert kube_scheduler_score.balanced_allocation(requested, incoming, allocatable) == score
+
+
+def test_spread_score_weights_pods_by_domain_count() -> None:
+    three_domains, two_domains = (
+        kube_scheduler_score.spread_weight(3),
+        kube_scheduler_score.spread_weight(2),
+    )
+
+    assert (three_domains, two_domains) == (math.log(5), math.log(4))
+    # 3 * 1.609 + (3 - 1) + 4 * 1.386 + (5 - 1) = 4.828 + 2 + 5.545 + 4 = 16.37
+    assert kube_scheduler_score.raw_spread_score([(3, 3, three_domains), (4, 5, two_domains)]) == 16
+    # 1.609 + 0 = 1.609
+    assert kube_scheduler_score.raw_spread_score([(1, 1, three_domains)]) == 2
+    assert kube_scheduler_score.raw_spread_score([]) == 0
+
+
+@pytest.mark.parametrize(
+    ("raw_scores", "scores"),
+    [
+        # 100 * (6 + 2 - x) / 6: x=2: 100, x=3: 83.3, x=6: 33.3
+        pytest.param([2, 3, 6], [100, 83, 33], id="the fewer the better"),
+        pytest.param([0, 4], [100, 0], id="nobody is best"),
+        pytest.param([5, 5], [100, 100], id="equal"),
+        pytest.param([0, 0], [100, 100], id="nobody anywhere"),
+        pytest.param([None, 2, 4], [0, 100, 50], id="without the label"),
+        pytest.param([None, 0], [0, 100], id="without the label and nobody"),
+        pytest.param([None, None], [0, 0], id="none has the label"),
+    ],
+)
+def test_spread_score_normalization(raw_scores: list[int | None], scores: list[int]) -> None:
+    assert kube_scheduler_score.normalize_spread(raw_scores) == scores
+
+
+@pytest.mark.parametrize(
+    ("values", "scores"),
+    [
+        # 0 is a third of the way from the minimum to the maximum
+        pytest.param([-50, 0, 100], [0, 33, 100], id="stretched"),
+        pytest.param([7, 7], [0, 0], id="equal"),
+        pytest.param([0, -10], [100, 0], id="kept away"),
+    ],
+)
+def test_min_max_normalization(values: list[int], scores: list[int]) -> None:
+    assert kube_scheduler_score.normalize_min_max(values) == scores
+
+
+@pytest.mark.parametrize(
+    ("values", "shares", "reversed_shares"),
+    [
+        # 30 / 80 = 37.5
+        pytest.param([80, 30, 0], [100, 37, 0], [0, 63, 100], id="shares of the most"),
+        pytest.param([0, 0], [0, 0], [100, 100], id="none"),
+    ],
+)
+def test_normalization_by_maximum(
+    values: list[int], shares: list[int], reversed_shares: list[int]
+) -> None:
+    assert kube_scheduler_score.normalize(values) == shares
+    assert kube_scheduler_score.normalize_reverse(values) == reversed_shares
+
+
+def test_the_weighted_sum_decides_and_names_break_ties() -> None:
+    # a: 100 + 2*50 = 200, b: 0 + 2*100 = 200, c: 100 + 2*49 = 198
+    scores = {ScorePlugin.FIT: [0, 100, 100], ScorePlugin.SPREAD: [100, 50, 49]}
+    assert kube_scheduler_score.select_best(["b", "a", "c"], scores) == "a"
+
+    # Taints have weight 3: 3*10 beats 1*29.
+    assert (
+        kube_scheduler_score.select_best(
+            ["a", "b"], {ScorePlugin.FIT: [29, 0], ScorePlugin.TAINTS: [0, 10]}
+        )
+        == "b"
+    )

@@ -1,0 +1,73 @@
+"""The engine reads exactly the kinds that it declares.
+
+Result caching and the simulator's invariants rely on these lists.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from random import Random
+from typing import Any
+
+from tests.support.builders import machine, node, pod, provisioner
+from tests.support.engine.objects import daemon_set
+from tests.support.engine.random_states import ByteChooser, random_pods, random_state
+from unmoor.engine import solver
+from unmoor.engine.cluster_state import VIEW_KINDS
+from unmoor.engine.scheduling import reference
+from unmoor.engine.snapshot.builder import STATE_KINDS, ClusterStateBuilder
+from unmoor.model.state.snapshot import INDEXES, View
+
+STATE_COUNT = 40
+
+
+class RecordingMapping(Mapping[str, Any]):
+    """Records which keys are read."""
+
+    def __init__(self, tables: Mapping[str, Any]) -> None:
+        self.seen: set[str] = set()
+        self._tables = tables
+
+    def __getitem__(self, name: str) -> Any:
+        self.seen.add(name)
+        return self._tables[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._tables)
+
+    def __len__(self) -> int:
+        return len(self._tables)
+
+
+def record_reads(view: View) -> tuple[RecordingMapping, RecordingMapping]:
+    """Objects by kind, and indexes by name."""
+    objects, indexes = RecordingMapping(view._objects), RecordingMapping(view._indexes)
+    view._objects = objects  # type: ignore[assignment]
+    view._indexes = indexes  # type: ignore[assignment]
+    return objects, indexes
+
+
+def kinds_seen(parts: tuple[RecordingMapping, RecordingMapping]) -> set[str]:
+    objects, indexes = parts
+    return objects.seen | {index.kind for index in INDEXES if index.name in indexes.seen}
+
+
+def test_simulation_reads_only_view_kinds() -> None:
+    seen: set[str] = set()
+    for seed in range(STATE_COUNT):
+        rng = ByteChooser(Random(seed).randbytes(400))
+        state, pods = random_state(rng), random_pods(rng)
+        parts = record_reads(state.view)
+        plans = (reference.solve(state, pods), solver.solve(state, pods))
+        assert dict(plans[0].unschedulable) == dict(plans[1].unschedulable)
+        seen |= kinds_seen(parts)
+
+    assert seen == set(VIEW_KINDS)
+
+
+def test_builder_reads_only_state_kinds() -> None:
+    view = View.from_objects(node("a"), machine("m-a"), pod(on="a"), daemon_set(), provisioner())
+    parts = record_reads(view)
+    ClusterStateBuilder().build(view, ())
+
+    assert kinds_seen(parts) == set(STATE_KINDS)

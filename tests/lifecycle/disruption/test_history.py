@@ -1,0 +1,59 @@
+"""Finished commands are kept while a cooldown, backoff or circuit breaker needs them."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import disruption
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.reconcilers import DISRUPTION
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason, MovedOwner, NodeExclusion
+
+MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
+UNCORDONED = {"n": NodeExclusion(ExclusionReason.UNCORDONED)}
+FAILED = {"n": NodeExclusion(ExclusionReason.REPLACEMENT_FAILED)}
+
+
+@pytest.mark.parametrize(
+    ("phase", "left_out", "moved", "stays_s"),
+    [
+        (DisruptionPhase.SUCCEEDED, {}, (), 0),
+        (DisruptionPhase.CANCELLED, UNCORDONED, (), 15 * 60),  # Uncordoned by a user.
+        (DisruptionPhase.CANCELLED, FAILED, (), 60 * 60),
+        (DisruptionPhase.CANCELLED, {}, MOVED, 60 * 60),  # Failed validation.
+        (DisruptionPhase.SUCCEEDED, {}, MOVED, 30 * 60),  # Workload move cooldown.
+    ],
+)
+def test_commands_in_cooldown_are_kept_despite_history_limit(
+    phase: DisruptionPhase,
+    left_out: dict[str, NodeExclusion],
+    moved: tuple[MovedOwner, ...],
+    stays_s: int,
+) -> None:
+    old = disruption("old", phase=phase, nodes=("n",), finished_at=builders.NOW, excluded=left_out)
+    settings = Settings(kept_disruptions=0, failed_commands_most=0)
+    env = FakeEnvironment(builders.replace_fields(old, spec__moved=moved), settings=settings)
+    env.run(DISRUPTION, for_s=max(stays_s - 10, 0), tick_s=10)
+    assert env.names("Disruption") == (["old"] if stays_s else [])
+
+    env.run(DISRUPTION, for_s=20, tick_s=10)
+    assert env.names("Disruption") == []
+
+
+def test_failures_counted_by_circuit_breaker_are_kept() -> None:
+    commands = [
+        disruption(
+            f"old-{number}",
+            phase=DisruptionPhase.CANCELLED,
+            nodes=("n",),
+            finished_at=builders.at(number - 10_000),
+            excluded=FAILED,
+        )
+        for number in range(4)
+    ]
+    env = FakeEnvironment(*commands, settings=Settings(kept_disruptions=0, failed_commands_most=3))
+    env.settle(DISRUPTION)
+
+    assert env.names("Disruption") == ["old-1", "old-2", "old-3"]

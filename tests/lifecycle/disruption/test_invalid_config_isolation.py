@@ -1,0 +1,156 @@
+"""One invalid Provisioner, node template or instance type list blocks nothing else."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.support.builders import at, condition, instance, replace_fields
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.node_template import SELECTION, template
+from tests.support.lifecycle.pending_pods import provisioner
+from tests.support.lifecycle.reconcilers import (
+    CONDITIONS,
+    DISRUPTION,
+    MACHINE,
+    NODE_TEMPLATE,
+    TERMINATION,
+)
+from tests.support.lifecycle.replacements import deleted_nodes, last_command, replacement
+from tests.support.policy.priced_cluster import TYPES, node, pod
+from unmoor.model import names
+from unmoor.model.core.meta import Object
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EXPIRED
+from unmoor.model.karpenter.node_template import AWSNodeTemplate, Subnet
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.kinds import PODS
+from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drift.static import build_hash_annotations
+from unmoor.policy.verdict import Method
+
+RECONCILERS = (NODE_TEMPLATE, CONDITIONS, DISRUPTION, TERMINATION, MACHINE)
+KINDS = {Method.EXPIRATION: MACHINE_EXPIRED, Method.DRIFT: MACHINE_DRIFTED}
+TTL = {"ttlSecondsUntilExpired": 60}
+ANY_TYPE = [
+    {"key": key, "operator": "NotIn", "values": ["0"]}
+    for key in (names.INSTANCE_CATEGORY, names.INSTANCE_GENERATION)
+]
+"""Overrides the default requirements of a node template."""
+NO_TYPE = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["none"]}]
+
+
+def bad_template() -> AWSNodeTemplate:
+    invalid = template(subnetSelector={})
+    return replace_fields(invalid, metadata__name="bad", metadata__uid="uid-bad")
+
+
+BROKEN: dict[str, tuple[Object, ...]] = {
+    "a provisioner that is not valid": (provisioner("a", weight=1000, **TTL),),
+    "a provisioner that is gone": (),
+    "a node template that is missing": (provisioner("a", providerRef={"name": "gone"}, **TTL),),
+    "a node template that is not valid": (
+        provisioner("a", providerRef={"name": "bad"}, **TTL),
+        bad_template(),
+    ),
+    "no type that it may have": (provisioner("a", requirements=NO_TYPE, **TTL),),
+}
+
+
+def valid_provisioner(**spec: Any) -> Provisioner:
+    valid = provisioner(
+        "c", **{"providerRef": {"name": "default"}, "requirements": ANY_TYPE} | spec
+    )
+    return replace_fields(
+        valid, metadata__annotations={names.PROVISIONER_HASH: provisioner_hash(valid)}
+    )
+
+
+def eligible_node(method: Method, name: str, since_s: float) -> tuple[Any, Any]:
+    """A node of the provisioner of the same name, eligible since ``since_s``."""
+    machine: Any
+    new_node, machine = node(name, provisioner=name)
+    eligible = replace_fields(
+        condition(KINDS[method], since=at(since_s)), reason="AMIDrift", message="a -> b"
+    )
+    return new_node, replace_fields(
+        machine, status__conditions=(*machine.status.conditions, eligible)
+    )
+
+
+def pinned_pod(name: str, on: str) -> Pod:
+    """A pod for which only a new machine of its provisioner has room."""
+    return pod(name, on, "20", spec={"nodeSelector": {names.PROVISIONER_NAME: on}})
+
+
+def make_env(method: Method, broken: tuple[Object, ...]) -> FakeEnvironment:
+    """Node ``a`` of the broken provisioner is eligible first, then ``c`` of the valid one."""
+    ttl = TTL if method is Method.EXPIRATION else {}
+    node_c, machine = node("c", provisioner="c")
+    hashes = build_hash_annotations(
+        View.from_objects(template()), valid_provisioner(labels={"made": "before"})
+    )
+    annotations = {**machine.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
+    objects_c = (node_c, replace_fields(machine, metadata__annotations=annotations))
+    current = valid_provisioner(**ttl, **({"labels": {"made": "before"}} if ttl else {}))
+    objects = (
+        template(),
+        current,
+        *objects_c,
+        pinned_pod("api-1", "c"),
+        *eligible_node(method, "a", -600),
+        pinned_pod("web-1", "a"),
+    )
+    env = FakeEnvironment(*objects, *broken, instances=[instance("a"), instance("c")])
+    subnets = (Subnet(id="subnet-a", zone="test-zone-1"),)
+    env.types, env.selection = TYPES, msgspec.structs.replace(SELECTION, subnets=subnets)
+    return env
+
+
+@pytest.mark.parametrize("method", KINDS)
+@pytest.mark.parametrize("case", BROKEN)
+def test_nodes_of_other_provisioners_are_still_replaced(case: str, method: Method) -> None:
+    env = make_env(method, BROKEN[case])
+    env.run(*RECONCILERS, for_s=30)
+
+    created = last_command(env)
+    assert (created.spec.method, [candidate.name for candidate in created.spec.nodes]) == (
+        method,
+        ["c"],
+    )
+    assert created.phase is DisruptionPhase.LAUNCHING
+    assert replacement(env) is not None
+    assert env.view.node("a") is not None
+
+
+@pytest.mark.parametrize("method", KINDS)
+@pytest.mark.parametrize("case", BROKEN)
+def test_empty_nodes_of_other_provisioners_are_still_deleted(case: str, method: Method) -> None:
+    env = make_env(method, BROKEN[case])
+    env.drop(env.view.get(PODS, "api-1", "shop"))
+    env.run(*RECONCILERS, for_s=30)
+
+    assert deleted_nodes(env) == ["c"]
+
+
+def test_invalid_provisioner_is_reported() -> None:
+    env = make_env(Method.EXPIRATION, BROKEN["a provisioner that is not valid"])
+    env.run(*RECONCILERS, for_s=30)
+
+    [message] = {event.message for event in env.events() if event.regarding.name == "m-a"}
+    assert message.startswith("expiration is blocked: its provisioner is not valid")
+
+
+@pytest.mark.parametrize("method", KINDS)
+def test_empty_nodes_are_deleted_without_instance_types(method: Method) -> None:
+    env = make_env(method, ())
+    env.drop(env.view.get(PODS, "api-1", "shop"))
+    env.types_problem = Problem(ProblemKind.FAILED, "no list today")
+    env.run(*RECONCILERS, for_s=30)
+
+    assert deleted_nodes(env) == ["c"]

@@ -1,0 +1,169 @@
+"""The next command waits until evicted workloads are ready again (R3)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support import builders
+from tests.support.builders import (
+    at,
+    condition,
+    instance,
+    machine,
+    node,
+    pod,
+    provisioner,
+)
+from tests.support.lifecycle import replacements
+from tests.support.lifecycle.disruption_controller import only_command, verdict_reasons
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.reconcilers import DISRUPTION, MACHINE, TERMINATION
+from tests.support.lifecycle.workload_recovery import recovering_env, web
+from tests.support.policy import priced_cluster
+from unmoor.lifecycle.disruption import record
+from unmoor.model.disruption import DisruptedNode, DisruptionPhase
+from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption.types import Command
+from unmoor.policy.verdict import Method, Reason
+
+COMMAND = Command(
+    method=Method.EMPTINESS, reason="a test", nodes=(DisruptedNode(name="a", uid="uid-node-a"),)
+)
+
+READY = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+
+
+def committed_env(*others: Any) -> FakeEnvironment:
+    """A validated command whose node is cordoned."""
+    env = FakeEnvironment(provisioner(), node(), machine(), *others, instances=[instance()])
+    env.apply(record.commit(env.view, COMMAND, env.moment))
+    env.change(only_command(env), status__phase=DisruptionPhase.DELETING)
+    env.put(node(disruption=only_command(env).name))
+    return env
+
+
+def test_r3_affected_workloads_are_recorded_with_the_command() -> None:
+    env = committed_env(web(2), pod("web-1"), pod("web-2", on="b"))
+    [moved] = only_command(env).spec.moved
+    assert (moved.kind, moved.namespace, moved.name, moved.ready) == (
+        "ReplicaSet",
+        "shop",
+        "web",
+        2,
+    )
+
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=60)
+    assert env.names("Node") == []
+    assert env.names("Pod") == ["web-2"]
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+    assert Reason.WORKLOADS_RECOVERING in verdict_reasons(env)
+
+    env.put(pod("web-3", on="b"))
+    env.settle(DISRUPTION)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+
+
+def test_r3_pods_bound_after_commit_are_awaited_too() -> None:
+    """Their workload gets the move cooldown as well."""
+    env = FakeEnvironment(
+        provisioner(), node(), machine(), web(1), pod("web-1"), instances=[instance()]
+    )
+    env.apply(record.commit(env.view, COMMAND, env.moment))
+    api = builders.owner("ReplicaSet", "api")
+    env.put(pod("api-1", owners=(api,)))
+    env.put(pod("api-2", on="b", owners=(api,)))
+    recorded = only_command(env)
+    late_owners = workload_recovery.find_new_owners(env.view, recorded, env.moment)
+
+    assert [(created.name, created.ready) for created in late_owners] == [("api", 2)]
+    status = builders.replace_fields(recorded.status, moved=late_owners)
+    late = builders.replace_fields(recorded, status=status)
+    assert [workload.name for workload in late.moved] == ["web", "api"]
+    assert workload_recovery.find_new_owners(env.view, late, env.moment) == ()
+
+
+def test_r3_validation_records_late_workloads() -> None:
+    """A pod is bound to the node after the decision."""
+    env = replacements.underutilized_env()
+    env.run(DISRUPTION, for_s=1)
+    assert replacements.last_command(env).phase is DisruptionPhase.PENDING
+    env.put(priced_cluster.pod("api-1", "a", "1m", status=READY))
+    env.run(*replacements.RECONCILERS, for_s=replacements.VALIDATION_S + 5)
+    # The pod may be gone again by the final validation.
+    assert replacements.last_command(env).status.moved == ()
+    replacements.register_replacement_node(env)
+    env.run(*replacements.RECONCILERS, for_s=60)
+
+    recorded = replacements.last_command(env)
+    assert [(workload.name, workload.ready) for workload in recorded.status.moved] == [("api", 1)]
+    assert replacements.deleted_nodes(env)[0] == "a"
+
+
+def test_r3_command_without_evictions_ends_with_its_nodes() -> None:
+    env = committed_env(pod("agent", owners=(builders.DAEMON_SET,)))
+    assert only_command(env).spec.moved == ()
+
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=60)
+    assert env.names("Node") == []
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+
+
+def test_r3_the_next_command_waits_for_the_moved_pods() -> None:
+    env = recovering_env(2, pod("web-1"), pod("web-2", is_ready=False))
+    env.run(DISRUPTION, for_s=30)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+    assert Reason.WORKLOADS_RECOVERING in verdict_reasons(env)
+
+    env.put(pod("web-3"))
+    env.settle(DISRUPTION)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+
+
+def test_r3_recovery_wait_times_out_after_ten_minutes() -> None:
+    env = recovering_env(2, pod("web-1"))
+    env.run(DISRUPTION, for_s=599, tick_s=1)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+
+    env.run(DISRUPTION, for_s=2)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert "ReplicaSet shop/web has 1 of 2 pods ready" in only_command(env).status.message
+    assert env.events("DeprovisioningUnsettled")[0].is_warning
+
+
+def test_r3_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
+    unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
+    replacement_pod = pod(
+        "web-2", on="", phase="Pending", conditions=unschedulable, created_at=at(0)
+    )
+    env = recovering_env(2, pod("web-1"), replacement_pod)
+    env.run(DISRUPTION, for_s=12)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+
+    env.run(DISRUPTION, for_s=5)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert "shop/web-2 fits nowhere" in only_command(env).status.message
+    assert list(only_command(env).status.unschedulable.values()) == ["shop/web-2"]
+    assert set(only_command(env).status.unschedulable) == {
+        workload.uid for workload in only_command(env).spec.moved
+    }
+
+
+def test_r3_a_pod_that_was_pending_before_the_command_does_not_end_the_wait() -> None:
+    unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
+    env = recovering_env(
+        2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=unschedulable)
+    )
+    env.run(DISRUPTION, for_s=30)
+
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+
+
+def test_missing_phase_since_falls_back_to_creation_time() -> None:
+    """Otherwise an edited status would block all disruption forever."""
+    env = recovering_env(3)
+    env.change(only_command(env), status__phase_since=None)
+    env.run(DISRUPTION, for_s=590, tick_s=10)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+
+    env.run(DISRUPTION, for_s=20, tick_s=10)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED

@@ -1,0 +1,120 @@
+"""The Expired condition and the node annotation (R14)."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.builders import at, condition, machine, node
+from tests.support.lifecycle.drift_condition import (
+    DISRUPTION_ANNOTATION,
+    INITIALIZED,
+    drift_condition,
+    hashed_provisioner,
+    make_env,
+    node_annotation,
+)
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.pending_pods import provisioner
+from tests.support.lifecycle.reconcilers import CONDITIONS
+from tests.support.lifecycle.scenarios import get_machine
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED
+from unmoor.model.moment import rfc3339
+
+
+def is_expired_now(env: FakeEnvironment) -> bool:
+    env.settle(CONDITIONS)
+    return get_machine(env).has(MACHINE_EXPIRED)
+
+
+# T116
+# T117
+# T118
+# T119
+@pytest.mark.parametrize(
+    ("ttl_s", "machine_s", "node_s", "is_expired"),
+    [
+        pytest.param(None, -60, -60, False, id="T115"),
+        pytest.param(30, -60, -60, True, id="T116"),
+        pytest.param(200, -60, -60, False, id="T117"),
+        pytest.param(30, -1, -60, True, id="T118"),
+        pytest.param(30, -60, -1, True, id="T119"),
+        pytest.param(60, -60, -60, True, id="to the second"),
+        pytest.param(0, 0, 0, True, id="always"),
+    ],
+)
+def test_t115_to_t119_a_lifetime(
+    ttl_s: int | None, machine_s: int, node_s: int, *, is_expired: bool
+) -> None:
+    spec = {} if ttl_s is None else {"ttlSecondsUntilExpired": ttl_s}
+    env = FakeEnvironment(
+        machine(created_at=at(machine_s), conditions=(*INITIALIZED, condition(MACHINE_EXPIRED))),
+        node(created_at=at(node_s), annotations={DISRUPTION_ANNOTATION: "expired"}),
+        provisioner("default", **spec),
+    )
+
+    assert is_expired_now(env) is is_expired
+    assert (node_annotation(env) == "expired") is is_expired
+
+
+def test_t120_requeues_at_expiry() -> None:
+    env = FakeEnvironment(
+        machine(created_at=at(-100)),
+        node(created_at=at(-100)),
+        provisioner("default", ttlSecondsUntilExpired=200),
+    )
+
+    assert env.settle(CONDITIONS) == env.moment.mono + 100
+    env.wait(100)
+    assert is_expired_now(env)
+    (current,) = [c for c in get_machine(env).status.conditions if c.type == MACHINE_EXPIRED]
+    assert current.message == f"at {rfc3339(at(100))} it was 3m20s old (ttlSecondsUntilExpired)"
+
+
+def test_expired_condition_is_not_rewritten() -> None:
+    env = FakeEnvironment(
+        machine(created_at=at(-100)),
+        node(created_at=at(-100)),
+        provisioner("default", ttlSecondsUntilExpired=30),
+    )
+    assert is_expired_now(env)
+    version = get_machine(env).metadata.resource_version
+
+    env.wait(3600)
+    env.settle(CONDITIONS)
+    assert get_machine(env).metadata.resource_version == version
+
+
+# T122
+def test_t121_t122_all_conditions_are_set_and_removed_together() -> None:
+    short = {"ttlSecondsUntilExpired": 0, "ttlSecondsAfterEmpty": 0}
+    env = make_env(now=hashed_provisioner(labels={"a": "b"}, **short))
+    drift_condition(env)
+    all_three = (MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY)
+
+    assert all(get_machine(env).has(kind) for kind in all_three)
+    assert node_annotation(env) == "expired"  # the first of the methods
+    env.put(hashed_provisioner())
+    drift_condition(env)
+    assert not any(get_machine(env).has(kind) for kind in all_three)
+    assert node_annotation(env) is None
+
+
+# The node annotation (R14)
+
+
+def test_foreign_annotation_value_is_kept() -> None:
+    env = make_env(
+        now=hashed_provisioner(labels={"a": "b"}),
+        node_annotations={DISRUPTION_ANNOTATION: "rebooting"},
+    )
+
+    assert drift_condition(env) is not None
+    assert node_annotation(env) == "rebooting"
+
+
+def test_annotation_value_is_kept_while_it_applies() -> None:
+    expiring = hashed_provisioner(labels={"a": "b"}, ttlSecondsUntilExpired=0)
+    env = make_env(now=expiring, node_annotations={DISRUPTION_ANNOTATION: "drifted"})
+    drift_condition(env)
+
+    assert node_annotation(env) == "drifted"

@@ -1,0 +1,83 @@
+"""Drift from a provisioner's requirements (R11)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.builders import machine
+from tests.support.lifecycle.drift_condition import (
+    INITIALIZED,
+    LABELS,
+    drift_condition,
+    drift_reason,
+    hashed_provisioner,
+    make_env,
+    selection_with_image,
+)
+from tests.support.lifecycle.scenarios import get_machine
+from unmoor.model import names
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+
+
+def requirement(key: str, operator: str, *values: str) -> dict[str, Any]:
+    return {"key": key, "operator": operator, "values": list(values)}
+
+
+REQUIREMENTS: dict[str, tuple[dict[str, Any], bool]] = {
+    "T096 spot only": (requirement(names.CAPACITY_TYPE, "In", "spot"), True),
+    "T097 a key that it lacks": (requirement("team", "In", "shop"), True),
+    "T098 windows only": (requirement(names.OS, "In", "windows"), True),
+    "T099 one more value": (requirement(names.CAPACITY_TYPE, "In", "on-demand", "spot"), False),
+    "T099 one more system": (requirement(names.OS, "In", "linux", "windows"), False),
+    "T100 exists": (requirement(names.OS, "Exists"), False),
+    "T101 does not exist": (requirement(names.OS, "DoesNotExist"), True),
+    "T102 greater than what it is": (requirement(names.INSTANCE_TYPE, "Gt", "5"), True),
+    "T103 less than what it is": (requirement(names.INSTANCE_TYPE, "Lt", "5"), True),
+    "greater than less": (requirement(names.INSTANCE_TYPE, "Gt", "4"), False),
+    "R11 absent and not in": (requirement("team", "NotIn", "shop"), False),
+    "R11 absent and need not exist": (requirement("team", "DoesNotExist"), False),
+    "R11 absent and must exist": (requirement("team", "Exists"), True),
+}
+
+
+# T097
+# T098
+# T099
+# T100
+# T101
+# T102
+# T103
+@pytest.mark.parametrize(("term", "is_drift"), REQUIREMENTS.values(), ids=list(REQUIREMENTS))
+def test_t096_to_t103_requirements(term: dict[str, Any], *, is_drift: bool) -> None:
+    reason, _ = drift_reason(make_env(now=hashed_provisioner(requirements=[term])))
+
+    assert reason == ("RequirementsDrifted" if is_drift else "")
+
+
+def test_t089_requirements_drift_precedes_cloud_drift() -> None:
+    requirements = [requirement(names.OS, "In", "windows")]
+
+    assert drift_reason(
+        make_env(
+            now=hashed_provisioner(requirements=requirements),
+            selection=selection_with_image("ami-3"),
+        )
+    )[0] == ("RequirementsDrifted")
+
+
+def test_t104_only_the_incompatible_machine_drifts() -> None:
+    other = machine(
+        "m-b",
+        node_name="b",
+        conditions=INITIALIZED,
+        labels=LABELS | {names.OS: "windows"},
+        annotations={names.LAUNCH_ATTEMPT: "1"},
+    )
+    env = make_env(
+        other, now=hashed_provisioner(requirements=[requirement(names.OS, "In", "linux")])
+    )
+
+    assert drift_condition(env) is None
+    assert get_machine(env, "m-b").has(MACHINE_DRIFTED)

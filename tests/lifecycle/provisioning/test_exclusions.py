@@ -1,0 +1,100 @@
+"""Provisioners that cannot launch are skipped, and their pods get the reason."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import node
+from tests.support.engine.states import ZONES, required, term
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.pending_pods import (
+    list_machines,
+    pending_env,
+    pending_pod,
+    provisioner,
+    unschedulable_pods,
+)
+from tests.support.lifecycle.reconcilers import PROVISIONING
+from unmoor.lifecycle.effects import Create, Nominate
+from unmoor.model import names
+from unmoor.model.core.taint import Taint
+from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
+
+Hold = Callable[[FakeEnvironment], None]
+UID = provisioner("heavy").uid
+HEAVY = {"nodeSelector": {names.PROVISIONER_NAME: "heavy", names.ZONE: ZONES[0]}}
+
+
+def exceed_limit(env: FakeEnvironment) -> None:
+    env.put(provisioner("heavy", weight=9, limits={"resources": {"cpu": "2"}}, used={"cpu": "3"}))
+
+
+def add_unready_nodes(env: FakeEnvironment) -> None:
+    """The provisioner's last two nodes are still not Ready after twenty minutes."""
+    for name in ("a", "b"):
+        unready = node(
+            name,
+            is_joined=False,
+            labels={names.PROVISIONER_NAME: "heavy"},
+            annotations={names.MANAGED_BY: builders.CLUSTER},
+            taints=(Taint(key=names.NOT_READY, effect="NoSchedule"),),
+            created_at=env.moment.wall - timedelta(minutes=20),
+        )
+        env.put(unready)
+
+
+def reject_creates(env: FakeEnvironment) -> None:
+    problem = Problem(ProblemKind.FORBIDDEN, "a webhook says no")
+    env.view._observations[QueryKind.CREATION][UID] = Observation(env.moment, None, problem)
+
+
+HOLDS: dict[Hold, str] = {
+    exceed_limit: (
+        "limits: cpu: provisioner heavy may have 2 (spec.limits.resources), 3 already in use"
+    ),
+    add_unready_nodes: "it pauses: its last 2 nodes have not become ready",
+    reject_creates: "the server refuses its machines (forbidden): a webhook says no",
+}
+
+
+@pytest.mark.parametrize("hold", HOLDS)
+def test_pods_use_the_next_provisioner_by_weight(hold: Hold) -> None:
+    env = pending_env(pending_pod(), provisioner("heavy", weight=9), provisioner("light"))
+    hold(env)
+    env.run(PROVISIONING, for_s=5)
+
+    assert [machine.provisioner_name for machine in list_machines(env)] == ["light"]
+    assert unschedulable_pods(env) == []
+
+
+@pytest.mark.parametrize("hold", HOLDS)
+def test_pod_without_alternative_gets_the_reason(hold: Hold) -> None:
+    env = pending_env(pending_pod(spec=HEAVY), provisioner("heavy", weight=9), provisioner("light"))
+    hold(env)
+    env.run(PROVISIONING, for_s=5)
+    [event] = env.events("FailedScheduling")
+
+    assert list_machines(env) == []
+    assert f"provisioner on hold: heavy: {HOLDS[hold]}" in event.message
+
+
+@pytest.mark.parametrize("hold", HOLDS)
+def test_no_nomination_depends_on_a_machine_that_is_not_created(
+    hold: Hold,
+) -> None:
+    light = {names.PROVISIONER_NAME: "light"}
+    affinity = {"podAffinity": required(term(names.ZONE, {"app": "leader"}))}
+    pods = [
+        pending_pod("leader", labels={"app": "leader"}, spec=HEAVY),
+        pending_pod("follower", spec={"affinity": affinity, "nodeSelector": light}),
+    ]
+    env = pending_env(*pods, provisioner("heavy", weight=9), provisioner("light"))
+    hold(env)
+    env.run(PROVISIONING, for_s=5)
+
+    assert env.effects_by_type(Create) == env.effects_by_type(Nominate) == []
+    assert sorted(unschedulable_pods(env)) == ["follower", "leader"]

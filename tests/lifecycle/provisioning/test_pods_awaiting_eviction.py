@@ -1,0 +1,31 @@
+"""Provisioning trusts a consolidation's plan for pods that await their eviction."""
+
+from tests.support.builders import at
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.pending_pods import pending_pod
+from tests.support.lifecycle.reconcilers import PROVISIONING
+from tests.support.lifecycle.replacements import created_bodies
+from tests.support.policy.eviction_order import TIMEOUT_S, command
+from tests.support.policy.priced_cluster import TYPES, consolidating_pool, node, pod
+
+
+def draining() -> FakeEnvironment:
+    deleting = node("a", is_cordoned=True, disruption="one", deleted_at=at(0))
+    env = FakeEnvironment(consolidating_pool(), *deleting, pod("web-1", "a"), command())
+    env.types = TYPES
+    env.run(PROVISIONING, for_s=15)
+    assert created_bodies(env, "Machine") == []
+    return env
+
+
+def test_machine_is_created_only_after_a_long_drain() -> None:
+    env = draining()
+    env.run(PROVISIONING, for_s=TIMEOUT_S)
+    assert len(created_bodies(env, "Machine")) == 1
+
+
+def test_a_pending_pod_gets_its_machine_meanwhile() -> None:
+    env = draining()
+    env.put(pending_pod("other-1"))
+    env.run(PROVISIONING, for_s=3)
+    assert len(created_bodies(env, "Machine")) == 1

@@ -1,0 +1,134 @@
+"""Capacity on a command's replacements is reserved for the pods that it will evict."""
+
+from __future__ import annotations
+
+from tests.support import builders
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.pending_pods import pending_pod
+from tests.support.lifecycle.reconcilers import PROVISIONING
+from tests.support.lifecycle.replacements import (
+    RECONCILERS,
+    VALIDATION_S,
+    created_bodies,
+    last_command,
+    register_replacement_node,
+    replacement,
+    underutilized_env,
+)
+from tests.support.policy.priced_cluster import pod
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.kinds import PODS
+from unmoor.model.state.observations import QueryKind
+from unmoor.policy.provisioning import reservations
+
+ALL = (PROVISIONING, *RECONCILERS)
+
+
+def launching() -> FakeEnvironment:
+    env = underutilized_env()
+    env.run(*ALL, for_s=VALIDATION_S + 4)
+    assert last_command(env).phase is DisruptionPhase.LAUNCHING
+    return env
+
+
+def created_names(env: FakeEnvironment) -> list[str]:
+    """The names of the created Machines, in order."""
+    return [str(body["metadata"]["name"]) for body in created_bodies(env, "Machine")]
+
+
+def nominated_pods(env: FakeEnvironment, machine: str) -> tuple[str, ...]:
+    observation = env.view.observation(QueryKind.NOMINATION, f"machine/{machine}")
+    return () if observation is None else tuple(name for _, name in observation.result or ())
+
+
+def test_no_machine_is_created_for_pods_with_a_replacement() -> None:
+    env = launching()
+
+    assert created_names(env) == [last_command(env).spec.replacements[0].name]
+
+
+def test_pending_pod_gets_another_machine_if_replacement_is_full() -> None:
+    env = launching()
+    env.put(pending_pod("other-1", cpu="3"))
+    env.run(*ALL, for_s=5)
+
+    first, second = created_names(env)
+    assert first == last_command(env).spec.replacements[0].name
+    assert nominated_pods(env, first) == ("web-1",)
+    assert nominated_pods(env, second) == ("other-1",)
+
+
+# T035
+def test_pending_pod_may_share_the_replacement() -> None:
+    env = launching()
+    env.put(pending_pod("other-1", cpu="500m"))
+    env.run(*ALL, for_s=5)
+
+    [first] = created_names(env)
+    assert sorted(nominated_pods(env, first)) == ["other-1", "web-1"]
+
+
+def test_nothing_is_reserved_before_replacement_is_created() -> None:
+    env = underutilized_env()
+    env.fails = lambda effect: "Machine" in str(effect)
+    env.run(*ALL, for_s=VALIDATION_S + 4)
+    env.fails = lambda _: False
+    env.put(pending_pod("other-1", cpu="3"))
+    env.run(PROVISIONING, for_s=5)
+
+    [effect] = created_bodies(env, "Machine")[-1:]
+    assert effect["metadata"]["name"] != last_command(env).spec.replacements[0].name
+
+
+def test_pod_that_no_longer_fits_loses_its_reservation() -> None:
+    env = launching()
+    env.put(pod("web-1", "a", "30"))
+    env.put(pending_pod("other-1", cpu="3"))
+    env.run(PROVISIONING, for_s=5)
+
+    [first] = created_names(env)
+    assert nominated_pods(env, first) == ("other-1",)
+
+
+def test_no_machine_is_created_when_candidates_are_deleted() -> None:
+    env = launching()
+    register_replacement_node(env)
+    env.run(*ALL, for_s=10)
+
+    assert len(created_names(env)) == 1
+    assert reservations.find_reserved_pods(env.view) == ()
+
+
+def test_terminating_or_rescheduled_pod_has_no_reservation() -> None:
+    env = launching()
+    assert [move.pod.name for move in reservations.find_reserved_pods(env.view)] == ["web-1"]
+
+    moved_pod = env.view.get(PODS, "web-1", "shop")
+    env.change(moved_pod, metadata__deletion_timestamp=builders.NOW)
+    assert reservations.find_reserved_pods(env.view) == ()
+    env.put(pod("web-1", "elsewhere"))
+    assert reservations.find_reserved_pods(env.view) == ()
+
+
+def test_reservation_moves_to_registered_node() -> None:
+    env = launching()
+    register_replacement_node(env, is_ready=False)
+    env.put(pending_pod("other-1", cpu="3500m"))
+    env.run(*ALL, for_s=5)
+
+    machine = replacement(env)
+    assert machine is not None
+    assert len(created_names(env)) == 2
+    assert nominated_pods(env, created_names(env)[1]) == ("other-1",)
+
+
+def test_pod_tolerating_cordon_is_not_nominated_to_a_candidate() -> None:
+    """A nomination would block the node's deletion."""
+    env = launching()
+    env.put(pending_pod("agent-1", cpu="31500m", spec={"tolerations": [{"operator": "Exists"}]}))
+    env.run(*ALL, for_s=5)
+
+    assert env.view.observation(QueryKind.NOMINATION, "node/a") is None
+    register_replacement_node(env)
+    env.run(*ALL, for_s=40)
+    assert last_command(env).phase is DisruptionPhase.SUCCEEDED

@@ -1,0 +1,363 @@
+"""The drain logic that node termination and ``unmoor drain`` share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import at, instance, machine, node, pdb, pod
+from tests.support.lifecycle.drain import manual_drain, volume_attachment, volume_claim
+from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
+from tests.support.lifecycle.reconcilers import TERMINATION
+from tests.support.lifecycle.scenarios import deleted_node_env
+from unmoor.lifecycle.effects import Evict, Patch, Terminate
+from unmoor.lifecycle.termination import volume_detach
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.config.timing import Timing
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod_spec import ClaimSource, Volume
+from unmoor.model.kinds import CLAIMS, PODS, Resource
+from unmoor.model.state.snapshot import View
+from unmoor.policy.termination.drain import DrainDeadline
+from unmoor.policy.verdict import Method, Reason
+
+
+def verdict_reasons(env: FakeEnvironment, reconciler: FakeReconciler) -> set[Reason]:
+    return {verdict.reason for verdict in env.step(reconciler, "a").verdicts}
+
+
+# Manual drains
+
+
+def test_manual_drain_accepts_unmanaged_node() -> None:
+    """It is cordoned and emptied, but not labelled, terminated or deleted."""
+    reconciler = manual_drain()
+    env = FakeEnvironment(node(is_ours=False, provider_id="aws:///z/i-1"), pod())
+    env.run(reconciler, for_s=40)
+    drained = env.view.node("a")
+
+    assert drained is not None
+    assert drained.is_cordoned
+    assert names.CORDONED not in drained.metadata.annotations  # The cordon is the user's (R27).
+    assert names.EXCLUDE_FROM_LOAD_BALANCERS not in drained.metadata.labels
+    assert env.names("Pod") == []
+    assert {type(effect) for effect in env.effects} >= {Patch, Evict}
+    assert env.effects_by_type(Terminate) == []
+    assert verdict_reasons(env, reconciler) == {Reason.DRAINED}
+
+
+def test_wait_after_recent_cordon_is_reported() -> None:
+    reconciler = manual_drain()
+    env = FakeEnvironment(node(is_cordoned=True))
+    (verdict,) = env.step(reconciler, "a").verdicts
+    assert verdict.reason is Reason.RECENT_CORDON
+    assert "once its cordon is 5 s old" in verdict.message
+    assert verdict.event == "AwaitingScheduler"
+
+    env.run(reconciler, for_s=6)
+    assert verdict_reasons(env, reconciler) == {Reason.DRAINED}
+
+
+def test_missing_node_has_no_effects() -> None:
+    assert FakeEnvironment().step(manual_drain(), "a").effects == ()
+
+
+def test_manual_drain_with_deadline() -> None:
+    reconciler = manual_drain(DrainDeadline(at(60)))
+    env = FakeEnvironment(node(), pod(), pdb())
+    env.run(reconciler, for_s=59)
+    assert env.names("Pod") == ["web-1"]
+
+    env.run(reconciler, for_s=4)
+    assert env.names("Pod") == []
+
+
+def test_pods_remaining_at_deadline_are_reported() -> None:
+    reconciler = manual_drain(DrainDeadline(at(10)))
+    env = FakeEnvironment(node(), pod(), pdb())
+    env.stuck_pods.add("web-1")
+    env.run(reconciler, for_s=25)
+
+    assert verdict_reasons(env, reconciler) == {Reason.CUT_OFF}
+    assert any(
+        "cut off at its deadline: 1 pod still there: shop/web-1" in event.message
+        for event in env.events()
+    )
+
+
+def test_user_cordon_is_not_claimed() -> None:
+    env = FakeEnvironment(node(is_cordoned=True), pod())
+    env.run(manual_drain(), for_s=40)
+
+    assert env.effects_by_type(Patch) == []
+
+
+@pytest.mark.parametrize("is_cordoned", [True, False])
+def test_a_drain_takes_over_the_cordon_of_a_shutdown(*, is_cordoned: bool) -> None:
+    """Otherwise the agent would uncordon the drained node at its next start."""
+    env = FakeEnvironment(
+        node(is_cordoned=is_cordoned, annotations={names.CORDONED: names.SHUTDOWN_CLAIM})
+    )
+    env.run(manual_drain(), for_s=40)
+
+    claims = [effect.body["metadata"].get("annotations") for effect in env.effects_by_type(Patch)]
+    assert claims == [{names.CORDONED: None}]
+
+
+def test_malformed_deadline_is_reported_and_ignored() -> None:
+    env = FakeEnvironment(
+        node(deleted_at=builders.NOW, annotations={names.DRAIN_DEADLINE: "soon"}),
+        machine(finalizers=()),
+        pod(),
+        pdb(),
+        instances=[instance()],
+    )
+    env.settle(TERMINATION)
+
+    assert Reason.INVALID in verdict_reasons(env, TERMINATION)
+    assert any('"soon"' in event.message for event in env.events("FailedDraining"))
+
+
+def test_many_pods_are_counted_and_some_are_named() -> None:
+    env = FakeEnvironment(node(), *(pod(f"web-{number}") for number in range(5)), pdb())
+    env.settle(manual_drain())
+
+    assert any(
+        "5 pods still to go: shop/web-0, shop/web-1, shop/web-2 and 2 more" in event.message
+        for event in env.events("FailedDraining")
+    )
+
+
+def test_pod_bound_just_after_cordon_is_evicted() -> None:
+    """A scheduler that has not seen the cordon yet may still bind a pod."""
+    reconciler = manual_drain()
+    env = FakeEnvironment(node())
+    env.run(reconciler, for_s=4)
+    assert Reason.DRAINED not in verdict_reasons(env, reconciler)
+
+    env.put(pod())
+    env.run(reconciler, for_s=10)
+    assert [effect.ref.name for effect in env.effects_by_type(Evict)] == ["web-1"]
+
+
+def test_drain_waits_are_configurable() -> None:
+    quick = Timing(cordon_quiet_s=1, drain_cut_off_s=2)
+    reconciler = manual_drain(DrainDeadline(at(10)))
+    env = FakeEnvironment(node(), settings=Settings(cadence=quick))
+    env.run(reconciler, for_s=2)
+    assert verdict_reasons(env, reconciler) == {Reason.DRAINED}
+
+    env = FakeEnvironment(node(), pod(), pdb(), settings=Settings(cadence=quick))
+    env.stuck_pods.add("web-1")
+    env.run(reconciler, for_s=13)
+    assert verdict_reasons(env, reconciler) == {Reason.CUT_OFF}
+
+
+# Volumes
+
+
+def daemon_pod_with_volume(volume: str) -> Any:
+    source = ClaimSource(claim_name=f"claim-{volume}")
+    return pod(
+        "agent-1",
+        owners=(builders.DAEMON_SET,),
+        volumes=(Volume(persistent_volume_claim=source),),
+    )
+
+
+def test_t05_only_volumes_of_evicted_pods_are_waited_for() -> None:
+    env = deleted_node_env(
+        *(volume_attachment(volume) for volume in ("v1", "v2", "v3", "v4")),
+        *(volume_claim("v1"), volume_claim("v2"), volume_claim("v3", "ReadWriteMany")),
+        daemon_pod_with_volume("v2"),
+    )
+    env.run(TERMINATION, for_s=60)
+    assert env.effects_by_type(Terminate) == []
+    assert Reason.VOLUMES_ATTACHED in verdict_reasons(env, TERMINATION)
+
+    env.drop(env.view._objects["VolumeAttachment"]["", "attached-v1"])
+    env.run(TERMINATION, for_s=2)
+    assert env.names("Node") == []
+
+
+class NoClaimScanView(View):
+    """A view that forbids listing all PVCs, of which there may be tens of thousands."""
+
+    def all(self, resource: Resource[Any]) -> Mapping[Key, Any]:
+        assert resource is not CLAIMS
+        return super().all(resource)
+
+
+@pytest.mark.parametrize(
+    "modes",
+    [
+        ("ReadWriteOnce", "ReadWriteMany"),
+        ("ReadWriteMany", "ReadWriteOnce"),
+        ("ReadWriteMany", "ReadWriteMany"),
+    ],
+)
+def test_t05_any_single_node_claim_blocks_termination(modes: tuple[str, ...]) -> None:
+    claims = [
+        builders.replace_fields(volume_claim("v1", mode), metadata__name=f"claim-{number}")
+        for number, mode in enumerate(modes)
+    ]
+    view = NoClaimScanView.from_objects(node(), volume_attachment("v1"), *claims)
+
+    assert volume_detach.pending_volumes(view, node()) == (
+        ("v1",) if "ReadWriteOnce" in modes else ()
+    )
+
+
+def test_t05_the_wait_for_volumes_is_bounded() -> None:
+    env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"))
+    env.run(TERMINATION, for_s=360)
+    assert env.names("Node") == ["a"]
+
+    env.run(TERMINATION, for_s=10)
+    assert env.names("Node") == []
+
+
+def test_t05_volume_wait_is_configurable() -> None:
+    settings = Settings(cadence=Timing(detach_limit_s=20))
+    env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"), settings=settings)
+    env.run(TERMINATION, for_s=20)
+    assert env.names("Node") == ["a"]
+
+    env.run(TERMINATION, for_s=10)
+    assert env.names("Node") == []
+
+
+def test_t05_deadline_ends_volume_wait() -> None:
+    env = deleted_node_env(
+        volume_attachment("v1"), volume_claim("v1"), settings=Settings(drain_deadline_s=30)
+    )
+    env.run(TERMINATION, for_s=32)
+
+    assert env.names("Node") == []
+
+
+# Evictions
+
+
+def test_accepted_eviction_is_retried_if_pod_stays() -> None:
+    env = FakeEnvironment(node(), pod())
+    env.settle(manual_drain())
+    env.change(env.view._objects["Pod"]["shop", "web-1"], metadata__deletion_timestamp=None)
+    env.run(manual_drain(), for_s=9)
+    assert len(env.effects_by_type(Evict)) == 1
+
+    env.run(manual_drain(), for_s=3)
+    assert len(env.effects_by_type(Evict)) == 2
+    assert len(env.events("Evicted")) == 1
+
+
+def test_eviction_error_without_pdb_is_quoted() -> None:
+    reconciler = manual_drain()
+    env = FakeEnvironment(node(), pod())
+    env.fails = lambda effect: isinstance(effect, Evict)
+    env.run(reconciler, for_s=3)
+
+    assert Reason.EVICTION_REFUSED in verdict_reasons(env, reconciler)
+    assert any("(unknown): timeout" in event.message for event in env.events())
+
+
+def test_returning_pods_verdict_has_the_drain_method() -> None:
+    reconciler = manual_drain()
+    env = FakeEnvironment(node(), pod("web-0", grace_s=5))
+    verdicts = []
+    for number in range(1, 4):
+        while env.names("Pod"):
+            env.settle(reconciler)
+            env.wait(0.5)
+        env.put(pod(f"web-{number}", grace_s=5))
+        verdicts += [verdict for verdict in env.step(reconciler, "a").verdicts if verdict.event]
+
+    returning = [verdict for verdict in verdicts if verdict.reason is Reason.RETURNING_PODS]
+    assert {verdict.method for verdict in returning} == {Method.DRAIN}
+    assert "machine" not in returning[0].message
+
+
+@pytest.mark.parametrize("lost", ["memory", "answers"])
+def test_losing_in_memory_state_only_costs_time(lost: str) -> None:
+    env = FakeEnvironment(node(), pod(), pdb())
+    env.run(manual_drain(), for_s=60)
+    if lost == "memory":
+        env.memories.clear()
+    else:
+        env.view._observations.clear()
+    env.change(
+        env.view._objects["PodDisruptionBudget"]["shop", "web"], status__disruptions_allowed=1
+    )
+    env.run(manual_drain(), for_s=40)
+
+    assert env.names("Pod") == []
+
+
+def test_r1_pods_bound_just_before_cordon_are_one_round() -> None:
+    """Four evictions are one round here, not four."""
+    reconciler = manual_drain()
+    env = FakeEnvironment(node(), pod("web-0", grace_s=600))
+    env.step(reconciler, "a")
+    for number in range(1, 4):
+        env.put(pod(f"web-{number}", grace_s=600))
+    env.run(reconciler, for_s=3)
+    env.put(pod("late", grace_s=600))
+    env.run(reconciler, for_s=60)
+
+    assert {"late", "web-0"} <= set(env.names("Pod"))
+    assert not {Reason.RETURNING_PODS, Reason.DRAINED} & verdict_reasons(env, reconciler)
+
+
+def test_r1_returning_pods_are_not_evicted_while_others_remain() -> None:
+    reconciler = manual_drain()
+    env = FakeEnvironment(node(), pod("slow", owners=(), grace_s=600))
+    for number in range(3):
+        env.put(pod(f"web-{number}"))
+        env.run(reconciler, for_s=15)
+        env.drop(env.view.all(PODS)["shop", f"web-{number}"])
+    env.put(pod("web-3"))
+    env.run(reconciler, for_s=25)
+    assert "web-3" not in [effect.ref.name for effect in env.effects_by_type(Evict)]
+
+    env.drop(env.view.all(PODS)["shop", "slow"])
+    env.run(reconciler, for_s=15)
+    assert "web-3" in [effect.ref.name for effect in env.effects_by_type(Evict)]
+
+
+def returning_pair_env(reconciler: FakeReconciler) -> FakeEnvironment:
+    """Two pods have returned for the third time, under a PDB that allows one disruption."""
+    env = FakeEnvironment(node())
+    for number in range(3):
+        env.put(pod(f"a-{number}"))
+        env.put(pod(f"b-{number}"))
+        env.run(reconciler, for_s=15)
+        for bound in env.view.sorted(PODS):
+            env.drop(bound)
+    for obj in (pod("a-3"), pod("b-3"), pdb(allowed=1)):
+        env.put(obj)
+    return env
+
+
+def test_r1_returning_pods_under_restrictive_pdb_are_evicted_rarely() -> None:
+    reconciler = manual_drain()
+    env = returning_pair_env(reconciler)
+    env.run(reconciler, for_s=300)
+    assert "a-3" not in [effect.ref.name for effect in env.effects_by_type(Evict)]
+    assert any("does not allow 2 disruptions" in event.message for event in env.events())
+
+    env.run(reconciler, for_s=300)
+    assert [effect.ref.name for effect in env.effects_by_type(Evict)].count("a-3") == 1
+
+
+def test_r1_returning_pods_are_evicted_once_pdb_allows_all() -> None:
+    reconciler = manual_drain()
+    env = returning_pair_env(reconciler)
+    env.run(reconciler, for_s=60)
+    env.put(pdb(allowed=2))
+    env.run(reconciler, for_s=1)
+
+    assert {"a-3", "b-3"} <= {effect.ref.name for effect in env.effects_by_type(Evict)}

@@ -1,0 +1,131 @@
+"""Verdict messages for the reasons that other tests see only as events or effects."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import instance, machine, node, pdb, pod
+from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
+from tests.support.lifecycle.reconcilers import (
+    CONSISTENCY,
+    DISRUPTION,
+    GARBAGE_COLLECTION,
+    MACHINE,
+    TERMINATION,
+)
+from tests.support.lifecycle.workload_recovery import recovering_env
+from unmoor.lifecycle.effects import Terminate
+from unmoor.model.core.meta import Object
+from unmoor.model.karpenter.machine import MACHINE_REGISTERED
+from unmoor.model.state.observations import Problem, ProblemKind
+from unmoor.policy.verdict import Reason, Verdict
+
+NEVER_JOINED = (builders.condition(MACHINE_REGISTERED, "False"),)
+
+
+def collect_verdicts(
+    env: FakeEnvironment, reconciler: FakeReconciler, key: str, for_s: int
+) -> list[Verdict]:
+    """All verdicts of one reconciler for one key within ``for_s``."""
+    verdicts: list[Verdict] = []
+    for _ in range(for_s * 2):
+        verdicts += env.step(reconciler, key).verdicts
+        verdicts += env.step(reconciler, key).verdicts
+        env.wait(0.5)
+    return verdicts
+
+
+def deleted_node_env(*others: Object) -> FakeEnvironment:
+    return FakeEnvironment(
+        node(deleted_at=builders.NOW), machine(), *others, instances=[instance()]
+    )
+
+
+def machine_gone() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = deleted_node_env(pod(), pdb())
+    env.cloud.clear()
+    return env, TERMINATION, "a"
+
+
+def termination_refused() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = deleted_node_env()
+    env.fails = lambda effect: isinstance(effect, Terminate)
+    return env, TERMINATION, "a"
+
+
+def insufficient_capacity() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = FakeEnvironment(machine(is_new=True))
+    env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none")]
+    return env, MACHINE, "m-a"
+
+
+def launch_failed() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = FakeEnvironment(machine(is_new=True))
+    env.launch_problems = [Problem(ProblemKind.FAILED, "quota")]
+    return env, MACHINE, "m-a"
+
+
+def never_registered() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine(conditions=NEVER_JOINED, node_name="")), MACHINE, "m-a"
+
+
+def instance_missing() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine()), GARBAGE_COLLECTION, "all"
+
+
+def nodes_left() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine(deleted_at=builders.NOW), node()), MACHINE, "m-a"
+
+
+def no_machine() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(instances=[instance()]), GARBAGE_COLLECTION, "all"
+
+
+def inconsistent() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine(capacity={"cpu": "64"}), node()), CONSISTENCY, "m-a"
+
+
+def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    unschedulable = (builders.condition("PodScheduled", "False", reason="Unschedulable"),)
+    pending = pod(
+        "web-2", on="", phase="Pending", conditions=unschedulable, created_at=builders.at(0)
+    )
+    env = recovering_env(2, pod("web-1"), pending)
+    env.settle(DISRUPTION)
+    env.wait(15)
+    return env, DISRUPTION, "all"
+
+
+@pytest.mark.parametrize(
+    ("make", "reason", "expected_text"),
+    [
+        (machine_gone, Reason.MACHINE_GONE, "sim:///a of node a does not exist any more"),
+        (termination_refused, Reason.TERMINATION_REFUSED, "sim:///a (unknown): timeout"),
+        (insufficient_capacity, Reason.INSUFFICIENT_CAPACITY, "no capacity for machine m-a: none"),
+        (launch_failed, Reason.LAUNCH_FAILED, "m-a was not launched (failed): quota"),
+        (never_registered, Reason.NEVER_REGISTERED, "no node has joined for machine m-a in 15 min"),
+        (instance_missing, Reason.INSTANCE_MISSING, "sim:///a of machine m-a is gone"),
+        (nodes_left, Reason.NODES_LEFT, "waits for its nodes to be drained: a"),
+        (no_machine, Reason.NO_MACHINE, "instance sim:///a has no machine"),
+        (inconsistent, Reason.INCONSISTENT, "6.2% of the cpu"),
+        (recovery_abandoned, Reason.RECOVERY_ABANDONED, "pod shop/web-2 fits nowhere"),
+    ],
+    ids=lambda value: str(value) if isinstance(value, Reason) else "",
+)
+def test_verdict_message(
+    make: Callable[[], tuple[FakeEnvironment, FakeReconciler, str]],
+    reason: Reason,
+    expected_text: str,
+) -> None:
+    env, reconciler, key = make()
+    messages = [
+        verdict.message
+        for verdict in collect_verdicts(env, reconciler, key, 15)
+        if verdict.reason is reason
+    ]
+
+    assert messages
+    assert expected_text in messages[0]

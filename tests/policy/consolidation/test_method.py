@@ -1,0 +1,420 @@
+"""Tests which nodes are consolidated, their replacements, and the verdicts for others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import at, pdb
+from tests.support.engine.states import instance_type
+from tests.support.lifecycle.pending_pods import ANTI_AFFINITY, pending_pod
+from tests.support.policy.priced_cluster import (
+    EXHAUSTED_PDB,
+    LARGE,
+    MEDIUM,
+    SMALL,
+    consolidate,
+    consolidate_two_nodes,
+    consolidating_pool,
+    disrupted_nodes,
+    get_verdict,
+    make_context,
+    node,
+    pod,
+    replacement_types,
+)
+from unmoor.model import names
+from unmoor.model.config.settings import LEAST_COST, Settings
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
+from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.disruption import candidates
+from unmoor.policy.verdict import Method, Reason
+
+# Replacement.
+
+
+def test_t007_expensive_node_is_replaced_by_cheaper_one() -> None:
+    proposal = consolidate(node("a"), pod("web-1", "a"))
+
+    assert disrupted_nodes(proposal) == ["a"]
+    assert replacement_types(proposal) == [("small", "medium")]
+    assert proposal.command is not None
+    assert proposal.command.action == "consolidation/replace"
+    assert proposal.command.saving_usd_per_h == pytest.approx(1.5)
+
+
+def test_t008_provisioner_without_types_does_not_block_replacement() -> None:
+    other = consolidating_pool("other", requirements=[{"key": "x.y/z", "operator": "Exists"}])
+
+    assert disrupted_nodes(
+        consolidate(consolidating_pool(), other, node("a"), pod("web-1", "a"))
+    ) == ["a"]
+
+
+def test_t009_exhausted_pdb_blocks_node() -> None:
+    proposal = consolidate(node("a"), *(pod(f"web-{i}", "a") for i in range(3)), EXHAUSTED_PDB)
+
+    assert disrupted_nodes(proposal) == []
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.PDB_BLOCKED, "Unconsolidatable")  # R10
+    assert verdict.message == "pdb shop/held prevents pod evictions"
+    assert [ref.kind for ref in verdict.also_on] == ["Machine"]
+
+
+def test_t011_pdb_in_other_namespace_does_not_block() -> None:
+    elsewhere = pdb("held", namespace="other", allowed=0, selector={"app": "web"})
+
+    assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a"), elsewhere)) == ["a"]
+
+
+def test_t012_do_not_consolidate_node_receives_pods() -> None:
+    protected = node("b", annotations={names.DO_NOT_CONSOLIDATE: "true"})
+
+    proposal = consolidate(node("a"), protected, pod("web-1", "a"), pod("api-1", "b"))
+
+    assert disrupted_nodes(proposal) == ["a"]
+    assert replacement_types(proposal) == []
+    verdict = get_verdict(proposal, "b")
+    assert (verdict.reason, verdict.event) == (Reason.DO_NOT_CONSOLIDATE, "Unconsolidatable")
+
+
+def spot_by_zone(name: str, *prices: float, on_demand: float | None = None) -> Any:
+    base = instance_type(name, cpu=32, memory_gib=128, pods=100)
+    zones = [("test-zone-1", "spot"), ("test-zone-2", "spot"), ("test-zone-3", "spot")]
+    prices_by_offering = [(*key, price) for key, price in zip(zones, prices, strict=False)]
+    if on_demand is not None:
+        prices_by_offering += [("test-zone-1", "on-demand", on_demand)]
+    offerings = tuple(
+        builders.replace_fields(
+            base.offerings[0], zone=zone, capacity_type=kind, price_usd_per_h=price
+        )
+        for zone, kind, price in prices_by_offering
+    )
+    return builders.replace_fields(base, offerings=offerings)
+
+
+def test_t013_most_expensive_spot_offering_sets_price() -> None:
+    current = builders.replace_fields(spot_by_zone("current", on_demand=0.5))
+    other = spot_by_zone("other", 1.0, 0.2, 0.4)
+
+    proposal = consolidate(node("a", current), pod("web-1", "a"), types=(current, other))
+
+    assert disrupted_nodes(proposal) == []
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.NOT_CHEAPER, "Unconsolidatable")
+    assert verdict.message == "can't replace with a cheaper node"
+
+
+def test_t014_disallowed_offering_is_not_cheaper() -> None:
+    current = spot_by_zone("current", on_demand=0.5)
+    other = spot_by_zone("other", 0.2, on_demand=0.6)
+    on_demand_only = [{"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}]
+
+    proposal = consolidate(
+        consolidating_pool(requirements=on_demand_only),
+        node("a", current),
+        pod("web-1", "a"),
+        types=(current, other),
+    )
+
+    assert disrupted_nodes(proposal) == []
+
+
+# Deletion. The nodes are of the cheapest type, so none is replaced.
+
+
+def test_t016_node_with_fewest_pods_is_deleted() -> None:
+    proposal = consolidate_two_nodes()
+
+    assert disrupted_nodes(proposal) == ["node2"]
+    assert replacement_types(proposal) == []
+    assert proposal.command is not None
+    assert proposal.command.saving_usd_per_h == pytest.approx(0.1)
+
+
+def test_t018_pods_can_move_to_unmanaged_node() -> None:
+    unmanaged = builders.node("other", labels={names.PROVISIONER_NAME: ""}, is_ours=False)
+
+    proposal = consolidate(
+        node("a", SMALL), *(pod(f"web-{i}", "a", "100m") for i in range(3)), unmanaged
+    )
+
+    assert disrupted_nodes(proposal) == ["a"]
+
+
+def test_t019_node_not_blocked_by_pdb_is_deleted() -> None:
+    held = pdb("held", namespace="shop", allowed=0, selector={"app": "api"})
+
+    assert disrupted_nodes(consolidate_two_nodes(held, of_last={"labels": {"app": "api"}})) == [
+        "node1"
+    ]
+
+
+def test_t020_do_not_evict_pod_blocks_its_node() -> None:
+    protected = {"annotations": {names.DO_NOT_EVICT: "true"}}
+
+    assert disrupted_nodes(consolidate_two_nodes(of_last=protected)) == ["node1"]
+
+
+def test_t022_pods_do_not_move_to_uninitialized_node() -> None:
+    uninitialized = node("node1", SMALL, labels={names.INITIALIZED: ""})
+
+    proposal = consolidate_two_nodes(first=uninitialized)
+
+    assert disrupted_nodes(proposal) == []
+    verdict = get_verdict(proposal, "node2")
+    assert verdict.event == "Unconsolidatable"
+    assert (
+        verdict.message
+        == f"can't replace with a cheaper node; {consolidation_method.UNINITIALIZED_HINT}"
+    )
+    full = consolidate_two_nodes(pod("web-9", "node1", cpu="1800m"), first=uninitialized)
+    assert get_verdict(full, "node2").message == "can't replace with a cheaper node"
+
+
+def test_t024_unschedulable_pending_pod_does_not_block() -> None:
+    """C18."""
+    assert disrupted_nodes(consolidate_two_nodes(pending_pod("huge", cpu="1000"))) == ["node2"]
+
+
+def test_t025_pods_pinned_by_selector_block_their_nodes() -> None:
+    proposal = consolidate(
+        node("a", SMALL, labels={"example.com/foo": "1"}),
+        node("b", SMALL, labels={"example.com/foo": "2"}),
+        pod("web-1", "a", spec={"nodeSelector": {"example.com/foo": "1"}}),
+        pod("api-1", "b", spec={"nodeSelector": {"example.com/foo": "2"}}),
+    )
+
+    assert disrupted_nodes(proposal) == []
+    assert "pod shop/web-1" in get_verdict(proposal, "a").message
+
+
+def test_t026_least_cost_order_prefers_node_expiring_soon() -> None:
+    old = node("node1", SMALL, created_at=at(-2.5))
+    new = node("node2", SMALL, created_at=at(-0.5))
+    expiring = consolidating_pool(ttlSecondsUntilExpired=3)
+
+    by_cost = consolidate_two_nodes(
+        expiring, first=old, second=new, settings=Settings(consolidation_order=LEAST_COST)
+    )
+
+    assert disrupted_nodes(by_cost) == ["node1"]
+    assert disrupted_nodes(consolidate_two_nodes(expiring, first=old, second=new)) == [
+        "node2"
+    ]  # R8
+
+
+def test_t028_anti_affinity_blocks_consolidation() -> None:
+    nodes = [node(name, SMALL) for name in "abc"]
+    pods = [pod(f"web-{name}", name, "100m", spec={"affinity": ANTI_AFFINITY}) for name in "abc"]
+
+    assert disrupted_nodes(consolidate(*nodes, *pods)) == []
+
+
+def test_no_command_or_event_before_instance_types_are_known() -> None:
+    ctx = make_context(node("a"), pod("web-1", "a"))
+    ctx.view._observations.clear()
+
+    proposal = consolidation_method.propose(ctx)
+
+    assert disrupted_nodes(proposal) == []
+    assert (get_verdict(proposal, "a").reason, get_verdict(proposal, "a").event) == (
+        Reason.TYPES_UNKNOWN,
+        "",
+    )
+
+
+# Multi-node.
+
+
+def test_t037_three_expensive_nodes_become_one_cheaper() -> None:
+    proposal = consolidate(*(node(n) for n in "abc"), *(pod(f"web{n}-1", n) for n in "abc"))
+
+    assert disrupted_nodes(proposal) == ["a", "b", "c"]
+    assert replacement_types(proposal) == [("medium",)]
+
+
+def test_t038_two_cheapest_nodes_are_not_replaced_by_same_type() -> None:
+    proposal = consolidate_two_nodes()
+
+    assert disrupted_nodes(proposal) == ["node2"]
+    assert replacement_types(proposal) == []
+
+
+def test_subset_is_found_when_no_prefix_is_removable() -> None:
+    """The first candidate has a pod that fits nowhere else."""
+    stuck = node("a", LARGE, labels={"example.com/disk": "fast"})
+    pinned = pod("db-1", "a", spec={"nodeSelector": {"example.com/disk": "fast"}})
+    others = [node(name, LARGE) for name in "bcd"]
+    pods = [pod(f"{app}{name}-1", name) for name in "bcd" for app in ("web", "api")]
+
+    proposal = consolidate(stuck, pinned, *others, *pods)
+
+    assert disrupted_nodes(proposal) == ["b", "c", "d"]
+    assert replacement_types(proposal) == []
+
+
+# Extensions beyond Karpenter (R6, R9, R16, minimum savings).
+
+
+def test_r6_disabled_consolidation_does_nothing() -> None:
+    proposal = consolidate(consolidating_pool(consolidation={"enabled": False}), node("a"))
+
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CONFIGURED
+    assert get_verdict(proposal, "a").event == ""  # R10
+
+
+# T055
+def test_empty_nodes_are_deleted_together_and_first() -> None:
+    proposal = consolidate(node("a"), node("b"), node("c"), pod("web-1", "c"))
+
+    assert disrupted_nodes(proposal) == ["a", "b"]
+    assert proposal.command is not None
+    assert proposal.command.reason == "empty"
+    assert proposal.command.saving_usd_per_h == pytest.approx(3.2)
+
+
+def test_r9_spot_node_is_not_replaced() -> None:
+    proposal = consolidate(node("a", kind="spot"), pod("web-1", "a"))
+
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").reason is Reason.SPOT_TO_SPOT
+
+
+def test_r9_spot_node_is_deleted_when_pods_fit_elsewhere() -> None:
+    proposal = consolidate(
+        node("a", kind="spot"), node("b"), pod("web-1", "a"), pod("api-1", "b", "8")
+    )
+
+    assert "a" in disrupted_nodes(proposal)
+
+
+@pytest.mark.parametrize(("cheaper", "is_disrupted"), [(15, True), (14, False)])
+def test_c06_spot_to_spot_needs_fifteen_cheaper_types(cheaper: int, *, is_disrupted: bool) -> None:
+    many = [
+        instance_type(f"t{i:02}", cpu=2, memory_gib=8, pods=100, price=0.1) for i in range(cheaper)
+    ]
+    allowed = Settings(spot_to_spot=True)
+
+    proposal = consolidate(
+        node("a", kind="spot"), pod("web-1", "a"), types=(*many, LARGE), settings=allowed
+    )
+
+    assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
+    if not is_disrupted:
+        assert "where 15 cheaper types would do" in get_verdict(proposal, "a").message
+        assert "here 14 would" in get_verdict(proposal, "a").message
+
+
+@pytest.mark.parametrize(("share", "is_disrupted"), [(0.5, True), (0.51, False), (0.0, True)])
+def test_replacement_must_reach_min_savings_ratio(share: float, *, is_disrupted: bool) -> None:
+    proposal = consolidate(
+        node("a", MEDIUM), pod("web-1", "a"), settings=Settings(least_saving=share)
+    )
+
+    assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
+    if not is_disrupted:
+        assert "unmoor.leastSaving (0.51)" in get_verdict(proposal, "a").message
+
+
+@pytest.mark.parametrize(
+    ("after_s", "is_disrupted"),
+    [(1_799.0, False), (1_800.0, True), (-1_799.0, False), (-1_800.0, True)],
+)
+def test_replacement_respects_workload_cooldown(after_s: float, *, is_disrupted: bool) -> None:
+    moved = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
+    before = builders.disruption(
+        "consolidation-1", phase=DisruptionPhase.SUCCEEDED, finished_at=at(0)
+    )
+    before = builders.replace_fields(
+        before, spec=builders.replace_fields(before.spec, moved=(moved,))
+    )
+
+    proposal = consolidate(node("a"), pod("web-1", "a"), before, after_s=after_s)
+
+    assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
+    if not is_disrupted:
+        assert (
+            "ReplicaSet shop/web was moved by consolidation-1" in get_verdict(proposal, "a").message
+        )
+
+
+@pytest.mark.parametrize("price", [None, 0.0])
+def test_node_without_price_is_not_replaced(price: float | None) -> None:
+    unknown = instance_type("odd", cpu=32, memory_gib=128, pods=100, price=price)
+
+    proposal = consolidate(node("a", unknown), pod("web-1", "a"), types=(SMALL, unknown))
+
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").reason is Reason.PRICE_UNKNOWN
+
+
+@pytest.mark.parametrize("price", [None, 0.0])
+def test_type_without_price_is_not_a_replacement(price: float | None) -> None:
+    unknown = instance_type("odd", cpu=2, memory_gib=8, pods=100, price=price)
+
+    proposal = consolidate(node("a"), pod("web-1", "a"), types=(unknown, LARGE))
+
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CHEAPER
+
+
+def test_validation_fails_after_new_pods_arrive() -> None:
+    nodes = (node("a", SMALL), node("b", SMALL))
+    before = make_context(*nodes, pod("web-1", "a"), pod("api-1", "b", "100m"))
+    assert disrupted_nodes(consolidation_method.propose(before)) == ["a"]
+
+    after = make_context(*nodes, pod("web-1", "a"), pod("api-1", "b", "1800m"))
+    scan = candidates.scan_nodes(
+        after.view, Method.CONSOLIDATION, consolidation_method.should_disrupt, after.moment
+    )
+    selected = [candidate for candidate in scan.candidates if candidate.node.name == "a"]
+
+    verdict = consolidation_method.validate(after, builders.disruption(), selected)
+
+    assert verdict is not None
+    assert verdict.reason is Reason.NOT_CHEAPER
+    assert consolidation_method.validate(before, builders.disruption(), selected) is None
+
+
+# Preferences and replacement count.
+
+
+def test_preferred_anti_affinity_blocks_consolidation() -> None:
+    """Consolidation does not relax preferences that the scheduler would."""
+    anti_affinity = {
+        "podAntiAffinity": {
+            "preferredDuringSchedulingIgnoredDuringExecution": [
+                {
+                    "weight": 1,
+                    "podAffinityTerm": {
+                        "topologyKey": names.HOSTNAME,
+                        "labelSelector": {"matchLabels": {"app": "web"}},
+                    },
+                }
+            ]
+        }
+    }
+    nodes = (node("a", SMALL), node("b", SMALL))
+    pods = [pod(f"web-{name}", name, "100m", spec={"affinity": anti_affinity}) for name in "ab"]
+
+    assert disrupted_nodes(consolidate(*nodes, *pods)) == []
+    assert disrupted_nodes(
+        consolidate(*nodes, *(pod(f"web-{name}", name, "100m") for name in "ab"))
+    ) == ["a"]
+
+
+def test_multiple_replacements_are_rejected() -> None:
+    pods = [pod(f"web-{number}", "a", spec={"affinity": ANTI_AFFINITY}) for number in range(3)]
+
+    proposal = consolidate(node("a"), *pods)
+
+    assert disrupted_nodes(proposal) == []
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.message) == (
+        Reason.NEEDS_MACHINES,
+        "can't remove without creating 3 nodes",
+    )

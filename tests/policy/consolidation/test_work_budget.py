@@ -1,0 +1,73 @@
+"""Tests that searches stop by work done, not by time, and keep their best result (R46)."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.policy.multi_node import sorted_candidates
+from tests.support.policy.priced_cluster import (
+    LARGE,
+    SMALL,
+    consolidate,
+    disrupted_nodes,
+    make_context,
+    node,
+    pod,
+)
+from unmoor.policy.consolidation.capacity_precheck import CapacityPrecheck
+from unmoor.policy.consolidation.multi_node import binary_search
+from unmoor.policy.consolidation.subset_search import WorkBudget, find_best_subsets
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.verdict import Reason
+
+
+def twenty_nodes() -> DisruptionContext:
+    """Return twenty nodes with one small pod each, of which nineteen are removable."""
+    names = [f"n{number:02}" for number in range(20)]
+    pods = [pod(f"web{name}-1", name, "10m") for name in names]
+    return make_context(*(node(name, SMALL) for name in names), *pods)
+
+
+@pytest.mark.parametrize(("placements", "removed"), [(10, 0), (11, 11), (27, 16), (1000, 19)])
+def test_t033_binary_search_returns_best_result_within_budget(
+    placements: int, removed: int
+) -> None:
+    ctx = twenty_nodes()
+    candidates = sorted_candidates(ctx)
+    assert ctx.simulation is not None
+    precheck = CapacityPrecheck(ctx.simulation, candidates)
+
+    result = binary_search(ctx, candidates, precheck, WorkBudget(placements))
+
+    assert (0 if result is None else len(result.nodes)) == removed
+
+
+def test_subset_search_returns_best_result_within_budget() -> None:
+    ctx = twenty_nodes()
+    candidates = sorted_candidates(ctx)
+    assert ctx.simulation is not None
+    precheck = CapacityPrecheck(ctx.simulation, candidates)
+    sizes = [
+        max(
+            (
+                len(removal.nodes)
+                for removal in find_best_subsets(ctx, precheck, candidates, WorkBudget(placements))
+            ),
+            default=0,
+        )
+        for placements in (5, 60, 1000)
+    ]
+
+    assert sizes == sorted(sizes)
+    assert sizes[0] == 0
+    assert sizes[1] >= 2
+
+
+def test_t034_every_node_gets_verdict_when_none_is_removable() -> None:
+    names = [f"n{number:02}" for number in range(25)]
+    pods = [pod(f"web{name}-1", name, "20") for name in names]
+    proposal = consolidate(*(node(name, LARGE) for name in names), *pods)
+
+    assert disrupted_nodes(proposal) == []
+    assert [verdict.subject.name for verdict in proposal.verdicts] == names
+    assert {verdict.reason for verdict in proposal.verdicts} == {Reason.NOT_CHEAPER}

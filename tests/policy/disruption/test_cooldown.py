@@ -1,0 +1,203 @@
+"""Tests the instance type and workload cooldowns."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import at
+from tests.support.policy.priced_cluster import (
+    LARGE,
+    MEDIUM,
+    SMALL,
+    consolidate,
+    disrupted_nodes,
+    get_verdict,
+    node,
+    pod,
+    replacement_types,
+)
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
+from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.verdict import Reason
+
+HOUR = 3_600.0
+
+
+def replacement_node(
+    types: str, name: str = "a", node_type: Any = LARGE, created_s: float = 0.0
+) -> Any:
+    """Return a node that replaced nodes of these types."""
+    node_obj, machine = node(name, node_type)
+    annotations = {**machine.metadata.annotations, names.REPLACED_TYPES: types}
+    metadata = builders.replace_fields(
+        machine.metadata, annotations=annotations, creation_timestamp=at(created_s)
+    )
+    return node_obj, builders.replace_fields(machine, metadata=metadata)
+
+
+@pytest.mark.parametrize(
+    ("types", "expected"),
+    [
+        ("", ("small", "medium")),
+        ("large", ("small", "medium")),
+        ("small", ("medium",)),
+        ("medium, large", ("small",)),
+        (", ,", ("small", "medium")),
+    ],
+)
+def test_replaced_type_is_excluded(types: str, expected: tuple[str, ...]) -> None:
+    proposal = consolidate(replacement_node(types), pod("web-1", "a"))
+
+    assert (disrupted_nodes(proposal), replacement_types(proposal)) == (["a"], [expected])
+
+
+@pytest.mark.parametrize(
+    ("after_s", "settings", "is_disrupted"),
+    [
+        (6 * HOUR - 1, {}, False),
+        (6 * HOUR, {}, True),
+        (-6 * HOUR, {}, True),  # clock skew
+        (1, {"replaced_type_respect_s": 0.0}, True),
+        (HOUR, {"replaced_type_respect_s": HOUR}, True),
+        (HOUR - 1, {"replaced_type_respect_s": HOUR}, False),
+    ],
+)
+def test_instance_type_cooldown_expires(
+    after_s: float, settings: dict[str, Any], *, is_disrupted: bool
+) -> None:
+    proposal = consolidate(
+        replacement_node("small,medium"),
+        pod("web-1", "a"),
+        after_s=after_s,
+        settings=Settings(**settings),
+    )
+
+    assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
+    if not is_disrupted:
+        verdict = get_verdict(proposal, "a")
+        assert verdict.reason is Reason.NOT_WORTH_IT
+        assert "node a came in place of one of type small" in verdict.message
+
+
+def test_instance_type_cooldown_does_not_block_deletion() -> None:
+    proposal = consolidate(
+        replacement_node("small,medium", node_type=MEDIUM),
+        node("b"),
+        pod("web-1", "a"),
+        pod("api-1", "b", "8"),
+    )
+
+    assert "a" in disrupted_nodes(proposal)
+
+
+def test_cooldown_of_one_node_applies_to_whole_set() -> None:
+    """A set cannot become a medium node if one of its members replaced a medium node."""
+    others = [node("b"), node("c"), *(pod(f"web{name}-1", name) for name in "abc")]
+
+    assert replacement_types(consolidate(node("a"), *others)) == [("medium",)]
+    assert replacement_types(consolidate(replacement_node("medium", "a"), *others)) == []
+
+
+def propose_after_move(
+    after_s: float,
+    *,
+    deletions: bool = False,
+    unschedulable_owner: str = "",
+    pod_on_b: str = "api-1",
+) -> Proposal:
+    """A command moved the workload on ``a``, which would also fit on ``b``.
+
+    ``unschedulable_owner`` is the UID of an owner whose pod was unschedulable after that move.
+    """
+    owner = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
+    before = builders.disruption(
+        "consolidation-1", phase=DisruptionPhase.SUCCEEDED, finished_at=at(0)
+    )
+    status = builders.replace_fields(
+        before.status,
+        unschedulable={unschedulable_owner: "shop/web-7"} if unschedulable_owner else {},
+    )
+    spec = builders.replace_fields(before.spec, moved=(owner,))
+    before = builders.replace_fields(before, spec=spec, status=status)
+    pods = [pod("web-1", "a", "100m"), pod(pod_on_b, "b", "100m"), pod("api-2", "b", "100m")]
+    settings = Settings(moved_workload_respect_deletions=deletions)
+    nodes = [node("a", SMALL), node("b", SMALL)]
+    return consolidate(*nodes, *pods, before, after_s=after_s, settings=settings)
+
+
+@pytest.mark.parametrize(
+    ("after_s", "deletions", "expected"),
+    [(1_799, False, ["a"]), (1_799, True, ["b"]), (1_800, True, ["a"])],
+)
+def test_deletion_respects_workload_cooldown_if_configured(
+    after_s: float, *, deletions: bool, expected: list[str]
+) -> None:
+    proposal = propose_after_move(after_s, deletions=deletions)
+
+    assert disrupted_nodes(proposal) == expected
+
+
+@pytest.mark.parametrize(
+    ("after_s", "unschedulable_owner", "expected"),
+    [
+        (1_799, "uid-ReplicaSet-web", ["b"]),
+        (1_800, "uid-ReplicaSet-web", ["a"]),
+        (1_799, "uid-ReplicaSet-other", ["a"]),
+    ],
+)
+def test_deletion_respects_cooldown_after_unschedulable_pod(
+    after_s: float, unschedulable_owner: str, expected: list[str]
+) -> None:
+    proposal = propose_after_move(after_s, unschedulable_owner=unschedulable_owner)
+
+    assert disrupted_nodes(proposal) == expected
+
+
+def test_message_names_unschedulable_pod() -> None:
+    proposal = propose_after_move(1, unschedulable_owner="uid-ReplicaSet-web", pod_on_b="web-2")
+
+    assert disrupted_nodes(proposal) == []
+    verdict = get_verdict(proposal, "a")
+    assert verdict.reason is Reason.NOT_WORTH_IT
+    assert "pod shop/web-7 of it found no place: nothing moves it again" in verdict.message
+
+
+def test_multi_node_deletion_skips_workloads_in_cooldown() -> None:
+    owner = MovedOwner(kind="ReplicaSet", namespace="shop", name="a", uid="uid-ReplicaSet-a")
+    before = builders.disruption(
+        "consolidation-1", phase=DisruptionPhase.SUCCEEDED, finished_at=at(0)
+    )
+    before = builders.replace_fields(
+        before, spec=builders.replace_fields(before.spec, moved=(owner,))
+    )
+    nodes = [node(name, SMALL) for name in "abcd"]
+    pods = [pod(f"{name}-1", name, "100m") for name in "abcd"]
+    settings = Settings(moved_workload_respect_deletions=True)
+
+    proposal = consolidate(*nodes, *pods, before, after_s=1, settings=settings)
+
+    assert len(disrupted_nodes(proposal)) == 3
+    assert "a" not in disrupted_nodes(proposal)
+
+
+@pytest.mark.parametrize(("nodes", "is_disrupted"), [(("a", "b"), False), (("a",), True)])
+def test_cancelled_command_starts_cooldown_only_if_node_was_deleted(
+    nodes: tuple[str, ...], *, is_disrupted: bool
+) -> None:
+    """Node ``b`` is already gone, if it was part of the cancelled command."""
+    moved = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
+    cancelled = builders.disruption(
+        "drift-1", nodes=nodes, phase=DisruptionPhase.CANCELLED, finished_at=at(0)
+    )
+    cancelled = builders.replace_fields(
+        cancelled, spec=builders.replace_fields(cancelled.spec, moved=(moved,))
+    )
+
+    assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a"), cancelled)) == (
+        ["a"] if is_disrupted else []
+    )

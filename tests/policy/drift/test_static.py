@@ -1,0 +1,156 @@
+"""Tests the drift hash annotations and the per-field differences."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.support.builders import IDENTITY, condition, machine, replace_fields
+from tests.support.lifecycle.pending_pods import provisioner
+from tests.support.model.drift_fields import template
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.hash import VERSION, provisioner_hash, template_hash
+from unmoor.model.karpenter.machine import MACHINE_DRIFTED, Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drift.static import (
+    build_hash_annotations,
+    diff_provisioner,
+    diff_template,
+    get_missing_annotations,
+    is_drift_enabled,
+)
+
+TEMPLATE = template()
+REF = {"providerRef": {"name": "default"}}
+
+
+def hashed_provisioner(**spec: Any) -> Provisioner:
+    pool = provisioner("default", **REF | spec)
+    meta = msgspec.structs.replace(
+        pool.metadata, annotations={names.PROVISIONER_HASH: provisioner_hash(pool)}
+    )
+    return replace_fields(pool, metadata=meta)
+
+
+def make_view(*objects: Any) -> View:
+    return View.from_objects(*objects, identity=IDENTITY)
+
+
+def annotated_machine(pool: Provisioner, **annotations: str) -> Machine:
+    hashes = build_hash_annotations(make_view(pool, TEMPLATE), pool)
+    return machine(annotations=hashes | annotations)
+
+
+def test_machine_has_both_hashes_and_field_record() -> None:
+    annotations = annotated_machine(hashed_provisioner()).metadata.annotations
+
+    assert annotations[names.PROVISIONER_HASH] == provisioner_hash(hashed_provisioner())
+    assert annotations[names.NODE_TEMPLATE_HASH] == template_hash(TEMPLATE)
+    assert "echo secret" not in annotations[names.STATIC_FIELDS]
+
+
+def test_no_template_hash_without_template() -> None:
+    annotations = build_hash_annotations(make_view(hashed_provisioner()), hashed_provisioner())
+
+    assert names.NODE_TEMPLATE_HASH not in annotations
+
+
+def test_provisioner_changes_are_reported_per_field() -> None:
+    subject = annotated_machine(hashed_provisioner(labels={"team": "shop"}))
+    after = hashed_provisioner(
+        labels={"team": "web"}, taints=[{"key": "a", "effect": "NoSchedule"}]
+    )
+
+    assert diff_provisioner(subject, after) == (
+        'labels: {"team":"shop"} -> {"team":"web"}',
+        'taints: nothing -> [["a","NoSchedule",""]]',
+    )
+
+
+def test_template_changes_are_reported_per_field() -> None:
+    subject = annotated_machine(hashed_provisioner())
+
+    assert diff_template(subject, TEMPLATE) == ()
+    assert diff_template(subject, template(context="d")) == ('context: "c" -> "d"',)
+
+
+DEEP = f'{{"more": {"[" * 100_000}'
+
+
+@pytest.mark.parametrize("record", ["no JSON", "[]", '{"provisioner": 1}', DEEP])
+def test_unreadable_record_falls_back_to_hashes(record: str) -> None:
+    subject = annotated_machine(
+        hashed_provisioner(labels={"a": "b"}), **{names.STATIC_FIELDS: record}
+    )
+
+    (change,) = diff_provisioner(subject, hashed_provisioner())
+    assert change.startswith(f"karpenter.sh/provisioner-hash: {VERSION}")
+
+
+def test_t106_t107_missing_hash_on_either_side_is_not_drift() -> None:
+    subject = annotated_machine(hashed_provisioner(labels={"a": "b"}))
+    bare = provisioner("default", **REF)
+
+    assert diff_provisioner(subject, bare) == ()
+    assert diff_provisioner(machine(), hashed_provisioner()) == ()
+
+
+@pytest.mark.parametrize("recorded", [None, "11223344", "unmoor-0-1122"])
+def test_r15_missing_hash_is_backfilled(recorded: str | None) -> None:
+    annotations = {} if recorded is None else {names.PROVISIONER_HASH: recorded}
+    bare, pool = machine(annotations=annotations), hashed_provisioner()
+    missing = get_missing_annotations(make_view(pool, TEMPLATE), bare, pool)
+
+    assert missing == build_hash_annotations(make_view(pool, TEMPLATE), pool)
+    backfilled = machine(annotations=missing)
+    assert get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
+    assert diff_provisioner(backfilled, pool) == ()
+
+
+OLD = "unmoor-0-1122"
+
+
+@pytest.mark.parametrize(
+    ("reason", "recorded", "is_changed", "is_template_changed"),
+    [
+        ("ProvisionerDrifted", OLD, True, False),
+        ("ProvisionerDrifted", "11223344", True, False),  # by another program
+        ("ProvisionerDrifted", "", False, False),  # a missing hash is not drift (R45)
+        ("NodeTemplateDrift", OLD, False, True),
+        ("AMIDrift", OLD, False, False),  # the image can be rechecked
+    ],
+)
+def test_r45_drift_by_older_hash_version_is_preserved(
+    reason: str, recorded: str, *, is_changed: bool, is_template_changed: bool
+) -> None:
+    pool = hashed_provisioner()
+    hashes = dict.fromkeys((names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH), recorded)
+    drifted = condition(MACHINE_DRIFTED, reason=reason)
+    old = machine(annotations=hashes if recorded else {}, conditions=(drifted,))
+    backfilled = machine(annotations=get_missing_annotations(make_view(pool, TEMPLATE), old, pool))
+
+    assert bool(diff_provisioner(backfilled, pool)) is is_changed
+    assert bool(diff_template(backfilled, TEMPLATE)) is is_template_changed
+    assert get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
+
+
+@pytest.mark.parametrize(
+    ("gate", "annotations", "is_enabled"),
+    [
+        (None, {names.LAUNCH_ATTEMPT: "1"}, True),
+        (None, {}, False),  # adopted
+        (None, {names.LAUNCH_ATTEMPT: "1", names.LINKED: "sim:///a/b"}, False),
+        (True, {}, True),
+        (False, {names.LAUNCH_ATTEMPT: "1"}, False),
+    ],
+)
+def test_r15_drift_feature_gate(
+    *, gate: bool | None, annotations: dict[str, str], is_enabled: bool
+) -> None:
+    settings = Settings(drift_enabled=gate)
+
+    assert is_drift_enabled(settings, machine(annotations=annotations)) is is_enabled

@@ -1,0 +1,156 @@
+"""Tests the emptiness method."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support import builders
+from tests.support.builders import (
+    IDENTITY,
+    at,
+    condition,
+    daemon_pod,
+    machine,
+    moment,
+    node,
+    pod,
+    provisioner,
+)
+from unmoor.model import names
+from unmoor.model.core.meta import Object
+from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY, Machine
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Proposal
+from unmoor.policy.methods import emptiness
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+LIVING = tuple(condition(kind) for kind in LIFECYCLE_CONDITIONS)
+
+
+def empty_machine(since_s: float = -30.0, **fields: Any) -> Machine:
+    return machine(conditions=(*LIVING, condition(MACHINE_EMPTY, since=at(since_s))), **fields)
+
+
+def propose(*objects: Object, ttl_s: int | None = 30, **overrides: Any) -> Proposal:
+    pool = provisioner(ttl_after_empty_s=ttl_s, **overrides)
+    return emptiness.propose(
+        DisruptionContext(View.from_objects(pool, *objects, identity=IDENTITY), moment())
+    )
+
+
+def first_verdict(*objects: Object, **overrides: Any) -> Verdict:
+    proposal = propose(*objects, **overrides)
+    assert proposal.command is None
+    return proposal.verdicts[0]
+
+
+@pytest.mark.parametrize(("ahead_s", "is_disrupted"), [(29, False), (30, True), (1e9, True)])
+def test_future_empty_time_delays_by_at_most_one_ttl(ahead_s: float, *, is_disrupted: bool) -> None:
+    """The clock was skewed when the condition was set."""
+    assert (propose(node(), empty_machine(ahead_s)).command is not None) is is_disrupted
+
+
+def test_t051_node_is_deleted_after_ttl() -> None:
+    proposal = propose(node(), empty_machine())
+
+    assert proposal.command is not None
+    assert proposal.command.action == "emptiness/delete"
+    assert [ref.uid for ref in proposal.command.nodes] == ["uid-node-a"]
+    assert proposal.command.nodes[0].machine_uid == "uid-machine-m-a"
+    assert [verdict.reason for verdict in proposal.verdicts] == [Reason.EMPTY_FOR_TTL]
+    assert [verdict.is_refusal for verdict in proposal.verdicts] == [False]
+    assert proposal.eligible == {Method.EMPTINESS: 1}
+
+
+@pytest.mark.parametrize(
+    ("objects", "reason", "event"),
+    [
+        ([node(), machine(conditions=LIVING)], Reason.NOT_EMPTY, ""),  # T052
+        (
+            [node(), machine(conditions=(*LIVING, condition(MACHINE_EMPTY, "False")))],
+            Reason.NOT_EMPTY,
+            "",
+        ),  # T053
+        ([node(), empty_machine(-29)], Reason.TTL_RUNNING, ""),
+        ([node(), empty_machine(), pod()], Reason.NOT_EMPTY, ""),
+        ([node(), empty_machine(), pod(gone_by=at(20))], Reason.NOT_EMPTY, ""),  # R5
+        (
+            [node(annotations={names.DO_NOT_DISRUPT: "any"}), empty_machine()],
+            Reason.DO_NOT_DISRUPT,
+            "DeprovisioningBlocked",
+        ),
+    ],
+)
+def test_blocking_reason_and_event(objects: list[Object], reason: Reason, event: str) -> None:
+    verdict = first_verdict(*objects)
+
+    assert (verdict.reason, verdict.event, verdict.method) == (reason, event, Method.EMPTINESS)
+    assert verdict.subject.name == "a"
+
+
+def test_blockers_are_reported_only_after_ttl() -> None:
+    blocked = node(annotations={names.DO_NOT_DISRUPT: "true"})
+
+    assert first_verdict(blocked, empty_machine(-1)).reason is Reason.TTL_RUNNING
+    assert first_verdict(blocked, empty_machine(), ttl_s=None).reason is Reason.NOT_CONFIGURED
+
+
+@pytest.mark.parametrize("is_consolidated", [None, True])
+def test_r6_unset_ttl_never_deletes(*, is_consolidated: bool | None) -> None:
+    verdict = first_verdict(
+        node(), empty_machine(-9e6), ttl_s=None, is_consolidated=is_consolidated
+    )
+
+    assert verdict.reason is Reason.NOT_CONFIGURED
+
+
+def test_daemon_set_pod_does_not_count() -> None:
+    assert propose(node(), empty_machine(), daemon_pod()).command is not None
+
+
+def test_protected_daemon_set_pod_is_ignored() -> None:
+    protected = builders.pod(
+        "agent",
+        owners=(builders.DAEMON_SET,),
+        annotations={names.DO_NOT_EVICT: "true"},
+    )
+
+    assert propose(node(), empty_machine(), protected, builders.pdb()).command is not None
+
+
+def test_protected_pod_makes_node_non_empty_without_event() -> None:
+    protected = pod(annotations={names.DO_NOT_EVICT: "true"})
+    verdict = first_verdict(node(), empty_machine(), protected, builders.pdb())
+
+    assert (verdict.reason, verdict.event) == (Reason.NOT_EMPTY, "")
+
+
+def test_empty_nodes_are_batched_up_to_command_limit() -> None:
+    node_names = [f"n{number:04}" for number in range(MAX_COMMAND_NODES + 5)]
+    nodes = [node(name) for name in node_names]
+    machines = [
+        machine(f"m-{name}", node_name=name, conditions=(*LIVING, condition(MACHINE_EMPTY)))
+        for name in node_names
+    ]
+    proposal = propose(*nodes, *machines)
+
+    assert proposal.command is not None
+    assert [ref.name for ref in proposal.command.nodes] == node_names[:MAX_COMMAND_NODES]
+    assert proposal.eligible == {Method.EMPTINESS: MAX_COMMAND_NODES + 5}
+    reasons = [verdict.reason for verdict in proposal.verdicts]
+    assert reasons == [Reason.EMPTY_FOR_TTL] * MAX_COMMAND_NODES + [Reason.NEXT_COMMAND] * 5
+
+
+@pytest.mark.parametrize("ttl_s", [10**12, 2**63 - 1])
+def test_huge_ttl_affects_only_its_own_nodes(ttl_s: int) -> None:
+    endless = provisioner("endless", ttl_after_empty_s=ttl_s)
+    kept = node("kept", labels={names.PROVISIONER_NAME: "endless"})
+    objects = (endless, kept, empty_machine(name="m-kept", node="kept"), node(), empty_machine())
+
+    proposal = propose(*objects)
+
+    assert proposal.command is not None
+    assert [ref.uid for ref in proposal.command.nodes] == ["uid-node-a"]

@@ -1,0 +1,74 @@
+"""Tests the method order and the revalidation of a running command's nodes."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.builders import (
+    IDENTITY,
+    condition,
+    disruption,
+    machine,
+    moment,
+    node,
+    provisioner,
+)
+from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods.registry import METHODS
+from unmoor.policy.verdict import Method
+
+EMPTY = machine(
+    conditions=tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, MACHINE_EMPTY))
+)
+
+
+def test_methods_are_registered_once_in_enum_order() -> None:
+    registered = [spec.method for spec in METHODS]
+
+    assert registered == [method for method in Method if method in registered]
+
+
+def test_method_names_are_valid_object_name_prefixes() -> None:
+    assert [method for method in Method if not re.fullmatch("[a-z][a-z-]*[a-z]", method)] == []
+
+
+def test_first_method_with_command_wins() -> None:
+    view = View.from_objects(node(), EMPTY, provisioner(ttl_after_empty_s=30), identity=IDENTITY)
+
+    proposal = methods_registry.propose(DisruptionContext(view, moment()))
+
+    assert proposal.command is not None
+    assert proposal.command.method is Method.EMPTINESS
+    assert proposal.eligible[Method.EMPTINESS] == 1
+
+
+def test_every_method_reports_when_there_is_no_command() -> None:
+    view = View.from_objects(node(), EMPTY, provisioner(), identity=IDENTITY)
+
+    proposal = methods_registry.propose(DisruptionContext(view, moment()))
+
+    assert proposal.command is None
+    assert proposal.eligible == {spec.method: 0 for spec in METHODS}
+    assert {verdict.method for verdict in proposal.verdicts} == set(proposal.eligible)
+
+
+def test_running_command_does_not_block_its_own_nodes() -> None:
+    annotated = node(disruption="emptiness-1")
+    view = View.from_objects(annotated, EMPTY, provisioner(ttl_after_empty_s=30), identity=IDENTITY)
+
+    assert (
+        methods_registry.revalidate_node(view, disruption(), annotated, moment()).candidate
+        is not None
+    )
+    assert (
+        methods_registry.revalidate_node(view, disruption("other"), annotated, moment()).candidate
+        is None
+    )
+    unknown = methods_registry.revalidate_node(
+        view, disruption(method="magic"), annotated, moment()
+    )
+    assert unknown.candidate is None
+    assert "magic" in unknown.verdict.message

@@ -1,0 +1,284 @@
+"""Tests the order, replacements and verdicts of expiration and drift."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.builders import pdb, replace_fields
+from tests.support.engine.states import instance_type
+from tests.support.policy.backoff import cancelled_command
+from tests.support.policy.priced_cluster import (
+    consolidating_pool,
+    disrupted_nodes,
+    get_verdict,
+    make_context,
+    node,
+    pod,
+    replacement_types,
+)
+from tests.support.policy.rolling_replacement import (
+    EACH_METHOD,
+    EXPIRING_POOL,
+    PROPOSE,
+    due_node,
+    propose,
+)
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.policy.disruption.types import MAX_COMMAND_NODES
+from unmoor.policy.methods import expiration
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.verdict import Method, Reason
+
+THREE_CPU = instance_type("three", cpu=3, memory_gib=8, pods=100, price=0.1)
+
+
+# T060
+@EACH_METHOD
+def test_t046_t060_empty_node_is_deleted(method: Method) -> None:
+    proposal = propose(method, due_node("a", method))
+
+    assert disrupted_nodes(proposal) == ["a"]
+    assert proposal.command is not None
+    assert proposal.command.action == f"{method}/delete"
+    assert proposal.eligible == {method: 1}
+
+
+# T061
+@EACH_METHOD
+def test_t047_t061_hundred_empty_nodes_are_deleted_together(method: Method) -> None:
+    proposal = propose(method, *(due_node(f"n{i:03}", method) for i in range(100)))
+
+    assert len(disrupted_nodes(proposal)) == 100 <= MAX_COMMAND_NODES
+
+
+@EACH_METHOD
+def test_empty_nodes_go_before_older_non_empty_node(method: Method) -> None:
+    proposal = propose(
+        method, due_node("a", method, -3600), pod("web-1", "a"), due_node("b", method)
+    )
+
+    assert disrupted_nodes(proposal) == ["b"]
+    assert get_verdict(proposal, "a").reason is Reason.NEXT_COMMAND
+
+
+# T045
+# T057
+# T059
+@EACH_METHOD
+def test_t044_t045_t057_t059_node_without_condition_is_not_disrupted(method: Method) -> None:
+    for objects in (node("a"), due_node("a", method, status="False")):
+        proposal = propose(method, objects)
+        assert proposal.command is None
+        assert get_verdict(proposal, "a").reason in {Reason.NOT_DRIFTED, Reason.NOT_EXPIRED}
+
+
+# T063
+@EACH_METHOD
+def test_t048_t063_node_with_pod_is_replaced(method: Method) -> None:
+    proposal = propose(method, due_node("a", method), pod("web-1", "a"))
+
+    assert disrupted_nodes(proposal) == ["a"]
+    assert len(replacement_types(proposal)) == 1
+    assert proposal.command is not None
+    assert proposal.command.action == f"{method}/replace"
+    assert proposal.command.reason.endswith("1 pod to move, 1 machine first")
+    assert get_verdict(proposal, "a").is_refusal is False
+
+
+# T065
+@EACH_METHOD
+def test_t049_t065_multiple_replacements_are_launched_if_needed(method: Method) -> None:
+    pods = [pod(f"web-{i}", "a", cpu="2") for i in range(3)]
+    proposal = propose(method, due_node("a", method), *pods, types=(THREE_CPU,))
+
+    assert replacement_types(proposal) == [("three",)] * 3
+
+
+@EACH_METHOD
+def test_no_replacement_if_pods_fit_elsewhere(method: Method) -> None:
+    proposal = propose(method, due_node("a", method), pod("web-1", "a"), node("b"))
+
+    assert proposal.command is not None
+    assert proposal.command.action == f"{method}/delete"
+    assert proposal.command.reason.endswith("1 pod to move, onto other nodes")
+
+
+# T058
+@EACH_METHOD
+def test_t043_t058_node_with_unschedulable_pod_is_skipped(method: Method) -> None:
+    objects = (
+        due_node("a", method, -120),
+        pod("web-1", "a", cpu="150"),
+        due_node("b", method),
+        pod("web-2", "b"),
+    )
+    proposal = propose(method, *objects)
+
+    assert disrupted_nodes(proposal) == ["b"]
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.PODS_UNSCHEDULABLE, "DeprovisioningBlocked")
+    assert "pod shop/web-1" in verdict.message
+    assert [ref.kind for ref in verdict.also_on] == ["Machine"]
+
+
+# T062
+@EACH_METHOD
+def test_t050_t062_oldest_condition_goes_first(method: Method) -> None:
+    objects = (due_node("a", method), pod("web-1", "a", cpu="30"), due_node("b", method, -3660))
+    proposal = propose(method, *objects, pod("web-2", "b", cpu="30"))
+
+    assert disrupted_nodes(proposal) == ["b"]
+    assert get_verdict(proposal, "a").reason is Reason.NEXT_COMMAND
+
+
+@EACH_METHOD
+def test_replacement_price_is_ignored(method: Method) -> None:
+    expensive = instance_type("dear", cpu=32, memory_gib=128, pods=100, price=99.0)
+
+    assert replacement_types(
+        propose(method, due_node("a", method), pod("web-1", "a"), types=(expensive,))
+    ) == [("dear",)]
+
+
+@EACH_METHOD
+def test_spot_node_is_replaced(method: Method) -> None:
+    assert disrupted_nodes(
+        propose(method, due_node("a", method, kind=names.SPOT), pod("web-1", "a"))
+    ) == ["a"]
+
+
+@EACH_METHOD
+def test_pdb_and_do_not_evict_block_node(method: Method) -> None:
+    held = pdb("held", namespace="shop", allowed=0, selector={"app": "web"})
+    protected = pod("web-1", "a", annotations={names.DO_NOT_EVICT: "true"})
+    for objects, reason in (
+        ((pod("web-1", "a"), held), Reason.PDB_BLOCKED),
+        ((protected,), Reason.DO_NOT_EVICT),
+    ):
+        proposal = propose(method, due_node("a", method), *objects)
+        assert proposal.command is None
+        verdict = get_verdict(proposal, "a")
+        assert (verdict.reason, verdict.event) == (reason, "DeprovisioningBlocked")  # R10
+
+
+@EACH_METHOD
+def test_r16_do_not_consolidate_is_ignored(method: Method) -> None:
+    annotated = due_node("a", method, annotations={names.DO_NOT_CONSOLIDATE: "true"})
+
+    assert disrupted_nodes(propose(method, annotated)) == ["a"]
+
+
+@EACH_METHOD
+def test_r14_node_annotated_by_other_controller_is_skipped(method: Method) -> None:
+    foreign = due_node("a", method, annotations={names.VOLUNTARY_DISRUPTION: "rebooting"})
+    proposal = propose(method, foreign)
+
+    assert proposal.command is None
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.MARKED_BY_OTHERS, "DeprovisioningBlocked")
+    assert '"rebooting"' in verdict.message
+    for value in ("expired", "drifted"):
+        annotated = due_node("a", method, annotations={names.VOLUNTARY_DISRUPTION: value})
+        assert disrupted_nodes(propose(method, annotated)) == ["a"]
+
+
+@EACH_METHOD
+def test_budget_applies_by_reason(method: Method) -> None:
+    reason = {Method.EXPIRATION: "Expired", Method.DRIFT: "Drifted"}[method]
+    for budget_reason, count in ((reason, 1), ("Empty", 3)):
+        annotation = f'[{{"nodes": "1", "reasons": ["{budget_reason}"]}}]'
+        pool = replace_fields(EXPIRING_POOL, metadata__annotations={names.BUDGETS: annotation})
+        objects = [due_node(name, method) for name in "abc"]
+        assert len(disrupted_nodes(PROPOSE[method](make_context(pool, *objects)))) == count
+
+
+@EACH_METHOD
+def test_unremovable_node_consumes_no_budget(method: Method) -> None:
+    """Otherwise a rollout would stop at the first node with unschedulable pods."""
+    pool = replace_fields(EXPIRING_POOL, metadata__annotations={names.BUDGETS: '[{"nodes": "1"}]'})
+    stuck = (due_node("a", method, -120), pod("web-1", "a", cpu="150"))
+    objects = (*stuck, due_node("b", method), pod("web-2", "b"))
+
+    assert disrupted_nodes(PROPOSE[method](make_context(pool, *objects))) == ["b"]
+
+
+@EACH_METHOD
+def test_non_empty_node_is_blocked_while_instance_types_are_unknown(method: Method) -> None:
+    ctx = make_context(EXPIRING_POOL, due_node("a", method), pod("web-1", "a"))
+    ctx.view._observations.clear()
+    proposal = PROPOSE[method](ctx)
+
+    assert proposal.command is None
+    assert get_verdict(proposal, "a").reason is Reason.TYPES_UNKNOWN
+
+
+def test_unconfigured_expiration_does_nothing() -> None:
+    proposal = expiration.propose(
+        make_context(consolidating_pool(), due_node("a", Method.EXPIRATION))
+    )
+
+    assert proposal.command is None
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CONFIGURED  # R6
+
+
+def test_t042_disabled_feature_gate_stops_drift() -> None:
+    disabled = Settings(drift_enabled=False)
+    proposal = propose(Method.DRIFT, due_node("a", Method.DRIFT), settings=disabled)
+
+    assert proposal.command is None
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CONFIGURED
+
+
+def test_drift_reason_shows_old_and_new_value() -> None:
+    proposal = propose(Method.DRIFT, due_node("a", Method.DRIFT), pod("web-1", "a"))
+
+    assert proposal.command is not None
+    assert proposal.command.reason.startswith("AMIDrift: image ami-1 -> ami-2; ")
+    message = get_verdict(proposal, "a").message
+    assert message == "node a has drifted, AMIDrift: image ami-1 -> ami-2"
+
+
+@pytest.mark.parametrize(("max_ratio", "count"), [(1.0, 2), (0.5, 2), (0.49, 0)])
+def test_drift_ratio_limit(max_ratio: float, count: int) -> None:
+    settings = Settings(drift_share_most=max_ratio)
+    objects = [due_node(name, Method.DRIFT) for name in "ab"] + [node(name) for name in "cd"]
+    proposal = propose(Method.DRIFT, *objects, settings=settings)
+
+    assert len(disrupted_nodes(proposal)) == count
+    if not count:
+        verdict = get_verdict(proposal, "a")
+        assert verdict.reason is Reason.TOO_MANY_DRIFTED
+        assert "2 of the 4 machines of provisioner default have drifted" in verdict.message
+
+
+def test_method_order_is_expiration_drift_emptiness() -> None:
+    order = [spec.method for spec in methods_registry.METHODS]
+
+    assert order[:3] == [Method.EXPIRATION, Method.DRIFT, Method.EMPTINESS]
+    both = make_context(
+        EXPIRING_POOL, due_node("a", Method.DRIFT), due_node("b", Method.EXPIRATION)
+    )
+    command = methods_registry.propose(both).command
+    assert command is not None
+    assert command.method is Method.EXPIRATION
+
+
+@EACH_METHOD
+def test_node_in_validation_backoff_does_not_block_others(method: Method) -> None:
+    """Otherwise every pass would select it first and then cancel it."""
+    both = [
+        due_node("a", method, -3600),
+        pod("web-1", "a"),
+        due_node("b", method),
+        pod("api-1", "b"),
+    ]
+    assert disrupted_nodes(propose(method, *both)) == ["a"]
+
+    before = cancelled_command("a", method=str(method))
+    proposal = propose(method, *both, before, after_s=1)
+
+    assert disrupted_nodes(proposal) == ["b"]
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.VALIDATION_BACKOFF, "DeprovisioningBlocked")
+    assert disrupted_nodes(propose(method, *both, before, after_s=60)) == ["a"]

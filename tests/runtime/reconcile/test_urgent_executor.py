@@ -1,0 +1,42 @@
+"""Provisioning does not wait for the thread of the other passes."""
+
+import asyncio
+import threading
+
+import msgspec
+
+from tests.bench.watch import NullRecorder
+from unmoor.lifecycle.step import Step
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
+from unmoor.runtime.reconcile.executor import ThreadExecutor
+from unmoor.runtime.reconcile.registry import RECONCILERS
+
+
+async def test_provisioning_runs_while_a_consolidation_pass_does():
+    both_running, records = threading.Barrier(2), asyncio.Queue()
+
+    def step(*_):
+        both_running.wait(timeout=20)
+        return Step()
+
+    ports = OperatorPorts(
+        api=None,
+        clock=SystemClock(),
+        executor=ThreadExecutor(),
+        urgent_executor=ThreadExecutor(),
+        recorder=NullRecorder(),
+        jitter=float,
+    )
+    operator = Operator(ports, OperatorOptions(lease=None), observers=(records.put_nowait,))
+    reconcilers = [
+        msgspec.structs.replace(reconciler, step=step)
+        for reconciler in RECONCILERS
+        if reconciler.name in {"deprovisioning", "provisioning"}
+    ]
+    running = asyncio.create_task(operator.loop.run(reconcilers))
+    try:
+        assert [(await records.get()).crash for _ in reconcilers] == ["", ""]
+    finally:
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)

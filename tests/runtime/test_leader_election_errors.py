@@ -1,0 +1,53 @@
+"""Leader election with unusual Lease contents and API errors."""
+
+from __future__ import annotations
+
+from tests.support.runtime.leader_election import TIMES, Election, run_election
+from tests.support.runtime.scripted_api import advance_time, api_error
+from unmoor.runtime.leader_election import MAX_TRANSITIONS
+
+
+def test_maximum_transition_count_does_not_block_takeover() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        election.spec()["leaseTransitions"] = MAX_TRANSITIONS
+        await election.candidates[0].stop()
+        await advance_time(TIMES.retry_s)
+        assert election.leaders() == [1]
+        assert election.spec()["leaseTransitions"] == MAX_TRANSITIONS
+
+    run_election(scenario)
+
+
+def test_lease_errors_are_reported() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(1.0)
+        assert election.candidates[0].problems == []
+        election.candidates[0].api.is_partitioned = True
+        await advance_time(TIMES.retry_s)
+        assert election.candidates[0].problems == ["lease/karpenter/unmoor is not held: cut off"]
+
+    run_election(scenario, 1)
+
+
+def test_forbidden_error_names_the_missing_permissions() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(1.0)
+        election.candidates[0].api.inject("patch", api_error(403, "Forbidden", "not for you"))
+        await advance_time(TIMES.retry_s)
+        (problem,) = election.candidates[0].problems
+        assert "not for you" in problem
+        assert 'Let this service account "get", "create" and "patch" leases' in problem
+        assert "in namespace karpenter" in problem
+
+    run_election(scenario, 1)
+
+
+def test_transient_404_keeps_leadership() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(1.0)
+        election.candidates[0].api.inject("get", api_error(404, "NotFound", "404 page not found"))
+        assert await election.sample_leaders(60.0) == [[0]] * 240
+        assert len(election.candidates[0].problems) == 1
+
+    run_election(scenario)

@@ -1,0 +1,344 @@
+"""The simulated controllers behave like the real ones.
+
+Each case runs in virtual time against the simulated controllers and, as an end-to-end test, against
+a real controller manager and scheduler with only the kubelets simulated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager
+from random import Random
+from typing import Any
+
+import pytest
+
+from tests.support import controlplane
+from tests.support.sim.cluster import TYPES_BY_NAME, workload
+from unmoor.kube.client import KubeApi
+from unmoor.kube.config import loader as config_loader
+from unmoor.model import kinds
+from unmoor.model.core.meta import JSON
+from unmoor.model.crds.definitions import all_crds
+from unmoor.model.kinds import Resource
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import Api, ApiError, Clock, Query
+from unmoor.sim import virtual_time
+from unmoor.sim.apiserver import ApiServer
+from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.controller import ControllerContext
+from unmoor.sim.controllers.daemonset import DaemonSetController
+from unmoor.sim.controllers.deployment import DeploymentController, ReplicaSetController
+from unmoor.sim.controllers.job import JobController
+from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
+from unmoor.sim.controllers.pdb import PdbController
+from unmoor.sim.controllers.pod_gc import PodGCController
+from unmoor.sim.controllers.scheduler import SimScheduler
+from unmoor.sim.controllers.statefulset import StatefulSetController
+from unmoor.sim.node.kubelet import HOLLOW_LABEL, RUN_SECONDS, HollowKubelets, KubeletDelays
+
+QUICK = KubeletDelays(start_s=(0.1, 0.2), stop_s=(0.1, 0.2), lease_every_s=1.0)
+GRACE_S = 8.0
+TIMEOUT_S = 100.0
+POLL_INTERVAL_S = 0.2
+CLOSING_S = 0.1
+
+
+class Harness:
+    """A cluster with hollow nodes, and a namespace for one case."""
+
+    def __init__(self, api: Api, clock: Clock, kubelets: HollowKubelets, namespace: str) -> None:
+        self.api = api
+        self.clock = clock
+        self.kubelets = kubelets
+        self.namespace = namespace
+
+    async def node(self, name: str) -> None:
+        capacity = {"cpu": "8", "memory": "16Gi", "pods": "100"}
+        conditions = [{"type": "Ready", "status": "True", "reason": "KubeletReady"}]
+        status = {"capacity": capacity, "allocatable": capacity, "conditions": conditions}
+        labels = {HOLLOW_LABEL: "true", "case": self.namespace}
+        meta = {"name": name, "labels": labels}
+        body = {"apiVersion": "v1", "kind": "Node", "metadata": meta, "status": status}
+        await self.api.create(kinds.NODES.ref(name), body)
+
+    async def create(self, resource: Resource[Any], name: str, spec: JSON) -> None:
+        ref = resource.ref(name, self.namespace)
+        meta = {"name": name, "namespace": self.namespace}
+        body = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": meta}
+        await self.api.create(ref, {**body, "spec": spec})
+
+    def workload(self, app: str, replicas: int | None = None, **template: Any) -> JSON:
+        """Return a workload spec restricted to this case's nodes."""
+        return workload(app, replicas, nodeSelector={"case": self.namespace}, **template)
+
+    async def status(self, resource: Resource[Any], name: str) -> JSON:
+        status: JSON = (await self.api.get(resource.ref(name, self.namespace))).get("status") or {}
+        return status
+
+    async def until(
+        self, description: str, probe: Callable[[], Awaitable[Any]], expected: Any
+    ) -> None:
+        deadline = self.clock.now().mono + TIMEOUT_S
+        while (actual := await probe()) != expected:
+            assert self.clock.now().mono < deadline, (
+                f"{description} is {actual!r}, not {expected!r}"
+            )
+            await self.clock.sleep(POLL_INTERVAL_S)
+
+
+Case = Callable[[Harness], Awaitable[None]]
+CASES: dict[str, Case] = {}
+
+
+def case(function: Case) -> Case:
+    CASES[function.__name__] = function
+    return function
+
+
+EXPECTED: dict[str, tuple[JSON, tuple[int, int, int, int]]] = {
+    "two-stay": ({"minAvailable": 2}, (5, 5, 2, 3)),
+    "half-stay": ({"minAvailable": "50%"}, (5, 5, 3, 2)),
+    "one-goes": ({"maxUnavailable": 1}, (5, 5, 4, 1)),
+    "a-third-goes": ({"maxUnavailable": "30%"}, (5, 5, 3, 2)),
+    "none-goes": ({"maxUnavailable": 0}, (5, 5, 5, 0)),
+    "all-go": ({"maxUnavailable": "100%"}, (5, 5, 0, 5)),
+    "too-many-stay": ({"minAvailable": 9}, (5, 5, 9, 0)),
+}
+
+
+@case
+async def pdb_status_counts(harness: Harness) -> None:
+    await harness.node(f"{harness.namespace}-a")
+    # One workload per PDB: with several PDBs on a pod, the real controller updates only one.
+    for name, (spec, _) in EXPECTED.items():
+        await harness.create(kinds.DEPLOYMENTS, name, harness.workload(name, 5))
+        selector = {"matchLabels": {"app": name}}
+        await harness.create(kinds.PDBS, name, {"selector": selector, **spec})
+
+    async def counts() -> dict[str, tuple[int, ...]]:
+        fields = ("expectedPods", "currentHealthy", "desiredHealthy", "disruptionsAllowed")
+        statuses = {name: await harness.status(kinds.PDBS, name) for name in EXPECTED}
+        return {
+            name: tuple(status.get(field, -1) for field in fields)
+            for name, status in statuses.items()
+        }
+
+    await harness.until(
+        "counts", counts, {name: expected for name, (_, expected) in EXPECTED.items()}
+    )
+
+
+@case
+async def stateful_pods_get_their_claims(harness: Harness) -> None:
+    """The pod stays pending, because its volume is never provisioned."""
+    spec: JSON = {"accessModes": ["ReadWriteOnce"], "storageClassName": "none"}
+    spec |= {"resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"metadata": {"name": "data", "labels": {"tier": "slow"}}, "spec": spec}
+    scratch: list[JSON] = [{"name": name, "emptyDir": {}} for name in ("data", "tmp")]
+    db = {**harness.workload("db", 2, volumes=scratch), "serviceName": "db"}
+    await harness.create(kinds.STATEFUL_SETS, "db", {**db, "volumeClaimTemplates": [claim]})
+
+    async def observed() -> tuple[Any, ...]:
+        claims, pods = [
+            (await harness.api.list(kind.raw(), Query(harness.namespace))).items
+            for kind in (kinds.CLAIMS, kinds.PODS)
+        ]
+        volumes = [volume for pod in pods for volume in pod["spec"].get("volumes", ())]
+        claims_by_volume = {
+            volume["name"]: volume.get("persistentVolumeClaim") for volume in volumes
+        }
+        claims_by_volume = {
+            name: claim_source
+            for name, claim_source in claims_by_volume.items()
+            if not name.startswith("kube-api-access")
+        }
+        meta = [pvc["metadata"] for pvc in claims]
+        return [
+            (claim_meta["name"], claim_meta["labels"], claim_meta.get("ownerReferences"))
+            for claim_meta in meta
+        ], claims_by_volume
+
+    labels = {"app": "db", "tier": "slow"}
+    expected = {"data": {"claimName": "data-db-0"}, "tmp": None}
+    await harness.until("claims", observed, ([("data-db-0", labels, None)], expected))
+
+
+@case
+async def workload_statuses(harness: Harness) -> None:
+    await harness.node(f"{harness.namespace}-a")
+    await harness.node(f"{harness.namespace}-b")
+    await harness.create(kinds.DEPLOYMENTS, "web", harness.workload("web", 3))
+    stateful = {**harness.workload("db", 2), "serviceName": "db"}
+    await harness.create(kinds.STATEFUL_SETS, "db", stateful)
+    await harness.create(kinds.DAEMON_SETS, "log", harness.workload("log"))
+    task = harness.workload("sum", annotations={RUN_SECONDS: "0.5"}, restartPolicy="Never")
+    await harness.create(kinds.JOBS, "sum", {"completions": 2, "template": task["template"]})
+
+    async def statuses() -> tuple[Any, ...]:
+        web = await harness.status(kinds.DEPLOYMENTS, "web")
+        db = await harness.status(kinds.STATEFUL_SETS, "db")
+        log = await harness.status(kinds.DAEMON_SETS, "log")
+        job = await harness.status(kinds.JOBS, "sum")
+        job_conditions = [
+            condition["type"]
+            for condition in job.get("conditions", [])
+            if condition["status"] == "True"
+        ]
+        return (
+            [web.get(key) for key in ("replicas", "updatedReplicas", "readyReplicas")],
+            [db.get(key) for key in ("replicas", "readyReplicas", "availableReplicas")],
+            [log.get(key) for key in ("desiredNumberScheduled", "numberReady", "numberAvailable")],
+            job.get("succeeded"),
+            "Complete" in job_conditions,
+        )
+
+    await harness.until("said", statuses, ([3, 3, 3], [2, 2, 2], [2, 2, 2], 2, True))
+
+
+async def taints(harness: Harness, name: str) -> list[str]:
+    body = await harness.api.get(kinds.NODES.ref(name))
+    return sorted(f"{taint['key']}:{taint['effect']}" for taint in body["spec"].get("taints", []))
+
+
+@case
+async def cordon_adds_taint(harness: Harness) -> None:
+    name = f"{harness.namespace}-a"
+    await harness.node(name)
+    await harness.until("taints", lambda: taints(harness, name), [])
+    await harness.api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": True}})
+    cordon = ["node.kubernetes.io/unschedulable:NoSchedule"]
+    await harness.until("taints", lambda: taints(harness, name), cordon)
+    await harness.api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": None}})
+    await harness.until("taints", lambda: taints(harness, name), [])
+
+
+@case
+async def node_without_heartbeat_is_unreachable(harness: Harness) -> None:
+    name = f"{harness.namespace}-a"
+    await harness.node(name)
+    await harness.node(f"{harness.namespace}-b")
+    await harness.create(kinds.DAEMON_SETS, "log", harness.workload("log"))
+
+    async def ready() -> dict[str, bool]:
+        pods = await harness.api.list(kinds.PODS, Query(harness.namespace))
+        return {pod.node_name[-1:]: pod.is_ready for pod in pods.items}
+
+    await harness.until("ready", ready, {"a": True, "b": True})
+    harness.kubelets.crash(name, for_s=GRACE_S * 2)
+    unreachable = [
+        f"node.kubernetes.io/unreachable:{effect}" for effect in ("NoExecute", "NoSchedule")
+    ]
+    await harness.until("taints", lambda: taints(harness, name), unreachable)
+    await harness.until("ready", ready, {"a": False, "b": True})
+    node = await harness.api.get(kinds.NODES.ref(name))
+    conditions = {
+        condition["type"]: (condition["status"], condition["reason"])
+        for condition in node["status"]["conditions"]
+    }
+    assert conditions["Ready"] == ("Unknown", "NodeStatusUnknown")
+
+    await harness.until("taints", lambda: taints(harness, name), [])
+    await harness.until("ready", ready, {"a": True, "b": True})
+
+
+@case
+async def pods_of_a_deleted_node_are_removed(harness: Harness) -> None:
+    name = f"{harness.namespace}-a"
+    await harness.node(name)
+    await harness.create(kinds.DAEMON_SETS, "log", harness.workload("log"))
+
+    async def ready() -> list[bool]:
+        pods = await harness.api.list(kinds.PODS, Query(harness.namespace))
+        return [pod.is_ready for pod in pods.items]
+
+    await harness.until("ready", ready, [True])
+    await harness.api.delete(kinds.NODES.ref(name))
+    await harness.until("ready", ready, [])
+
+
+async def namespace(api: Api, name: str) -> None:
+    meta = {"name": name}
+    body = {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
+    await api.create(kinds.NAMESPACES.ref(name), body)
+
+
+@asynccontextmanager
+async def run_controllers(ctx: ControllerContext, *controllers: Any) -> AsyncIterator[None]:
+    task = asyncio.create_task(ctx.run(controllers))
+    try:
+        yield
+    finally:
+        task.cancel()
+        (result,) = await asyncio.gather(task, return_exceptions=True)
+    if isinstance(result, Exception):
+        raise result
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_simulated_controllers(name: str) -> None:
+    async def main() -> None:
+        clock = virtual_time.VirtualClock()
+        api = DirectApi(ApiServer(clock=clock.wall))
+        ctx = ControllerContext(api, clock, Random(0))
+        kubelets = HollowKubelets(ctx, TYPES_BY_NAME, QUICK)
+        controller_types = (
+            SimScheduler,
+            DeploymentController,
+            ReplicaSetController,
+            StatefulSetController,
+            DaemonSetController,
+            JobController,
+            PdbController,
+        )
+        controllers = [controller_type(ctx) for controller_type in controller_types]
+        async with run_controllers(
+            ctx, kubelets, NodeLifecycleController(ctx, GRACE_S), PodGCController(ctx), *controllers
+        ):
+            await namespace(api, "case")
+            await CASES[name](Harness(api, clock, kubelets, "case"))
+
+    virtual_time.run(main())
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.ControlPlane]:
+    monitor = controlplane.NodeMonitor(period_s=0.5, grace_s=GRACE_S, startup_grace_s=GRACE_S)
+    directory = tmp_path_factory.mktemp("plane")
+    with controlplane.ControlPlane(directory=directory, node_monitor=monitor) as up:
+        up.create(*all_crds())
+        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
+        up.kubectl("wait", "--for=condition=Established", *crds)
+        yield up
+
+
+async def wait_for_service_account(api: Api, clock: Clock, name: str) -> None:
+    """Wait for the service account without which no pod is admitted."""
+    while True:
+        try:
+            await api.list(kinds.PODS, Query(name))
+            raw = Resource("ServiceAccount", "serviceaccounts", "", "v1", True, dict[str, Any])
+            if (await api.list(raw, Query(name))).items:
+                return
+        except ApiError as error:
+            if error.code != 404:
+                raise
+        await clock.sleep(POLL_INTERVAL_S)
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("name", CASES)
+async def test_real_controllers(name: str, plane: controlplane.ControlPlane) -> None:
+    clock = SystemClock()
+    kubeconfig = config_loader.load(path=str(plane.kubeconfig))
+    case_namespace = name.replace("_", "-")[:30].strip("-")
+    async with KubeApi(kubeconfig, clock=clock, random=Random(0)) as api:
+        ctx = ControllerContext(api, clock, Random(0), workers=16)
+        kubelets = HollowKubelets(ctx, TYPES_BY_NAME, QUICK)
+        async with run_controllers(ctx, kubelets):
+            await namespace(api, case_namespace)
+            await wait_for_service_account(api, clock, case_namespace)
+            await CASES[name](Harness(api, clock, kubelets, case_namespace))
+    # A cancelled watch closes its TLS connection in the background; the loop must outlive that.
+    await clock.sleep(CLOSING_S)

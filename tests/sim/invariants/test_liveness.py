@@ -1,0 +1,90 @@
+"""The liveness checks for overdue nodes and the soft taint."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.sim.commands import create_ready_node
+from tests.support.sim.invariant_harness import InvariantHarness
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS
+from unmoor.sim.invariants import liveness
+
+OVERDUE = "nodes-go-in-time"
+FAILED = "ReplacementFailed"
+
+
+def harness_with_overdue_node() -> InvariantHarness:
+    harness = InvariantHarness()
+    harness.provisioner()
+    spec = {"spec": {"ttlSecondsAfterEmpty": 30}}
+    harness.server.patch(PROVISIONERS.ref("default"), spec)
+    create_ready_node(harness)
+    harness.time_s += 1_000.0
+    return harness
+
+
+def add_command(harness: InvariantHarness, number: int, phase: str, reason: str) -> None:
+    """Add a command with this phase and left-out reason."""
+    ref = DISRUPTIONS.ref(f"c{number}")
+    spec: JSON = {"method": "drift", "nodes": []}
+    harness.server.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+    status: JSON = {"phase": phase, "finishedAt": f"2026-01-05T10:00:{number:02}Z"}
+    if reason:
+        status["leftOut"] = {"b": {"reason": reason, "message": "so"}}
+    harness.server.patch(ref, {"status": status}, subresource="status")
+    harness.time_s += 1.0
+
+
+@pytest.mark.parametrize(
+    ("commands", "is_reported"),
+    [
+        pytest.param([], True, id="none"),
+        pytest.param([("Cancelled", FAILED)] * 5, False, id="five failed: a person looks first"),
+        pytest.param([("Cancelled", FAILED)] * 4, True, id="four"),
+        pytest.param([("Cancelled", "Unfit")] * 5, True, id="they were withdrawn"),
+        pytest.param(
+            [("Cancelled", FAILED)] * 5 + [("Succeeded", "")], True, id="the last has succeeded"
+        ),
+        pytest.param(
+            [("Succeeded", "")] + [("Cancelled", FAILED)] * 5, False, id="the first has succeeded"
+        ),
+        pytest.param([("Succeeded", FAILED)] * 5, True, id="only some of their nodes stayed"),
+    ],
+)
+def test_overdue_node_is_reported_unless_the_circuit_breaker_is_open(
+    commands: list[tuple[str, str]], *, is_reported: bool
+) -> None:
+    harness = harness_with_overdue_node()
+    for number, (phase, reason) in enumerate(commands):
+        add_command(harness, number, phase, reason)
+    messages = [
+        message
+        for invariant, message, _ in liveness.check_liveness(harness.truth)
+        if invariant == OVERDUE
+    ]
+
+    assert messages == (
+        ["node a should have gone by emptiness: it is empty for longer than 30 s"] * is_reported
+    )
+
+
+@pytest.mark.parametrize("value", ["true", "by hand"])
+def test_soft_taint_must_be_gone_when_no_command_is_active(value: str) -> None:
+    """A taint with another value belongs to a user."""
+    harness = harness_with_overdue_node()
+    taint = {"key": names.SOFT_TAINT, "value": value, "effect": "PreferNoSchedule"}
+    harness.server.patch(NODES.ref("a"), {"spec": {"taints": [taint]}})
+
+    def messages() -> list[str]:
+        invariant = "no-node-is-steered-away-from"
+        return [
+            message
+            for name, message, _ in liveness.check_liveness(harness.truth)
+            if name == invariant
+        ]
+
+    assert messages() == ["node a is still tainted as if it went soon"] * (value == "true")
+    add_command(harness, 1, "Deleting", "")
+    assert messages() == []

@@ -1,0 +1,213 @@
+"""The invariants for replacement Machines."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.support.sim.commands import (
+    create_command,
+    create_instance,
+    create_replacement,
+    delete_as_unmoor,
+    initialize_replacement,
+    set_phase,
+)
+from tests.support.sim.invariant_harness import InvariantHarness
+from tests.support.sim.nomination_harness import DEFAULT_TYPE, STALENESS_S
+from unmoor.model.kinds import DISRUPTIONS, MACHINES
+from unmoor.sim.invariants import liveness
+
+NEED = "a-machine-is-made-for-a-pod"
+NODE = "a-node-goes-for-a-reason"
+MACHINE = "a-machine-goes-for-a-reason"
+LIMITS = "limits-hold"
+
+Case = Callable[[InvariantHarness], None]
+
+
+# Creating a replacement.
+
+
+def requested_by_command(harness: InvariantHarness) -> None:
+    create_command(harness)
+    create_replacement(harness)
+
+
+def command_just_ended(harness: InvariantHarness) -> None:
+    create_command(harness)
+    set_phase(harness, "Cancelled")
+    create_replacement(harness)
+
+
+@pytest.mark.parametrize("case", [requested_by_command, command_just_ended])
+def test_requested_replacement_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
+
+    assert harness.messages_for(NEED) == []
+
+
+def no_command(harness: InvariantHarness) -> None:
+    create_replacement(harness)
+
+
+def command_ended_long_ago(harness: InvariantHarness) -> None:
+    create_command(harness)
+    set_phase(harness, "Cancelled")
+    harness.time_s += STALENESS_S + 1.0
+    create_replacement(harness)
+
+
+def not_listed_in_command(harness: InvariantHarness) -> None:
+    create_command(harness)
+    create_replacement(harness, "n")
+
+
+def command_still_pending(harness: InvariantHarness) -> None:
+    create_command(harness, "Pending")
+    create_replacement(harness)
+
+
+def already_launched(harness: InvariantHarness) -> None:
+    create_command(harness, launched={"m": "uid"})
+    create_replacement(harness)
+
+
+VIOLATIONS: dict[Case, str] = {
+    no_command: "there is no command c under way",
+    command_ended_long_ago: "there is no command c under way",
+    not_listed_in_command: "command c has not asked for it",
+    command_still_pending: "command c is Pending",
+    already_launched: "command c has had it already",
+}
+
+
+@pytest.mark.parametrize("case", VIOLATIONS)
+def test_unrequested_replacement_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
+
+    assert harness.messages_for(NEED) == [VIOLATIONS[case]]
+
+
+def test_r41_limits_exclude_the_replaced_node() -> None:
+    harness = InvariantHarness()
+    harness.provisioner(cpu="4")
+    harness.user_machine("a", DEFAULT_TYPE)
+    harness.launched("a", cpu="4")
+    harness.node("a")
+    create_command(harness)
+    harness.time_s += 100.0
+    create_replacement(harness, "m", DEFAULT_TYPE)
+
+    assert harness.messages_for(LIMITS) == []
+
+
+# Deleting the replaced node.
+
+
+def start_replacement(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.user_machine("a", DEFAULT_TYPE)
+    harness.launched("a", cpu="4")
+    create_instance(harness, "a")
+    create_command(harness)
+    create_replacement(harness)
+
+
+def test_node_may_be_deleted_after_its_replacement_initialized() -> None:
+    harness = InvariantHarness()
+    start_replacement(harness)
+    initialize_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
+
+    assert harness.messages_for(NODE) == []
+
+
+def test_node_deleted_before_its_replacement_initialized_is_reported() -> None:
+    harness = InvariantHarness()
+    start_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
+
+    assert harness.messages_for(NODE) == ["its replacement m was never ready for pods"]
+
+
+def restart_replacement(harness: InvariantHarness) -> None:
+    """A user has just deleted a command before its replacement initialized."""
+    start_replacement(harness)
+    harness.server.delete(DISRUPTIONS.ref("c"))
+    harness.server.delete(MACHINES.ref("m"))
+    create_command(harness)
+    create_replacement(harness)
+
+
+def test_deleted_command_is_ignored_when_another_has_a_ready_replacement() -> None:
+    harness = InvariantHarness()
+    restart_replacement(harness)
+    initialize_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
+
+    assert harness.messages_for(NODE) == []
+
+
+def test_one_of_two_commands_must_have_a_ready_replacement() -> None:
+    harness = InvariantHarness()
+    restart_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
+
+    assert harness.messages_for(NODE) == ["its replacement m was never ready for pods"]
+
+
+# Deleting the replacement.
+
+
+def create_ready_replacement(harness: InvariantHarness) -> None:
+    create_command(harness)
+    create_replacement(harness)
+    harness.launched("m", cpu="4")
+    harness.node("m")
+    create_instance(harness, "m")
+    initialize_replacement(harness)
+
+
+def test_replacement_of_cancelled_command_may_be_deleted() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    set_phase(harness, "Cancelled")
+    delete_as_unmoor(harness, "Machine", "m")
+
+    assert harness.messages_for(MACHINE) == []
+
+
+def test_deleting_replacement_of_active_command_is_reported() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    delete_as_unmoor(harness, "Machine", "m")
+
+    assert harness.messages_for(MACHINE) == ["its node stays and its instance runs"]
+
+
+def test_deleting_replacement_with_a_pod_is_reported() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    harness.pod("p", on="m")
+    harness.time_s += 100.0
+    set_phase(harness, "Cancelled")
+    delete_as_unmoor(harness, "Machine", "m")
+
+    assert harness.messages_for(MACHINE) == ["pod p is on its node"]
+
+
+def test_leftover_replacement_annotation_is_a_liveness_gap() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    invariant = "no-machine-waits-for-a-command"
+    assert [gap for gap in liveness.check_liveness(harness.truth) if gap[0] == invariant] == []
+
+    set_phase(harness, "Cancelled")
+    [(_, message, _)] = [
+        gap for gap in liveness.check_liveness(harness.truth) if gap[0] == invariant
+    ]
+    assert message == "machine m still bears the name of c"

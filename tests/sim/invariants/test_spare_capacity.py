@@ -1,0 +1,229 @@
+"""The spare capacity invariant: what excuses a new Machine and what does not."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from tests.support.engine.states import spread
+from tests.support.sim.invariant_harness import InvariantHarness
+from tests.support.sim.nomination_harness import DEFAULT_TYPE, SMALL_TYPE, STALENESS_S
+from unmoor.model import names
+from unmoor.model.kinds import NODES, PODS
+from unmoor.runtime.ports import DeleteOptions
+
+INVARIANT = "a-machine-is-made-for-want-of-room"
+HOST_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.HOSTNAME)]}
+ZONE_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
+
+Case = Callable[[InvariantHarness], None]
+
+
+def advance_time(harness: InvariantHarness) -> None:
+    harness.time_s += 100.0
+
+
+def no_spare_capacity(harness: InvariantHarness) -> None:
+    harness.node("a", cpu="500m")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.machine("m")
+
+
+def node_just_added(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.pending_pod("p")
+    harness.machine("m")
+
+
+def pod_just_deleted(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.pod("q", "3500m", on="a")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.server.delete(PODS.ref("q", "default"))
+    harness.machine("m")
+
+
+def machine_just_created_by_other_process(harness: InvariantHarness) -> None:
+    harness.pending_pod("p")
+    harness.machine("m", writer="unmoor-b")
+    harness.machine("n")
+
+
+def earlier_machine_of_same_batch(harness: InvariantHarness) -> None:
+    harness.pending_pod("p", "500m")
+    harness.pending_pod("q", "500m")
+    harness.machine("m")
+    harness.machine("n")
+
+
+def in_flight_machine_may_launch_small(harness: InvariantHarness) -> None:
+    harness.truth.has_unlimited_capacity = False
+    create_in_flight_machine(harness, SMALL_TYPE, DEFAULT_TYPE)
+    harness.pending_pod("p", "1500m")
+    harness.machine("n")
+
+
+def capacity_is_nominated_to_others(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, DEFAULT_TYPE)
+    harness.pending_pod("p", "3")
+    harness.machine("n")
+
+
+def nominations_were_forgotten(harness: InvariantHarness) -> None:
+    """A pod that tolerates cordons was nominated to one; a fresh solve takes the other node."""
+    harness.node("a", cpu="1", unschedulable=True)
+    labels = {names.PROVISIONER_NAME: "default"}
+    harness.server.patch(NODES.ref("a"), {"metadata": {"labels": labels}})
+    harness.node("b", cpu="1")
+    advance_time(harness)
+    harness.pending_pod("p", tolerations=[{"operator": "Exists"}])
+    harness.nominate(p="node/a")
+    harness.pending_pod("q")
+    harness.machine("m")
+
+
+def recreated_pod_keeps_its_node(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.node("b", cpu="2")
+    harness.node("c")
+    harness.pod("s", "2", on="c")
+    harness.start_node_deletion("c")
+    advance_time(harness)
+    harness.pending_pod("p", "3")
+    harness.server.delete(PODS.ref("s", "default"), DeleteOptions(grace_s=0))
+    harness.pod("s", "2", on="a")
+    harness.machine("m")
+
+
+def constrained_pod_and_recent_change(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.node("b", cpu="100m")
+    harness.pending_pod("p", **HOST_SPREAD)
+    harness.machine("m")
+
+
+def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p", **HOST_SPREAD)
+    harness.pending_pod("q", **HOST_SPREAD)
+    harness.server.delete(PODS.ref("q", "default"))
+    harness.machine("m")
+
+
+def zone_spread_pod(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p", **ZONE_SPREAD)
+    harness.machine("m")
+
+
+def create_in_flight_machine(harness: InvariantHarness, *types: str) -> None:
+    """Create an in-flight Machine with a nominated pod."""
+    harness.pending_pod("w")
+    harness.machine("m", *types)
+    harness.nominate("m", w="machine/m")
+    advance_time(harness)
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        no_spare_capacity,
+        node_just_added,
+        pod_just_deleted,
+        machine_just_created_by_other_process,
+        earlier_machine_of_same_batch,
+        in_flight_machine_may_launch_small,
+        capacity_is_nominated_to_others,
+        nominations_were_forgotten,
+        recreated_pod_keeps_its_node,
+        constrained_pod_and_recent_change,
+        constrained_pod_and_pending_pod_deleted,
+        zone_spread_pod,
+    ],
+)
+def test_machine_without_certain_spare_capacity_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
+
+    assert harness.messages_for(INVARIANT) == []
+
+
+def fits_on_node(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.machine("m")
+
+
+def fits_despite_new_node(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.node("b")
+    harness.pending_pod("p")
+    harness.machine("m")
+
+
+def fits_despite_other_process(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.machine("m", writer="unmoor-b")
+    harness.time_s += STALENESS_S / 2
+    harness.machine("n")
+
+
+def fits_on_machine_of_previous_batch(harness: InvariantHarness) -> None:
+    harness.pending_pod("w")
+    harness.machine("m")
+    harness.nominate("m", w="machine/m")
+    harness.pending_pod("p")
+    harness.machine("n")
+
+
+def fits_on_smallest_type(harness: InvariantHarness) -> None:
+    harness.truth.has_unlimited_capacity = False
+    create_in_flight_machine(harness, SMALL_TYPE, DEFAULT_TYPE)
+    harness.pending_pod("p", "500m")
+    harness.machine("n")
+
+
+def fits_on_only_type(harness: InvariantHarness) -> None:
+    harness.truth.has_unlimited_capacity = False
+    create_in_flight_machine(harness, DEFAULT_TYPE)
+    harness.pending_pod("p", "500m")
+    harness.machine("n")
+
+
+def constrained_pod_fits(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p", **HOST_SPREAD)
+    harness.machine("m")
+
+
+VIOLATIONS: dict[Case, str] = {
+    fits_on_node: "p on a",
+    fits_despite_new_node: "p on a",
+    fits_despite_other_process: "p on a",
+    fits_on_machine_of_previous_batch: "p on m, w on m",
+    fits_on_smallest_type: "p on m, w on m",
+    fits_on_only_type: "p on m, w on m",
+    constrained_pod_fits: "p on a",
+}
+
+
+@pytest.mark.parametrize("case", VIOLATIONS)
+def test_machine_despite_spare_capacity_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
+
+    assert harness.messages_for(INVARIANT)[-1:] == [
+        f"there was room without it: {VIOLATIONS[case]}"
+    ]

@@ -1,0 +1,108 @@
+"""The swarm finds each planted bug within 200 seeds.
+
+The search runs seeds until the invariant is violated. That seed then runs without the bug for the
+same time and must pass, which shows that the bug was the cause. To save time, the search can start
+at a seed that is known to find it (``FIRST_SEEDS``).
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.engine import mutants
+from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
+from tests.support.sim.engine_bugs import BuggyEngine
+from unmoor.sim.swarm.chaos import Interceptor
+from unmoor.sim.swarm.runner import SeedResult
+
+MAX_SEED = 200
+HOURS = 1.0
+BUGS: list[tuple[type[Interceptor], str]] = [
+    (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"),
+    (planted_bugs.DeleteInsteadOfEvict, "a-pod-leaves-by-eviction"),
+    (planted_bugs.FinalizerRemovedFirst, "the-finalizer-holds"),
+    (planted_bugs.LostResponseTreatedAsFailure, "a-machine-is-launched-once"),
+    (planted_bugs.AttemptNotPersisted, "a-machine-is-launched-once"),
+    (planted_bugs.KeepsTokenIgnored, "a-machine-is-launched-once"),
+    (planted_bugs.NotFoundTrusted, "the-finalizer-holds"),
+    (planted_bugs.TerminatingPodsIgnored, "no-machine-ended-under-a-pod"),
+    (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"),
+    (planted_bugs.ClusterTagIgnored, "nothing-that-is-not-ours"),
+    (planted_bugs.NodesAssumedEmpty, "a-node-goes-for-a-reason"),
+    (planted_bugs.InFlightMachinesIgnored, "a-machine-is-made-for-a-pod"),
+    (planted_bugs.BatchNeverEnds, "pods-find-a-place"),
+    (provisioning_bugs.ExistingCapacityIgnored, "a-machine-is-made-for-want-of-room"),
+    (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"),
+    (planted_bugs.LimitIgnored, "limits-hold"),
+    (planted_bugs.RunningCommandForgotten, "one-command-at-a-time"),
+    (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"),
+    (disruption_bugs.NodeBudgetIgnored, "budgets-of-nodes-hold"),
+    (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"),
+]
+"""(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
+
+FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
+    (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"): 18,
+    (planted_bugs.LostResponseTreatedAsFailure, "a-machine-is-launched-once"): 5,
+    (planted_bugs.TerminatingPodsIgnored, "no-machine-ended-under-a-pod"): 3,
+    (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"): 11,
+    (planted_bugs.BatchNeverEnds, "pods-find-a-place"): 6,
+    (planted_bugs.KeepsTokenIgnored, "a-machine-is-launched-once"): 4,
+    (planted_bugs.NotFoundTrusted, "the-finalizer-holds"): 4,
+    (planted_bugs.LimitIgnored, "limits-hold"): 2,
+    (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"): 57,
+    (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"): 22,
+    (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 40,
+}
+"""The seed at which the search for a bug starts."""
+
+SHORT_HOURS: dict[type[Interceptor], float] = {planted_bugs.BatchNeverEnds: 0.2}
+"""Shorter runs for bugs that show during recovery anyway."""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)  # usually two runs, but the machine may be busy
+@pytest.mark.parametrize(
+    ("bug", "invariant"), [pytest.param(b, r, id=f"{b.__name__}-{r}") for b, r in BUGS]
+)
+def test_a_planted_bug_is_found(bug: type[Interceptor], invariant: str) -> None:
+    seeds = range(FIRST_SEEDS.get((bug, invariant), 1), MAX_SEED + 1)
+    hours = SHORT_HOURS.get(bug, HOURS)
+    results = (planted_bugs.run_swarm_seed(seed, hours, bug()) for seed in seeds)
+    failure = next((result for result in results if result.invariant == invariant), None)
+
+    assert failure is not None, f"no seed up to {MAX_SEED} has found it"
+    assert _failure_without_bug(failure, hours) == ""
+
+
+ENGINE_BUGS = [
+    (mutants.SPREAD, "promises-are-kept", 43),
+    (mutants.ANTI_AFFINITY, "promises-are-kept", 17),
+    (mutants.PORT, "promises-are-kept", 12),
+    (mutants.DAEMONS, "a-machine-has-room-for-its-pods", 22),
+    (mutants.LIMIT, "limits-hold", 2),
+]
+"""(bug, violated invariant, first seed)."""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(("bug", "invariant", "first_seed"), ENGINE_BUGS)
+def test_a_bug_planted_in_the_engine_is_found(
+    bug: str, invariant: str, first_seed: int, tmp_path: Path
+) -> None:
+    with mutants.mutated_bin_packer(bug, tmp_path) as engine:
+        seeds = range(first_seed, MAX_SEED + 1)
+        results = (planted_bugs.run_swarm_seed(seed, HOURS, BuggyEngine(engine)) for seed in seeds)
+        failure = next((result for result in results if result.invariant == invariant), None)
+
+    assert failure is not None, f"no seed from {first_seed} to {MAX_SEED} has found it"
+    assert _failure_without_bug(failure, HOURS) == ""
+
+
+def _failure_without_bug(failure: SeedResult, hours: float) -> str:
+    """Return the seed's failure summary without the bug, or "" if it passes."""
+    result = planted_bugs.run_swarm_seed(failure.seed, min(failure.violated_at_s / 3600.0, hours))
+    return "" if result.ok else result.summary

@@ -1,0 +1,184 @@
+"""Twenty swarm seeds in every test run; ``unmoor swarm`` runs any number."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from functools import cache
+
+import pytest
+
+from tests.support.sim import planted_bugs
+from unmoor.policy.methods.registry import METHODS
+from unmoor.sim.invariants import methods
+from unmoor.sim.swarm.chaos import CHAOS_HANDLERS
+from unmoor.sim.swarm.provisioning_scenario import (
+    BOOT_TIMES_S,
+    GREEN,
+    LOGS,
+    POD_SPEC_MUTATORS,
+    SHORTAGE_PATTERNS,
+    ProvisioningScenario,
+)
+from unmoor.sim.swarm.runner import SeedResult
+from unmoor.sim.swarm.scenario import (
+    API_FAULTS,
+    CHAOS_EVENTS,
+    CLOUD_FAULTS,
+    CONSISTENCY_FAULTS,
+    MIN_FAULTS,
+    USER_ACTIONS,
+    generate_scenario,
+)
+from unmoor.sim.swarm.user_actions import ACTION_HANDLERS
+
+SEEDS = range(1, 21)
+METHOD_SEEDS = range(1, 49)
+"""Searched until the method acts; few seeds have a drift command."""
+SEED_COMPARED = 11
+TRACE_SCRIPT = """
+from tests.sim import sabotage
+print(sabotage.run_swarm_seed({seed}, 1.0).trace_hash)
+"""
+
+
+@cache
+def run_one_hour(seed: int) -> SeedResult:
+    return planted_bugs.run_swarm_seed(seed, hours=1.0)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.slow
+def test_invariants_hold_and_the_cluster_converges(seed: int) -> None:
+    result = run_one_hour(seed)
+
+    assert result.ok, f"{result.summary}\n{result.trace}"
+
+
+@pytest.mark.slow
+def test_trace_does_not_depend_on_the_hash_seed() -> None:
+    first, second = (_trace_hash(seed) for seed in ("1", "4242"))
+
+    assert first == second
+    assert len(first) == 64
+
+
+def _trace_hash(hash_seed: str) -> str:
+    env = {**os.environ, "PYTHONHASHSEED": hash_seed}
+    code = TRACE_SCRIPT.format(seed=SEED_COMPARED)
+    process = subprocess.run(
+        [sys.executable, "-c", code], env=env, capture_output=True, text=True, check=True
+    )
+    return process.stdout.split()[-1]  # log lines with real timestamps come before it
+
+
+def test_different_seeds_give_different_scenarios() -> None:
+    scenarios = [
+        generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME)) for seed in range(1, 201)
+    ]
+
+    assert len({tuple(list(scenario.describe())[1:]) for scenario in scenarios}) == len(scenarios)
+
+
+def test_every_scenario_has_the_documented_size_and_fault_count() -> None:
+    for seed in range(1, 201):
+        scenario = generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME))
+
+        assert 5 <= len(scenario.machines) <= 9
+        assert scenario.foreign_nodes >= 1
+        assert len(scenario.faults) >= MIN_FAULTS
+
+
+def test_every_fault_and_user_action_is_drawn_by_some_seed() -> None:
+    scenarios = [
+        generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME)) for seed in range(1, 201)
+    ]
+
+    faults = {fault for scenario in scenarios for fault in scenario.faults}
+    actions = {action for scenario in scenarios for action, _ in scenario.action_weights}
+
+    assert faults == {
+        *(f"api {name}" for name in API_FAULTS),
+        *(f"cloud {name}" for name in CLOUD_FAULTS),
+        *CONSISTENCY_FAULTS,
+        *CHAOS_EVENTS,
+    }
+    assert actions == set(USER_ACTIONS)
+
+
+def test_a_third_of_seeds_cover_every_provisioning_variant() -> None:
+    scenarios = [
+        generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME)) for seed in range(1, 201)
+    ]
+
+    provisioning = [
+        scenario for scenario in scenarios if scenario.provisioning != ProvisioningScenario()
+    ]
+    constraints = {
+        constraint
+        for scenario in provisioning
+        for app_constraints in scenario.provisioning.constraints.values()
+        for constraint in app_constraints
+    }
+    patterns = {
+        shortage.pattern
+        for scenario in provisioning
+        for shortage in scenario.provisioning.shortages
+    }
+    apps = {ref.name for scenario in provisioning for ref, _ in scenario.apps}
+    owners = {ref.name for scenario in provisioning for ref, _ in scenario.provisioners}
+
+    assert 50 <= len(provisioning) <= 85
+    assert constraints == set(POD_SPEC_MUTATORS)
+    assert patterns == set(SHORTAGE_PATTERNS)
+    assert {scenario.provisioning.boot_s for scenario in provisioning} == set(BOOT_TIMES_S)
+    assert LOGS in apps
+    assert GREEN in owners
+
+
+def test_every_action_and_chaos_event_has_a_handler() -> None:
+    assert set(ACTION_HANDLERS) == set(USER_ACTIONS)
+    assert set(CHAOS_HANDLERS) == set(CHAOS_EVENTS)
+
+
+def test_every_method_has_a_contract() -> None:
+    method_names = [spec.method for spec in METHODS]
+
+    assert sorted(methods.METHODS) == sorted(method_names), (
+        "each method has a row in sim/invariants/methods.py"
+    )
+
+
+@pytest.mark.parametrize("method", [spec.method for spec in METHODS])
+@pytest.mark.slow
+def test_every_method_is_drawn_and_acts(method: str) -> None:
+    is_enabled = methods.METHODS[method].is_enabled
+    seeds = [
+        seed
+        for seed in METHOD_SEEDS
+        if any(
+            is_enabled(body)
+            for _, body in generate_scenario(seed, sorted(planted_bugs.TYPES_BY_NAME)).provisioners
+        )
+    ]
+
+    assert seeds, f"sim/swarm/scenario.py draws no Provisioner whose nodes go by {method}"
+    assert any(method in run_one_hour(seed).methods for seed in seeds), f"no node goes by {method}"
+
+
+def test_unknown_method_is_a_violation() -> None:
+    result = planted_bugs.run_swarm_seed(1, 1.0, planted_bugs.MethodRenamed())
+
+    assert result.invariant == "a-command-is-asked-for"
+    assert "sim/invariants/methods.py" in result.summary
+
+
+def test_violation_includes_a_trace() -> None:
+    result = planted_bugs.run_swarm_seed(1, 0.2, planted_bugs.FinalizerRemovedFirst())
+
+    assert not result.ok
+    assert "the-finalizer-holds" in result.summary
+    assert "--- unmoor-a" in result.trace
+    assert "termination" in result.trace
+    assert "faults:" in result.trace

@@ -1,0 +1,31 @@
+"""Shared setup for the explain explain tests."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from tests.support.builders import NOW, disruption, replace_fields
+from tests.support.policy.priced_cluster import consolidating_pool, node, pod
+from unmoor.model import names
+from unmoor.model.disruption import DisruptionPhase
+from unmoor.model.moment import rfc3339
+
+NODE_A, WEB = node("a"), pod("web-1", "a")
+SSD_SELECTOR = {"nodeSelector": {"disk": "ssd"}}
+
+
+def annotated_provisioner(key: str, value: str) -> Any:
+    return replace_fields(consolidating_pool(), metadata__annotations={key: value})
+
+
+def budgeted_provisioner(*entries: dict[str, Any]) -> Any:
+    return annotated_provisioner(names.BUDGETS, json.dumps(entries))
+
+
+SUCCEEDED_COMMAND = disruption(nodes=("old",), phase=DisruptionPhase.SUCCEEDED, finished_at=NOW)
+
+TIMED_PROTECTION: dict[str, Any] = {
+    "annotations": {names.DO_NOT_DISRUPT: "1h"},
+    "status": {"startTime": rfc3339(NOW)},
+}

@@ -1,0 +1,150 @@
+"""Checks that a disruption is allowed: annotations, ownership, PDBs and node budgets."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from math import ceil
+from typing import TypeAlias
+
+from cronsim import CronSim
+
+from tests.support.analysis.plan_validator.cluster import Cluster
+from tests.support.analysis.plan_validator.objects import (
+    JSON,
+    Node,
+    Pod,
+    dig,
+    is_ready,
+    parse_seconds,
+)
+
+Violations: TypeAlias = Iterator[tuple[str, str]]
+"""The name of a rule, and what breaks it."""
+DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
+MANAGED_BY = "unmoor.dev/managed-by"
+AUTOSCALER = "cluster-autoscaler.kubernetes.io"
+_REASONS = {"expiration": "Expired", "drift": "Drifted", "emptiness": "Empty"}
+_MACROS = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
+
+class DisruptionRules:
+    """Tracks a plan from its start. A pod that is not recreated consumes its PDB for good."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._allowed: dict[str, int] = {}
+        self._pdbs: dict[Pod, list[str]] = defaultdict(list)
+        for key, pdb in cluster.objects["PodDisruptionBudget"].items():
+            self._allowed[key] = dig(pdb, "status.disruptionsAllowed") or 0
+            term = {"namespaces": [key.split("/")[0]], "labelSelector": pdb["spec"].get("selector")}
+            for pod in cluster.find_matches(term):
+                self._pdbs[pod].append(key)
+        self._managed = {
+            dig(machine, "status").get("providerID")
+            for machine in cluster.objects["Machine"].values()
+            if MANAGED_BY in dig(machine, "metadata.annotations")
+        }
+
+    def check_protections(self, method: str, node: Node, now: datetime) -> Violations:
+        pools, annotations = self._cluster.pools, dig(node.raw, "metadata.annotations")
+        pool = pools.get(node.pool, {})
+        if node.raw and not (self._is_managed(node) if self._managed else pool or not pools):
+            yield "not-ours", node.name
+        keys = [DO_NOT_DISRUPT]
+        keys += ["karpenter.sh/do-not-consolidate"] if method == "consolidation" else []
+        keys += [] if pools else [f"{AUTOSCALER}/scale-down-disabled"]
+        yield from (
+            ("protected-node", f"{node.name}: {k}") for k in keys if annotations.get(k) == "true"
+        )
+        if _is_paused(node.raw, now) or _is_paused(pool, now):
+            yield "protected-node", f"{node.name} is paused"
+        for pod in node.pods.values():
+            if not pod.is_terminating and _is_protected(pod, pool, now):
+                yield "protected-pod", f"{pod.key} on {node.name}"
+
+    def _is_managed(self, node: Node) -> bool:
+        is_annotated = MANAGED_BY in dig(node.raw, "metadata.annotations")
+        return not node.raw or is_annotated or node.raw["spec"].get("providerID") in self._managed
+
+    def check_pdbs(self, command: JSON, evicted: list[Pod]) -> Violations:
+        """Recreated pods are evicted in batches, so one allowed disruption suffices for all."""
+        used = Counter(key for pod in evicted for key in self._pdbs[pod])
+        actual = {key: (count, self._allowed[key]) for key, count in used.items()}
+        uses = (entry for entry in command["budgets"] if entry["kind"] == "PodDisruptionBudget")
+        if actual != (
+            reported := {entry["name"]: (entry["used"], entry["allowed"]) for entry in uses}
+        ):
+            yield "pod-budget-figures", f"used and allowed are {actual}, not {reported}"
+        moved = {entry["pod"] for entry in command["moves"]}
+        for pod in sorted(evicted, key=lambda entry: entry.key not in moved):
+            for key in self._pdbs[pod]:
+                spec = self._cluster.objects["PodDisruptionBudget"][key]["spec"]
+                is_healthy = is_ready(pod.raw)
+                counts = is_healthy or spec.get("unhealthyPodEvictionPolicy") != "AlwaysAllow"
+                is_rejected = len(self._pdbs[pod]) > 1 or (counts and not self._allowed[key])
+                if is_rejected and command["method"] != "termination":
+                    yield "pod-budget", f"{key} refuses the eviction of {pod.key}"
+                if is_healthy and pod.key not in moved:
+                    self._allowed[key] = max(self._allowed[key] - 1, 0)
+
+    def check_node_budgets(self, method: str, removed: list[Node], now: datetime) -> Violations:
+        for name in sorted({node.pool for node in removed} & self._cluster.pools.keys()):
+            pool_nodes = [node for node in removed if node.pool == name]
+            members = [
+                node
+                for node in self._cluster.nodes.values()
+                if node.pool == name
+                and (not node.raw or node.labels.get("karpenter.sh/initialized") == "true")
+                and (not self._managed or self._is_managed(node))
+            ]
+            down = len({*pool_nodes, *(node for node in members if not node.is_up)})
+            is_empty = all(pod.is_fixed for node in pool_nodes for pod in node.pods.values())
+            reason = _REASONS.get(method, "Empty" if is_empty else "Underutilized")
+            for size in _active_budgets(self._cluster.pools[name], reason, now):
+                limit = ceil(int(size[:-1]) * len(members) / 100) if "%" in size else int(size)
+                if down > limit:
+                    yield "node-budget", f"{down} nodes of {name} are down, {limit} may be"
+
+
+def _active_budgets(pool: JSON, reason: str, now: datetime) -> Iterator[str]:
+    default = [{"nodes": "10%"}] if pool["kind"] == "NodePool" else []
+    text = dig(pool, "metadata.annotations").get("unmoor.dev/budgets")
+    for budget in (
+        json.loads(text) if text else dig(pool, "spec.disruption").get("budgets", default)
+    ):
+        if schedule := budget.get("schedule"):
+            earliest = now - timedelta(seconds=parse_seconds(budget["duration"]))
+            if next(CronSim(_MACROS.get(schedule, schedule), earliest)) > now:
+                continue
+        if reason in (budget.get("reasons") or [reason]):
+            yield str(budget["nodes"])
+
+
+def _is_paused(obj: JSON, now: datetime) -> bool:
+    text = dig(obj, "metadata.annotations").get("unmoor.dev/paused", "")
+    until = re.search(r"until=([^,\s]+)", text)
+    return now < datetime.fromisoformat(until[1]) if until else text not in {"", "false"}
+
+
+def _is_protected(pod: Pod, pool: JSON, now: datetime) -> bool:
+    value, started = pod.annotations.get(DO_NOT_DISRUPT, ""), dig(pod.raw, "status.startTime")
+    age_s = max((now - datetime.fromisoformat(started)).total_seconds(), 0) if started else 0
+    is_do_not_disrupt = value == "true" or age_s < parse_seconds(value)
+    if pod.is_fixed:
+        return is_do_not_disrupt and pool.get("kind") == "NodePool"
+    is_unsafe = not pool and pod.annotations.get(f"{AUTOSCALER}/safe-to-evict") == "false"
+    return (
+        is_do_not_disrupt or is_unsafe or pod.annotations.get("karpenter.sh/do-not-evict") == "true"
+    )

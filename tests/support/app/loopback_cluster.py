@@ -1,0 +1,157 @@
+"""A small simulated cluster served over loopback HTTP, with injectable API failures.
+
+Commands under test run as subprocesses, so they need a reachable server.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.model import names
+from unmoor.model.core.meta import Ref
+from unmoor.model.kinds import KINDS
+from unmoor.runtime.clock import SystemClock
+from unmoor.runtime.ports import ApiError, Query
+from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.apiserver.server import ApiServer
+from unmoor.sim.components import all_components
+from unmoor.sim.controller import ControllerContext
+from unmoor.sim.http import HttpApiServer, RequestInfo
+from unmoor.sim.node.instances import InstanceController, InstanceDelays
+from unmoor.sim.node.kubelet import HOLLOW_LABEL, HollowKubelets, KubeletDelays
+
+UNMOOR = Path(sys.executable).with_name("unmoor")
+FAST_KUBELET_DELAYS = KubeletDelays(
+    boot_s=(0.1, 0.1), ready_s=(0.1, 0.1), start_s=(0.05, 0.1), stop_s=(0.1, 0.2)
+)
+
+
+class LoopbackCluster:
+    """An API server, its kubeconfig and a direct client for the test."""
+
+    def __init__(self, directory: Path) -> None:
+        clock = SystemClock()
+        self.clock = clock
+        self.server = ApiServer(clock=lambda: clock.now().wall)
+        self.api = DirectApi(self.server)
+        self.kubeconfig = directory / "kubeconfig"
+        self.unserved_kinds: set[str] = set()
+        self.forbidden: set[tuple[str, str]] = set()
+        """Forbidden (verb, kind) pairs."""
+        self.hanging_kinds: set[str] = set()
+        """Kinds whose requests never get a response."""
+        self.hanging_requests = 0
+        self.requests: set[RequestInfo] = set()
+        """The RBAC attributes of every request."""
+
+    async def intercept(self, request: RequestInfo) -> None:
+        """Record the request and apply the configured failure."""
+        self.requests.add(request)
+        if request.kind in self.hanging_kinds:
+            self.hanging_requests += 1
+            await asyncio.Event().wait()
+        if request.kind in self.unserved_kinds:
+            raise ApiError(404, "NotFound", "the server could not find the requested resource")
+        if (request.verb, request.kind) in self.forbidden:
+            raise ApiError(403, "Forbidden", f"you may not {request.verb} {request.resource}")
+
+    async def create_node(self, name: str) -> None:
+        labels = {HOLLOW_LABEL: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
+        body: dict[str, Any] = {"metadata": {"name": name, "labels": labels}}
+        await self.api.create(Ref("Node", name), body)
+
+    async def create_machine(self, name: str, *, cluster_name: str) -> None:
+        """Create a Machine, and the Provisioner "default" if it is missing."""
+        if ("", "default") not in self.server.store.tables["Provisioner"].objects:
+            spec: dict[str, Any] = {"providerRef": {"name": "any"}}
+            provisioner = {"metadata": {"name": "default"}, "spec": spec}
+            await self.api.create(Ref("Provisioner", "default"), provisioner)
+        types = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
+        meta = {
+            "name": name,
+            "labels": {names.PROVISIONER_NAME: "default"},
+            "annotations": {names.MANAGED_BY: cluster_name},
+        }
+        body = {
+            "metadata": meta,
+            "spec": {"machineTemplateRef": {"name": "any"}, "requirements": [types]},
+        }
+        await self.api.create(Ref("Machine", name), body)
+
+    async def create_deployment(
+        self,
+        name: str,
+        replicas: int,
+        available: int | None = None,
+        volumes: Sequence[dict[str, Any]] = (),
+    ) -> None:
+        labels = {"app": name}
+        await self.api.create(
+            Ref("Deployment", name, namespace="default"),
+            {
+                "metadata": {"name": name, "namespace": "default"},
+                "spec": {
+                    "replicas": replicas,
+                    "selector": {"matchLabels": labels},
+                    "template": {
+                        "metadata": {"labels": labels},
+                        "spec": {
+                            "containers": [{"name": "c", "image": "c"}],
+                            "volumes": [*volumes],
+                        },
+                    },
+                },
+            },
+        )
+        if available is not None:
+            await self.api.create(
+                Ref("PodDisruptionBudget", name, namespace="default"),
+                {
+                    "metadata": {"name": name, "namespace": "default"},
+                    "spec": {"minAvailable": available, "selector": {"matchLabels": labels}},
+                },
+            )
+
+    def running_pods(self, node: str) -> list[str]:
+        pods = self.server.list(KINDS["Pod"], Query(fields=f"spec.nodeName={node}")).items
+        return [
+            p["metadata"]["name"] for p in pods if p.get("status", {}).get("phase") == "Running"
+        ]
+
+    async def wait_until(self, description: str, condition: Any, timeout_s: float = 20.0) -> None:
+        deadline_s = self.clock.now().mono + timeout_s
+        interval_s = 0.05
+        while not condition():
+            assert self.clock.now().mono < deadline_s, f"{description}: not within {timeout_s:g} s"
+            await asyncio.sleep(interval_s)
+
+
+@asynccontextmanager
+async def serve_cluster(directory: Path) -> AsyncIterator[LoopbackCluster]:
+    """Serve a cluster with a scheduler, controllers and hollow kubelets on loopback."""
+    loopback = LoopbackCluster(directory)
+    context = ControllerContext(loopback.api, loopback.clock, Random(0))
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    machines = InstanceController(
+        context, InstanceDelays(launch_s=(0.1, 0.1), shut_down_s=(0.1, 0.1))
+    )
+    components = all_components(
+        machines, HollowKubelets(context, types, FAST_KUBELET_DELAYS), loopback.server.resources
+    )
+    async with HttpApiServer(loopback.server, before_request=loopback.intercept) as http_server:
+        loopback.kubeconfig.write_text(json.dumps(http_server.kubeconfig()))
+        components_task = asyncio.create_task(context.run(components))
+        try:
+            yield loopback
+        finally:
+            components_task.cancel()
+            with suppress(asyncio.CancelledError):
+                await components_task

@@ -1,0 +1,102 @@
+"""An account with an EKS cluster, tagged subnets, a security group and published images."""
+
+from contextlib import asynccontextmanager
+
+from msgspec.structs import replace
+
+from tests.support.aws.fake import ACCOUNT, ZONES
+from unmoor.cloud import plugins
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import LaunchRequest
+from unmoor.model.config.settings import AWSSettings, Settings
+from unmoor.model.karpenter.discovery import SelectorTerms
+from unmoor.model.karpenter.node_class import NodeClass
+
+CLUSTER = "shop"
+VERSION = "1.32"
+SELECTOR = {"team": "shop"}
+SETTINGS = Settings(aws=AWSSettings(cluster_name=CLUSTER, default_instance_profile="nodes"))
+_EKS = f"/aws/service/eks/optimized-ami/{VERSION}"
+IMAGE_PARAMETERS = {
+    "x86_64": (
+        f"{_EKS}/amazon-linux-2/recommended/image_id",
+        f"{_EKS}/amazon-linux-2023/x86_64/standard/recommended/image_id",
+        f"{_EKS}/amazon-linux-2023/x86_64/nvidia/recommended/image_id",
+        f"/aws/service/bottlerocket/aws-k8s-{VERSION}/x86_64/latest/image_id",
+    ),
+    "arm64": (
+        f"{_EKS}/amazon-linux-2-arm64/recommended/image_id",
+        f"{_EKS}/amazon-linux-2023/arm64/standard/recommended/image_id",
+    ),
+}
+
+
+class Account:
+    """``subnets`` by zone; ``images`` by SSM parameter."""
+
+    def __init__(self, aws, cluster=CLUSTER):
+        self.aws, self.cluster, self.settings = aws, cluster, SETTINGS
+        ec2 = aws.boto("ec2")
+        self.subnets = {
+            subnet["AvailabilityZone"]: subnet["SubnetId"]
+            for subnet in ec2.describe_subnets()["Subnets"]
+            if subnet["AvailabilityZone"] in ZONES
+        }
+        self.group = ec2.create_security_group(GroupName="nodes", Description="nodes")["GroupId"]
+        tags = [{"Key": key, "Value": value} for key, value in SELECTOR.items()]
+        ec2.create_tags(Resources=[*self.subnets.values(), self.group], Tags=tags)
+        self.eks = aws.boto("eks").create_cluster(
+            name=cluster,
+            version=VERSION,
+            roleArn=f"arn:aws:iam::{ACCOUNT}:role/eks",
+            resourcesVpcConfig={"subnetIds": list(self.subnets.values())},
+        )["cluster"]
+        self.images = aws.ssm_parameters
+        self.publish_images()
+
+    def publish_images(self):
+        """Point every SSM alias at a new image."""
+        for architecture, parameters in IMAGE_PARAMETERS.items():
+            for parameter in parameters:
+                self.images[parameter] = self.aws.add_image("eks-node", architecture)
+
+    @asynccontextmanager
+    async def connect(self, **context):
+        """Start a provider with empty caches, as a restarted controller does."""
+        context = plugins.CloudContext(
+            clock=self.aws.clock,
+            settings=lambda: self.settings,
+            cluster=lambda: self.cluster,
+            **context,
+        )
+        async with plugins.load("aws")(context) as cloud:
+            yield cloud
+
+    def configure(self, **aws_settings):
+        self.settings = replace(self.settings, aws=replace(self.settings.aws, **aws_settings))
+
+    def live_instances(self):
+        """Query moto directly, so that simulated lag does not hide an instance."""
+        state = {"Name": "instance-state-name", "Values": ["pending", "running", "stopped"]}
+        reservations = self.aws.boto("ec2").describe_instances(Filters=[state])["Reservations"]
+        return {item["InstanceId"]: item for group in reservations for item in group["Instances"]}
+
+
+def node_class(family="AL2023", **fields):
+    selectors = SelectorTerms(family=family, subnets=SELECTOR, security_groups=SELECTOR)
+    return NodeClass(**{"name": "default", "ami_family": family, "selectors": selectors, **fields})
+
+
+def launch_request(attempt="uid-1", *, types=(), capacity_types=(names.ON_DEMAND,), **fields):
+    requirements = [(names.CAPACITY_TYPE, "In", tuple(capacity_types))]
+    requirements += [(names.INSTANCE_TYPE, "In", tuple(types))] if types else []
+    defaults = {
+        "cluster": CLUSTER,
+        "machine": "default-abc",
+        "requirements": tuple(requirements),
+        "requests": {"cpu": 500, "pods": 1},
+        "labels": {names.PROVISIONER_NAME: "default"},
+        "tags": {names.PROVISIONER_NAME: "default"},
+        "node_class": node_class(),
+    }
+    return LaunchRequest(token=attempt, **(defaults | fields))

@@ -1,0 +1,409 @@
+"""Builders of test objects, with fixed names and times.
+
+The defaults are a Ready managed node, a running ReplicaSet pod and an initialized Machine.
+``moment(30)`` is thirty seconds after NOW.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from typing import Any, TypedDict, TypeVar, Unpack
+
+import msgspec
+
+from unmoor.model import disruption as model_disruption
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
+from unmoor.model.core.label_selector import LabelSelector
+from unmoor.model.core.meta import Condition, ObjectMeta, OwnerReference
+from unmoor.model.core.node import Node, NodeSpec, NodeStatus
+from unmoor.model.core.pdb import (
+    PodDisruptionBudget,
+    PodDisruptionBudgetSpec,
+    PodDisruptionBudgetStatus,
+)
+from unmoor.model.core.pod import Pod, PodSpec, PodStatus
+from unmoor.model.core.taint import Taint, Toleration
+from unmoor.model.karpenter.machine import (
+    LIFECYCLE_CONDITIONS,
+    READY,
+    Machine,
+    MachineResources,
+    MachineSpec,
+    MachineStatus,
+    TemplateRef,
+)
+from unmoor.model.karpenter.provisioner import Consolidation, Provisioner, ProvisionerSpec
+from unmoor.model.moment import Moment
+from unmoor.model.requirement import NodeSelectorRequirement
+from unmoor.model.state.snapshot import OperatorIdentity
+
+T = TypeVar("T", bound=msgspec.Struct)
+NOW = datetime(2024, 5, 1, 12, 0, 0, tzinfo=UTC)
+LONG_AGO = NOW - timedelta(days=1)
+CLUSTER = "harbour"
+SCHEME = "sim"
+IDENTITY = OperatorIdentity(cluster=CLUSTER, scheme=SCHEME)
+CAPACITY: dict[str, str | int | float] = {"cpu": "4", "memory": "8Gi", "pods": "110"}
+TOLERATES_CORDON = Toleration(key=names.UNSCHEDULABLE, operator="Exists", effect="NoSchedule")
+
+
+def moment(after_s: float = 0.0) -> Moment:
+    """``after_s`` seconds after NOW, on both clocks."""
+    return Moment(NOW + timedelta(seconds=after_s), 1000.0 + after_s)
+
+
+def at(after_s: float) -> datetime:
+    """The wall time ``after_s`` seconds after NOW."""
+    return NOW + timedelta(seconds=after_s)
+
+
+def condition(
+    kind: str, status: str = "True", *, since: datetime = LONG_AGO, reason: str = ""
+) -> Condition:
+    """One condition."""
+    return Condition(type=kind, status=status, reason=reason, last_transition_time=since)
+
+
+def owner(kind: str, name: str, uid: str = "") -> OwnerReference:
+    """A controlling owner reference."""
+    return OwnerReference(kind=kind, name=name, uid=uid or f"uid-{kind}-{name}", controller=True)
+
+
+REPLICA_SET = owner("ReplicaSet", "web")
+DAEMON_SET = owner("DaemonSet", "agent")
+
+
+class NodeFields(TypedDict, total=False):
+    """Optional arguments of ``node``."""
+
+    provider_id: str
+    labels: dict[str, str]
+    annotations: dict[str, str]
+    taints: tuple[Taint, ...]
+    deleted_at: datetime | None
+    created_at: datetime
+    finalizers: tuple[str, ...]
+    owners: tuple[OwnerReference, ...]
+    is_cordoned: bool
+    is_ready: bool
+    is_ours: bool
+    is_joined: bool
+    disruption: str
+    allocatable: dict[str, str | int | float]
+    capacity: dict[str, str | int | float]
+
+
+def node(name: str = "a", **overrides: Unpack[NodeFields]) -> Node:
+    """A managed node. With ``is_joined=False``, as the kubelet creates it, unregistered."""
+    is_joined, disruption = overrides.get("is_joined", True), overrides.get("disruption", "")
+    managed = {names.MANAGED_BY: CLUSTER} if overrides.get("is_ours", True) and is_joined else {}
+    disruption_annotations = (
+        {names.DISRUPTION: disruption, names.CORDONED: disruption} if disruption else {}
+    )
+    registered_labels = _labels(name) | {names.REGISTERED: "true", names.INITIALIZED: "true"}
+    return Node(
+        metadata=ObjectMeta(
+            name=name,
+            uid=f"uid-node-{name}",
+            resource_version="1",
+            creation_timestamp=overrides.get("created_at", LONG_AGO),
+            deletion_timestamp=overrides.get("deleted_at"),
+            labels=(registered_labels if is_joined else {names.HOSTNAME: name})
+            | overrides.get("labels", {}),
+            annotations=managed | disruption_annotations | overrides.get("annotations", {}),
+            finalizers=overrides.get("finalizers", (names.TERMINATION_FINALIZER,))
+            if is_joined
+            else (),
+            owner_references=overrides.get("owners", ()),
+        ),
+        spec=NodeSpec(
+            provider_id=overrides.get("provider_id", f"{SCHEME}:///{name}"),
+            unschedulable=overrides.get("is_cordoned", False) or bool(disruption),
+            taints=overrides.get("taints", ()),
+        ),
+        status=NodeStatus(
+            capacity=overrides.get("capacity", CAPACITY),
+            allocatable=overrides.get("allocatable", CAPACITY),
+            conditions=(
+                condition("Ready", "True" if overrides.get("is_ready", True) else "False"),
+            ),
+        ),
+    )
+
+
+def _labels(name: str) -> dict[str, str]:
+    return {
+        names.HOSTNAME: name,
+        names.PROVISIONER_NAME: "default",
+        names.CAPACITY_TYPE: names.ON_DEMAND,
+        names.ZONE: "z1",
+        names.INSTANCE_TYPE: "m.large",
+    }
+
+
+class PodFields(TypedDict, total=False):
+    """Optional arguments of ``pod``."""
+
+    on: str
+    namespace: str
+    uid: str
+    owners: tuple[OwnerReference, ...]
+    labels: dict[str, str]
+    annotations: dict[str, str]
+    phase: str
+    is_ready: bool
+    priority_class: str
+    grace_s: int | None
+    gone_by: datetime | None
+    tolerations: tuple[Toleration, ...]
+    nominated_to: str
+    conditions: tuple[Condition, ...]
+    volumes: tuple[Any, ...]
+    created_at: datetime
+
+
+def pod(name: str = "web-1", **overrides: Unpack[PodFields]) -> Pod:
+    """A running pod of a ReplicaSet. ``gone_by`` makes it terminate."""
+    ready = (condition("Ready", "True" if overrides.get("is_ready", True) else "False"),)
+    return Pod(
+        metadata=ObjectMeta(
+            name=name,
+            namespace=overrides.get("namespace", "shop"),
+            uid=overrides.get("uid", "") or f"uid-pod-{overrides.get('namespace', 'shop')}-{name}",
+            resource_version="1",
+            creation_timestamp=overrides.get("created_at", LONG_AGO),
+            deletion_timestamp=overrides.get("gone_by"),
+            deletion_grace_period_seconds=None
+            if overrides.get("gone_by") is None
+            else overrides.get("grace_s", 30),
+            labels=overrides.get("labels", {"app": "web"}),
+            annotations=overrides.get("annotations", {}),
+            owner_references=overrides.get("owners", (REPLICA_SET,)),
+        ),
+        spec=PodSpec(
+            node_name=overrides.get("on", "a"),
+            priority_class_name=overrides.get("priority_class", ""),
+            termination_grace_period_seconds=overrides.get("grace_s", 30),
+            tolerations=overrides.get("tolerations", ()),
+            volumes=overrides.get("volumes", ()),
+        ),
+        status=PodStatus(
+            phase=overrides.get("phase", "Running"),
+            conditions=overrides.get("conditions", ready),
+            nominated_node_name=overrides.get("nominated_to", ""),
+        ),
+    )
+
+
+def daemon_pod(name: str = "agent-1", *, on: str = "a") -> Pod:
+    """A DaemonSet pod."""
+    return pod(
+        name, on=on, namespace="kube-system", owners=(DAEMON_SET,), tolerations=(TOLERATES_CORDON,)
+    )
+
+
+def mirror_pod(name: str = "proxy-1", *, on: str = "a") -> Pod:
+    """The mirror of a static pod: its owner is the Node."""
+    return pod(name, on=on, namespace="kube-system", owners=(owner("Node", on),))
+
+
+class MachineFields(TypedDict, total=False):
+    """Optional arguments of ``machine``."""
+
+    provider_id: str
+    provisioner: str
+    node_name: str
+    labels: dict[str, str]
+    annotations: dict[str, str]
+    conditions: tuple[Condition, ...]
+    created_at: datetime
+    deleted_at: datetime | None
+    finalizers: tuple[str, ...]
+    owners: tuple[OwnerReference, ...]
+    taints: tuple[Taint, ...]
+    startup_taints: tuple[Taint, ...]
+    requests: dict[str, str | int | float]
+    requirements: tuple[NodeSelectorRequirement, ...]
+    capacity: dict[str, str | int | float]
+    is_ours: bool
+    is_new: bool
+
+
+def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> Machine:
+    """An initialized managed Machine; with ``is_new``, one that was never reconciled."""
+    is_new = overrides.get("is_new", False)
+    managed = {names.MANAGED_BY: CLUSTER} if overrides.get("is_ours", True) else {}
+    ready_conditions = tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, READY))
+    default_provider_id = f"{SCHEME}:///{name.removeprefix('m-')}"
+    return Machine(
+        metadata=ObjectMeta(
+            name=name,
+            uid=f"uid-machine-{name}",
+            resource_version="1",
+            creation_timestamp=overrides.get("created_at", LONG_AGO),
+            deletion_timestamp=overrides.get("deleted_at"),
+            labels=({} if is_new else _labels(overrides.get("node_name", "a")))
+            | {names.PROVISIONER_NAME: overrides.get("provisioner", "default")}
+            | overrides.get("labels", {}),
+            annotations=managed | overrides.get("annotations", {}),
+            finalizers=()
+            if is_new
+            else overrides.get("finalizers", (names.TERMINATION_FINALIZER,)),
+            owner_references=overrides.get("owners", ()),
+        ),
+        spec=MachineSpec(
+            taints=overrides.get("taints", ()),
+            startup_taints=overrides.get("startup_taints", ()),
+            resources=MachineResources(requests=overrides.get("requests", {})),
+            requirements=overrides.get("requirements", ()),
+        ),
+        status=MachineStatus(
+            node_name="" if is_new else overrides.get("node_name", "a"),
+            provider_id=overrides.get("provider_id", "" if is_new else default_provider_id),
+            capacity={} if is_new else (overrides.get("capacity", CAPACITY)),
+            allocatable={} if is_new else CAPACITY,
+            conditions=overrides.get("conditions", () if is_new else ready_conditions),
+        ),
+    )
+
+
+def provisioner(
+    name: str = "default",
+    *,
+    ttl_after_empty_s: int | None = None,
+    is_consolidated: bool | None = None,
+    annotations: dict[str, str] | None = None,
+    deleted_at: datetime | None = None,
+    weight: int | None = None,
+) -> Provisioner:
+    """A valid provisioner with no disruption method enabled."""
+    consolidation = None if is_consolidated is None else Consolidation(enabled=is_consolidated)
+    return Provisioner(
+        metadata=ObjectMeta(
+            name=name,
+            uid=f"uid-provisioner-{name}",
+            resource_version="1",
+            creation_timestamp=LONG_AGO,
+            deletion_timestamp=deleted_at,
+            annotations=annotations or {},
+        ),
+        spec=ProvisionerSpec(
+            provider_ref=TemplateRef(name="default"),
+            ttl_seconds_after_empty=ttl_after_empty_s,
+            consolidation=consolidation,
+            weight=weight,
+        ),
+    )
+
+
+class PdbFields(TypedDict, total=False):
+    """Optional arguments of ``pdb``."""
+
+    namespace: str
+    allowed: int
+    selector: dict[str, str]
+    min_available: int | str | None
+    max_unavailable: int | str | None
+    healthy: int
+    needed: int
+    policy: str
+
+
+def pdb(name: str = "web", **overrides: Unpack[PdbFields]) -> PodDisruptionBudget:
+    """A PDB that selects app=web and allows no disruptions."""
+    return PodDisruptionBudget(
+        metadata=ObjectMeta(
+            name=name,
+            namespace=overrides.get("namespace", "shop"),
+            uid=f"uid-budget-{name}",
+            resource_version="1",
+        ),
+        spec=PodDisruptionBudgetSpec(
+            min_available=overrides.get("min_available", 1),
+            max_unavailable=overrides.get("max_unavailable"),
+            selector=LabelSelector(match_labels=overrides.get("selector", {"app": "web"})),
+            unhealthy_pod_eviction_policy=overrides.get("policy", "IfHealthyBudget"),
+        ),
+        status=PodDisruptionBudgetStatus(
+            disruptions_allowed=overrides.get("allowed", 0),
+            current_healthy=overrides.get("healthy", 1),
+            desired_healthy=overrides.get("needed", 1),
+            expected_pods=overrides.get("healthy", 1),
+        ),
+    )
+
+
+def disruption(
+    name: str = "emptiness-1",
+    *,
+    nodes: tuple[str, ...] = ("a",),
+    method: str = "emptiness",
+    phase: model_disruption.DisruptionPhase = model_disruption.DisruptionPhase.PENDING,
+    created_at: datetime = NOW,
+    **status: Any,
+) -> model_disruption.Disruption:
+    """A Disruption of the named nodes."""
+    return model_disruption.Disruption(
+        metadata=ObjectMeta(
+            name=name,
+            uid=f"uid-disruption-{name}",
+            resource_version="1",
+            creation_timestamp=created_at,
+        ),
+        spec=model_disruption.DisruptionSpec(
+            method=method,
+            nodes=tuple(
+                model_disruption.DisruptedNode(
+                    name=node_name,
+                    uid=f"uid-node-{node_name}",
+                    machine=f"m-{node_name}",
+                    machine_uid=f"uid-machine-m-{node_name}",
+                )
+                for node_name in nodes
+            ),
+        ),
+        status=model_disruption.DisruptionStatus(phase=phase, **status),
+    )
+
+
+class InstanceFields(TypedDict, total=False):
+    """Optional arguments of ``instance``."""
+
+    state: InstanceState
+    cluster: str
+    token: str
+    machine_name: str
+    launched_at: datetime
+    labels: dict[str, str]
+
+
+def instance(name: str = "a", **overrides: Unpack[InstanceFields]) -> CloudInstance:
+    """A running instance of this cluster."""
+    return CloudInstance(
+        provider_id=f"{SCHEME}:///{name}",
+        state=overrides.get("state", InstanceState.RUNNING),
+        instance_type="m.large",
+        zone="z1",
+        capacity_type=names.ON_DEMAND,
+        cluster=overrides.get("cluster", CLUSTER),
+        token=overrides.get("token", ""),
+        machine=overrides.get("machine_name", "") or f"m-{name}",
+        launched_at=overrides.get("launched_at", LONG_AGO),
+        labels=overrides.get("labels", {}),
+        capacity={"cpu": 4000, "memory": 8 * 2**30, "pods": 110},
+        allocatable={"cpu": 3900, "memory": 7 * 2**30, "pods": 110},
+    )
+
+
+def replace_fields(obj: T, **fields: Any) -> T:
+    """Copy an object with fields replaced; ``metadata__labels`` reaches one level down."""
+    direct: dict[str, Any] = {}
+    for name, value in fields.items():
+        part, separator, attribute = name.partition("__")
+        if separator:
+            parent = direct.get(part, getattr(obj, part))
+            direct[part] = msgspec.structs.replace(parent, **{attribute: value})
+        else:
+            direct[part] = value
+    return msgspec.structs.replace(obj, **direct)

@@ -1,0 +1,5 @@
+"""Shared setup for the docs tests."""
+
+import re
+
+FENCE = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)

@@ -1,0 +1,77 @@
+"""Shared setup for the processes tests."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Protocol
+
+from tests.support.controlplane import eventually
+from tests.support.e2e.deployment import UNMOOR
+from unmoor.model import names
+
+
+class ObjectGetter(Protocol):
+    """A cluster whose objects can be read."""
+
+    def get(self, *args: str) -> dict[str, Any]: ...
+
+
+TIMEOUT_S = 60.0
+
+
+@contextmanager
+def run_process(kubeconfig: Path, log: Path, *args: str) -> Iterator[subprocess.Popen[str]]:
+    with log.open("w") as log_file:
+        child = subprocess.Popen(
+            [UNMOOR, *args, f"--kubeconfig={kubeconfig}"],
+            env={**os.environ, "HOME": str(log.parent)},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL if args[0] == "run" else log_file,
+            stderr=log_file,
+            text=True,
+        )
+        try:
+            yield child
+        finally:
+            child.kill()
+            child.wait()
+
+
+def provisioner(**spec: object) -> dict[str, Any]:
+    return {
+        "apiVersion": "karpenter.sh/v1alpha5",
+        "kind": "Provisioner",
+        "metadata": {"name": "default"},
+        "spec": {"providerRef": {"name": "any"}, **spec},
+    }
+
+
+def machine(name: str) -> dict[str, Any]:
+    types = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
+    return {
+        "apiVersion": "karpenter.sh/v1alpha5",
+        "kind": "Machine",
+        "metadata": {
+            "name": name,
+            "labels": {names.PROVISIONER_NAME: "default"},
+            "annotations": {names.MANAGED_BY: "shop"},
+        },
+        "spec": {"machineTemplateRef": {"name": "any"}, "requirements": [types]},
+    }
+
+
+def wait_for_node(plane: ObjectGetter, name: str) -> str:
+    """Wait until the Machine is initialized, and return its node's name."""
+
+    def initialized() -> str:
+        stored = plane.get("machine", name)
+        conditions = stored.get("status", {}).get("conditions", [])
+        if any(c["type"] == "MachineInitialized" and c["status"] == "True" for c in conditions):
+            return str(stored["status"]["nodeName"])
+        return ""
+
+    return eventually(f"node of {name}", initialized, timeout_s=TIMEOUT_S)

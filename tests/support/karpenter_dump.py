@@ -1,0 +1,34 @@
+"""The dump of a cluster that Karpenter v1 managed (tests/data/README.md)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from unmoor.app.replay.world import Restored
+from unmoor.app.snapshot.conversion import adoption
+from unmoor.app.snapshot.loader import SnapshotOptions, from_files
+from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.model import kinds
+from unmoor.model.karpenter.provisioner import Consolidation
+from unmoor.sim.environment import Environment, SimDelays
+
+DUMP = Path(__file__).parents[1] / "data" / "karpenter-n100.json.gz"
+TYPES = DUMP.with_name("karpenter-n100-types.json")
+
+
+def load_with_consolidation() -> ClusterSnapshot:
+    """Load the dump with consolidation enabled, as it was for Karpenter right afterwards."""
+    snapshot = from_files([DUMP], SnapshotOptions(prices=str(TYPES), keeps_raw=True))
+    (pool,) = snapshot.store.sorted(kinds.PROVISIONERS)
+    spec = replace(pool.spec, consolidation=Consolidation(enabled=True))
+    adoption.overwrite(snapshot.store, replace(pool, spec=spec))
+    return snapshot
+
+
+async def restore_env(
+    snapshot: ClusterSnapshot, overrides: dict[str, str], delays: SimDelays
+) -> Environment:
+    """Restore a snapshot into a simulated cluster with these settings."""
+    return Restored(snapshot, settings=overrides, delays=delays)

@@ -1,0 +1,50 @@
+"""Shared setup for the disruption controller tests."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.builders import condition, instance, machine, node, provisioner
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.reconcilers import CONDITIONS, DISRUPTION, MACHINE, TERMINATION
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY, Machine
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.policy.verdict import Reason
+
+WITH_CONDITIONS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
+
+
+def empty_machine(name: str = "a", **fields: Any) -> Machine:
+    ready_conditions = tuple(condition(kind) for kind in LIFECYCLE_CONDITIONS)
+    return machine(
+        f"m-{name}",
+        node_name=name,
+        conditions=(*ready_conditions, condition(MACHINE_EMPTY)),
+        **fields,
+    )
+
+
+def empty_nodes_env(
+    letters: str = "ab", *others: Any, settings: Settings = Settings()
+) -> FakeEnvironment:
+    """Nodes that have been empty for a day, with a TTL of 30 s."""
+    return FakeEnvironment(
+        provisioner(ttl_after_empty_s=30),
+        *(node(name) for name in letters),
+        *(empty_machine(name) for name in letters),
+        *others,
+        instances=[instance(name) for name in letters],
+        settings=settings,
+    )
+
+
+def only_command(env: FakeEnvironment) -> Disruption:
+    commands = env.view.sorted(DISRUPTIONS)
+    assert len(commands) == 1
+    return commands[0]
+
+
+def verdict_reasons(env: FakeEnvironment) -> list[Reason]:
+    return [verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts]

@@ -1,0 +1,25 @@
+"""The observations that in-memory effects leave in the view."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from unmoor.lifecycle.effects import Avoid, Nominate, Publish, Suppose
+from unmoor.model.state.observations import QueryKind
+
+
+def recorded_observations(
+    effect: Nominate | Publish | Avoid | Suppose,
+) -> list[tuple[QueryKind, str, Any]]:
+    """Return (query kind, subject, result) for each observation."""
+    match effect:
+        case Nominate():
+            return [
+                (QueryKind.NOMINATION, target, pods) for target, pods in effect.nominations.items()
+            ]
+        case Avoid():
+            return [(QueryKind.REGISTRATION_FAILURES, effect.subject, effect.count)]
+        case Suppose():
+            return [(QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions)]
+        case Publish():
+            return []

@@ -1,0 +1,24 @@
+"""Shared setup for the disruption observe mode tests."""
+
+from __future__ import annotations
+
+from tests.support.lifecycle.environment import FakeEnvironment
+from unmoor.lifecycle.effects import AnyEffect, Create, Delete, Observe, Patch, Publish, Suppose
+from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
+
+STEPS = {reconciler.name: reconciler.step for reconciler in OBSERVE_MODE_RECONCILERS}
+
+
+def cluster_writes(env: FakeEnvironment) -> list[str]:
+    """The effects that write to nodes, pods, Machines or the cloud."""
+    return [str(effect) for effect in env.effects if _is_write(effect)]
+
+
+def _is_write(effect: AnyEffect) -> bool:
+    match effect:
+        case Observe() | Publish() | Suppose():
+            return False
+        case Create() | Patch() | Delete():
+            return effect.ref.kind != "Disruption"
+        case _:
+            return True

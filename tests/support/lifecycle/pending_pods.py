@@ -1,0 +1,143 @@
+"""Test environments with pending pods.
+
+The instance types are those of the scheduling tests. Provisioners reference a cloud-neutral
+template, so that no default requirements are added.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import msgspec
+
+from tests.support import builders
+from tests.support.engine.states import TYPES, instance_type
+from tests.support.lifecycle.environment import FakeEnvironment
+from tests.support.lifecycle.reconcilers import MACHINE, PROVISIONING
+from unmoor.lifecycle.effects import Create
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
+from unmoor.model.core.meta import Object
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.moment import rfc3339
+from unmoor.model.requirement import NodeSelectorRequirement
+from unmoor.model.state.observations import Observation, QueryKind
+
+UNSCHEDULABLE = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+ANTI_AFFINITY = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
+        ]
+    }
+}
+"""Hostname anti-affinity between app=web pods."""
+SINGLE = instance_type("single-pod-instance-type", pods=1)
+
+
+def pending_pod(name: str = "web-1", *, cpu: str = "1", **fields: Any) -> Pod:
+    """An unschedulable ReplicaSet pod. ``fields``: annotations, labels, on, spec, status."""
+    on = fields.pop("on", "")
+    owner = msgspec.to_builtins(builders.REPLICA_SET)
+    body = {
+        "metadata": {
+            "name": name,
+            "namespace": "shop",
+            "uid": f"uid-{name}",
+            "resourceVersion": "1",
+            "creationTimestamp": rfc3339(builders.LONG_AGO),
+            "labels": fields.pop("labels", {"app": "web"}),
+            "annotations": fields.pop("annotations", {}),
+            "ownerReferences": fields.pop("owners", [owner]),
+        },
+        "spec": {
+            "nodeName": on,
+            "containers": [
+                {"name": "main", "resources": {"requests": {"cpu": cpu} if cpu else {}}}
+            ],
+            **fields.pop("spec", {}),
+        },
+        "status": {
+            "phase": "Running" if on else "Pending",
+            "conditions": [] if on else [UNSCHEDULABLE],
+            **fields.pop("status", {}),
+        },
+    }
+    assert not fields, f"put {sorted(fields)} into spec"
+    return msgspec.convert(body, Pod, strict=False)
+
+
+def provisioner(name: str = "default", **fields: Any) -> Provisioner:
+    """An unconstrained provisioner. ``fields``: deleted, used, or spec fields in API form."""
+    deleted = fields.pop("deleted", False)
+    body = {
+        "metadata": {
+            "name": name,
+            "uid": f"uid-provisioner-{name}",
+            "resourceVersion": "1",
+            **({"deletionTimestamp": rfc3339(builders.NOW)} if deleted else {}),
+        },
+        "status": {"resources": fields.pop("used", {})},
+        "spec": {"providerRef": {"name": "default", "kind": "ScenarioTemplate"}, **fields},
+    }
+    return msgspec.convert(body, Provisioner, strict=False)
+
+
+def pending_env(
+    *objects: Object, types: tuple[InstanceType, ...] = TYPES, **fields: Any
+) -> FakeEnvironment:
+    """An environment with these objects, and the ``default`` provisioner if they have none."""
+    has_provisioner = any(isinstance(obj, Provisioner) for obj in objects)
+    env = FakeEnvironment(*objects, *(() if has_provisioner else (provisioner(),)), **fields)
+    env.types = types
+    return env
+
+
+def provisioned_env(
+    *objects: Object, types: tuple[InstanceType, ...] = TYPES, **fields: Any
+) -> FakeEnvironment:
+    """Like ``pending_env``, after one provisioning batch."""
+    env = pending_env(*objects, types=types, **fields)
+    env.run(PROVISIONING, for_s=2)
+    return env
+
+
+def launch_machines(env: FakeEnvironment) -> None:
+    """Launch an instance for every Machine."""
+    env.run(MACHINE, for_s=3)
+
+
+def list_machines(env: FakeEnvironment) -> list[Machine]:
+    """All Machines, sorted by name."""
+    machines = (env.view.machine(name) for name in env.names("Machine"))
+    return [machine for machine in machines if machine is not None]
+
+
+def only_machine(env: FakeEnvironment) -> Machine:
+    """The only Machine that was created."""
+    [effect] = env.effects_by_type(Create)
+    machine = env.view.machine(effect.ref.name)
+    assert machine is not None
+    return machine
+
+
+def requirements_by_key(machine: Machine) -> Mapping[str, NodeSelectorRequirement]:
+    """A machine's requirements by label."""
+    return {requirement.key: requirement for requirement in machine.spec.requirements}
+
+
+def mark_unavailable(
+    env: FakeEnvironment, offered_type: InstanceType, offerings: Iterable[Offering]
+) -> None:
+    """Record insufficient capacity for these offerings."""
+    for offering in offerings:
+        name = str(OfferingName(offered_type.name, offering.zone, offering.capacity_type))
+        env.view._observations[QueryKind.UNAVAILABLE_OFFERING][name] = Observation(env.moment, 1)
+
+
+def unschedulable_pods(env: FakeEnvironment) -> list[str]:
+    """The names of the pods that got a FailedScheduling event."""
+    return [event.regarding.name for event in env.events("FailedScheduling")]

@@ -1,0 +1,58 @@
+"""Initial environments and accessors that several test modules share."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support import builders
+from tests.support.builders import condition, instance, machine, node
+from tests.support.lifecycle.environment import FakeEnvironment
+from unmoor.lifecycle.effects import Terminate
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.node import Node
+from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, MACHINE_REGISTERED, Machine
+
+LAUNCHED = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED, "False", since=builders.NOW))
+
+
+def get_machine(env: FakeEnvironment, name: str = "m-a") -> Machine:
+    current = env.view.machine(name)
+    assert current is not None
+    return current
+
+
+def get_node(env: FakeEnvironment, name: str = "a") -> Node:
+    current = env.view.node(name)
+    assert current is not None
+    return current
+
+
+def new_machine_env(**fields: Any) -> FakeEnvironment:
+    return FakeEnvironment(machine(is_new=True, **fields))
+
+
+def launched_env(*others: Any, **fields: Any) -> FakeEnvironment:
+    """A launched Machine without a node."""
+    fields.setdefault("conditions", LAUNCHED)
+    return FakeEnvironment(machine(node_name="", **fields), *others, instances=[instance()])
+
+
+def registered_env(joined: Node, **fields: Any) -> FakeEnvironment:
+    """A Machine for which this node has registered."""
+    conditions = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED))
+    return FakeEnvironment(machine(conditions=conditions, **fields), joined, instances=[instance()])
+
+
+def deleted_node_env(
+    *others: Any, settings: Settings = Settings(), **fields: Any
+) -> FakeEnvironment:
+    """Managed node a was just deleted, and its Machine has no finalizer."""
+    fields.setdefault("deleted_at", builders.NOW)
+    return FakeEnvironment(
+        node(**fields), machine(finalizers=()), *others, instances=[instance()], settings=settings
+    )
+
+
+def terminated_ids(env: FakeEnvironment) -> list[str]:
+    """The provider IDs of all terminate calls."""
+    return [effect.provider_id for effect in env.effects_by_type(Terminate)]

@@ -1,0 +1,111 @@
+"""Shared setup for the drift documented examples tests."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeAlias
+
+import msgspec
+import yaml
+
+from hack.drift_examples import ACCOUNT, LABELS, SPECS
+from tests.support import builders
+from tests.support.builders import IDENTITY, condition, instance, moment
+from unmoor.cloud.simulated.account import discover_resources
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import CloudInstance
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.karpenter.discovery import Selection, template_selectors
+from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER
+from unmoor.model.karpenter.hash import provisioner_hash
+from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.provisioner import validate as validate_provisioner
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drift.detection import DriftResult, detect_drift
+from unmoor.policy.drift.static import build_hash_annotations
+
+FieldValues: TypeAlias = Mapping[tuple[str, str], str]
+"""The YAML value by kind and field, or "" if it is unset."""
+ZONES = ("z1", "z2")
+
+LAUNCH_TEMPLATE = {"subnetSelector": {"team": "shop"}}
+"""A template that names a launch template sets few other fields."""
+
+
+class PoolObjects(msgspec.Struct, frozen=True):
+    """A provisioner and its node templates at one point in time."""
+
+    provisioner: Provisioner
+    templates: tuple[AWSNodeTemplate, ...]
+
+
+def build_objects(values: FieldValues) -> PoolObjects:
+    """Return the provisioner and node templates with these field values."""
+    specs = {kind: dict(spec) for kind, spec in SPECS.items()}
+    if (NODE_TEMPLATE, "launchTemplate") in values:
+        specs[NODE_TEMPLATE] = dict(LAUNCH_TEMPLATE)
+    if (PROVISIONER, "provider") in values:
+        specs[PROVISIONER] = {}  # mutually exclusive
+    for (kind, field), value in values.items():
+        if value:
+            specs[kind][field] = yaml.safe_load(value)
+    templates = tuple(
+        msgspec.convert(
+            {"metadata": {"name": name, "uid": name}, "spec": specs[NODE_TEMPLATE]},
+            AWSNodeTemplate,
+        )
+        for name in ("default", "its-equal")
+    )
+    body = {"metadata": {"name": "default", "uid": "p"}, "spec": specs[PROVISIONER]}
+    bare = msgspec.convert(body, Provisioner)
+    meta = ObjectMeta(
+        name="default", uid="p", annotations={names.PROVISIONER_HASH: provisioner_hash(bare)}
+    )
+    hashed = msgspec.structs.replace(bare, metadata=meta)
+    assert validate_provisioner(hashed) == ()
+    assert validate(templates[0]) == ()
+    return PoolObjects(hashed, templates)
+
+
+def resolve_selectors(template: AWSNodeTemplate, image: str = "") -> Selection:
+    account = ACCOUNT | {"images": f"{ACCOUNT['images']}\n{image}"}
+    return discover_resources(account, template_selectors(template), ZONES)
+
+
+def launch_machine(objects: PoolObjects) -> tuple[Machine, CloudInstance]:
+    """Return a machine launched from these objects, and its instance."""
+    annotations = build_hash_annotations(
+        View.from_objects(objects.provisioner, *objects.templates), objects.provisioner
+    )
+    machine = builders.machine(
+        annotations=annotations, labels=dict(LABELS), conditions=(condition(MACHINE_LAUNCHED),)
+    )
+    selection = resolve_selectors(objects.templates[0])
+    as_launched = msgspec.structs.replace(
+        instance(),
+        image=selection.images[0].id if selection.images else "",
+        subnet=selection.subnets[0].id,
+        security_groups=tuple(group.id for group in selection.security_groups),
+    )
+    return machine, as_launched
+
+
+def detect(
+    before: FieldValues, now: FieldValues, image: str = "", on_node: Mapping[str, str] = {}
+) -> DriftResult:
+    """Detect drift between two versions of the fields. ``image`` is a newly published one."""
+    machine, as_launched = launch_machine(build_objects(before))
+    current = build_objects(now)
+    observations: dict[tuple[QueryKind, str], Observation[Any]] = {
+        (QueryKind.INSTANCE, machine.provider_id): Observation(moment(), as_launched)
+    }
+    for template in current.templates:
+        observation = Observation(moment(), resolve_selectors(template, image))
+        observations[QueryKind.SELECTION, template_selectors(template).subject] = observation
+    node = builders.node(labels={**LABELS, **on_node})
+    objects = (current.provisioner, *current.templates, machine, node)
+    view = View.from_objects(*objects, identity=IDENTITY, observations=observations)
+    return detect_drift(view, machine, current.provisioner)

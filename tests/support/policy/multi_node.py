@@ -1,0 +1,16 @@
+"""Shared setup for the consolidation multi node tests."""
+
+from __future__ import annotations
+
+from unmoor.policy.consolidation.method import should_disrupt
+from unmoor.policy.disruption import candidates, cost
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.verdict import Method
+
+
+def sorted_candidates(ctx: DisruptionContext) -> list[Candidate]:
+    scan = candidates.scan_nodes(ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment)
+    order = ctx.view.settings.consolidation_order
+    eligible = (candidate for candidate in scan.candidates if candidate.pods)
+    return cost.sort_candidates(eligible, order, ctx.moment)

@@ -1,0 +1,235 @@
+"""The cluster, cloud and unmoor process that a scenario runs against.
+
+The interface is the same in virtual and in real time. ``eventually`` polls on the cluster's own
+clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Protocol, TypeAlias, TypeVar
+
+from tests.support.scenarios import objects
+from unmoor.model import kinds, names
+from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import Resource
+from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, DeleteOptions, Query, Unreachable
+
+T = TypeVar("T")
+Restart: TypeAlias = Callable[[], Awaitable[None]]
+POLL_INTERVAL_S = 0.1
+DEFAULT_TIMEOUT_S = 60.0
+
+
+class Unmoor(Protocol):
+    """The process under test."""
+
+    async def start(self) -> None:
+        """Start it."""
+        ...
+
+    async def stop(self) -> None:
+        """Stop it gracefully."""
+        ...
+
+    async def kill(self) -> None:
+        """Kill it between two effects."""
+        ...
+
+
+class ScenarioCluster:
+    """A cluster that scenarios can share, each in its own namespace."""
+
+    def __init__(
+        self, api: Api, clock: Clock, cloud: Cloud, unmoor: Unmoor, restart_server: Restart
+    ) -> None:
+        """``restart_server`` returns once the API server responds again."""
+        self.api = api
+        self.clock = clock
+        self.cloud = cloud
+        self.unmoor = unmoor
+        self.restart_server = restart_server
+
+    async def apply(self, *manifests: tuple[Ref, JSON]) -> list[JSON]:
+        """Create objects, in order."""
+        return [await self.api.create(ref, body) for ref, body in manifests]
+
+    async def find(self, ref: Ref) -> JSON | None:
+        """Return an object, or None if it does not exist."""
+        try:
+            return await self.api.get(ref)
+        except ApiError as error:
+            if error.code == 404:
+                return None
+            raise
+
+    async def list_objects(
+        self, resource: Resource[T], namespace: str = "", labels: str = ""
+    ) -> list[T]:
+        """List objects of a kind."""
+        page = await self.api.list(resource, Query(namespace=namespace, labels=labels))
+        return list(page.items)
+
+    async def delete(self, ref: Ref, **options: Any) -> None:
+        """Delete by name, as kubectl does."""
+        await self.api.delete(ref, DeleteOptions(**options))
+
+    async def eventually(
+        self,
+        description: str,
+        probe: Callable[[], Awaitable[T]],
+        within_s: float = DEFAULT_TIMEOUT_S,
+    ) -> T:
+        """Wait until ``probe`` is truthy; on timeout, fail with its last value."""
+        deadline = self.clock.now().mono + within_s
+        while True:
+            try:
+                value = await probe()
+            except Unreachable as error:
+                value, problem = None, f"last: {error}"
+            else:
+                problem = f"last: {value!r}"
+            if value:
+                return value
+            if self.clock.now().mono >= deadline:
+                raise AssertionError(f"{description}: not within {within_s:g} s ({problem})")
+            await self.clock.sleep(POLL_INTERVAL_S)
+
+    async def consistently(
+        self, description: str, probe: Callable[[], Awaitable[bool]], for_s: float = 3.0
+    ) -> None:
+        """Assert that ``probe`` stays true for a while."""
+        deadline = self.clock.now().mono + for_s
+        while self.clock.now().mono < deadline:
+            assert await probe(), description
+            await self.clock.sleep(POLL_INTERVAL_S)
+
+    # Scenario steps.
+
+    async def create_pool(
+        self, name: str, *, annotations: dict[str, str] | None = None, **spec: Any
+    ) -> str:
+        """Create a namespace and a Provisioner with the same name, and return the name."""
+        provisioner = objects.provisioner(name, annotations=annotations, **spec)
+        await self.apply(objects.namespace(name), provisioner)
+        await self.eventually(
+            f"the default service account of {name}",
+            lambda: self.find(Ref("Namespace", name)),
+        )
+        return name
+
+    async def create_nodes(self, pool: str, *machines: str, **machine: Any) -> list[str]:
+        """Apply Machines and wait until each has an initialised node; return the nodes' names."""
+        for name in machines:
+            await self.apply(objects.machine(name, provisioner=pool, pool=pool, **machine))
+        return [await self.wait_for_node(name) for name in machines]
+
+    async def wait_for_node(self, machine: str) -> str:
+        """Wait until a Machine is initialized, and return its node's name."""
+
+        async def initialized() -> str:
+            current = await self.machine(machine)
+            if current is None or not current.is_initialized:
+                return ""
+            return current.status.node_name
+
+        return await self.eventually(f"machine {machine} is initialised", initialized)
+
+    async def machine(self, name: str) -> Machine | None:
+        """One machine."""
+        matches = [
+            machine for machine in await self.list_objects(kinds.MACHINES) if machine.name == name
+        ]
+        return matches[0] if matches else None
+
+    async def node(self, name: str) -> Node | None:
+        """One node."""
+        page = await self.api.list(kinds.NODES, Query(fields=f"metadata.name={name}"))
+        return page.items[0] if page.items else None
+
+    async def pods(self, namespace: str, app: str = "") -> list[Pod]:
+        """The pods of a scenario, or of one application in it."""
+        return await self.list_objects(kinds.PODS, namespace, f"app={app}" if app else "")
+
+    async def wait_for_pods(self, namespace: str, app: str, count: int) -> list[Pod]:
+        """Wait until an app has exactly this many ready, non-terminating pods."""
+
+        async def ready_pods() -> list[Pod]:
+            pods = [
+                pod
+                for pod in await self.pods(namespace, app)
+                if pod.is_ready and not pod.is_deleting
+            ]
+            return pods if len(pods) == count else []
+
+        return await self.eventually(f"{count} ready pods of {namespace}/{app}", ready_pods)
+
+    async def deploy_with_pdb(self, pool: str, replicas: int, **pdb_spec: Any) -> list[Pod]:
+        """Deploy ``web`` with a PDB; return its pods once both are ready."""
+        await self.apply(
+            objects.deployment("web", namespace=pool, replicas=replicas),
+            objects.pdb("web", namespace=pool, app="web", **pdb_spec),
+        )
+        pods = await self.wait_for_pods(pool, "web", replicas)
+        await self.wait_for_pdb(pool, "web")
+        return pods
+
+    async def is_running(self, namespace: str, uid: str) -> bool:
+        """Return whether the pod exists and is not terminating."""
+        return any(pod.uid == uid and not pod.is_deleting for pod in await self.pods(namespace))
+
+    async def wait_for_pdb(self, namespace: str, name: str) -> None:
+        """Wait until a PDB's status counts its pods."""
+
+        async def has_status() -> bool:
+            pdb = await self.find(kinds.PDBS.ref(name, namespace))
+            return bool((pdb or {}).get("status", {}).get("expectedPods"))
+
+        await self.eventually(f"budget {namespace}/{name} has counted its pods", has_status)
+
+    async def wait_until_gone(self, *refs: Ref, within_s: float = DEFAULT_TIMEOUT_S) -> None:
+        """Wait until none of these objects exists."""
+        for ref in refs:
+
+            async def is_gone(ref: Ref = ref) -> bool:
+                return await self.find(ref) is None
+
+            await self.eventually(f"{ref} is gone", is_gone, within_s)
+
+    async def begin_drain(self, node: str) -> None:
+        """Delete a node and wait until its drain has begun."""
+        await self.delete(kinds.NODES.ref(node))
+        await self.eventually(f"the drain of {node} has begun", lambda: self.is_draining(node))
+
+    async def is_draining(self, node: str) -> bool:
+        """Return whether the node is terminating, cordoned and excluded from load balancers."""
+        current = await self.node(node)
+        if current is None:
+            return False
+        label = current.metadata.labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS)
+        return current.is_deleting and current.is_cordoned and label == "karpenter"
+
+    async def instances(self, *machines: str) -> list[str]:
+        """Return the provider IDs of these Machines' live instances."""
+        instances = await self.cloud.list(objects.CLUSTER)
+        return [
+            instance.provider_id
+            for instance in instances
+            if instance.machine in machines and not instance.state.is_terminating
+        ]
+
+    async def has_no_instance(self, *machines: str) -> bool:
+        """Return whether none of these Machines has a live instance."""
+        return not await self.instances(*machines)
+
+    async def events(self, reason: str, object_name: str) -> list[str]:
+        """Return the messages of an object's events with this reason."""
+        events = await self.list_objects(kinds.EVENTS)
+        return [
+            event.message
+            for event in events
+            if event.reason == reason and event.involved_object.name == object_name
+        ]

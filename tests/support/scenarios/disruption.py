@@ -1,0 +1,65 @@
+"""Shared steps of the disruption scenarios."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from unmoor.model import kinds, names
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.machine import Machine
+
+
+def single_zone_spec(pool: str, *types: str) -> dict[str, Any]:
+    """Return a Provisioner spec with the given types, one zone, on-demand and the pool label."""
+    allowed = {
+        names.INSTANCE_TYPE: list(types or ("m5.large",)),
+        names.CAPACITY_TYPE: ["on-demand"],
+        names.ZONE: ["us-east-1a"],
+    }
+    requirements = [{"key": key, "operator": "In", "values": allowed[key]} for key in allowed]
+    return {"requirements": requirements, "labels": {objects.POOL_LABEL: pool}}
+
+
+async def wait_for_commands(cluster: ScenarioCluster, *machines: str) -> list[Disruption]:
+    """Wait until finished commands cover all these Machines, and return them."""
+    return await _wait_for_commands(cluster, machines, len(machines))
+
+
+async def wait_for_any_command(cluster: ScenarioCluster, *machines: str) -> list[Disruption]:
+    """Wait until a finished command covers one of these Machines, and return the commands."""
+    return await _wait_for_commands(cluster, machines, 1)
+
+
+async def _wait_for_commands(
+    cluster: ScenarioCluster, machines: tuple[str, ...], min_machines: int
+) -> list[Disruption]:
+    async def final_commands() -> list[Disruption]:
+        commands = [
+            command
+            for command in await cluster.list_objects(kinds.DISRUPTIONS)
+            if any(node.machine in machines for node in command.spec.nodes)
+        ]
+        covered = {node.machine for command in commands for node in command.spec.nodes}
+        is_done = len(covered & {*machines}) >= min_machines and all(
+            command.phase.is_final for command in commands
+        )
+        return commands if is_done else []
+
+    return await cluster.eventually(f"a command over {', '.join(machines)} is over", final_commands)
+
+
+async def enable_consolidation(cluster: ScenarioCluster, provisioner: str) -> None:
+    """Enable consolidation on a Provisioner."""
+    spec = {"spec": {"consolidation": {"enabled": True}}}
+    await cluster.api.patch(kinds.PROVISIONERS.ref(provisioner), spec)
+
+
+async def list_machines(cluster: ScenarioCluster, provisioner: str) -> list[Machine]:
+    """Return a Provisioner's Machines."""
+    return [
+        machine
+        for machine in await cluster.list_objects(kinds.MACHINES)
+        if machine.provisioner_name == provisioner
+    ]

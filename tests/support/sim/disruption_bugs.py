@@ -1,0 +1,191 @@
+"""Planted bugs in the selection and validation of disruption candidates."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from tests.support.sim.planted_bugs import CloudWrapper, PatchedView, ReconcilerBug, StepFunction
+from tests.support.sim.replacement_bugs import EffectsBug
+from unmoor.lifecycle.effects import AnyEffect, Patch
+from unmoor.lifecycle.step import Step
+from unmoor.model import names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.kinds import DISRUPTIONS, Resource, object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.ports import Cloud
+from unmoor.sim.swarm.chaos import Interceptor
+
+
+class _ViewBug(ReconcilerBug):
+    """Gives the disruption controller a distorted view."""
+
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        patched: Any = PatchedView(view, **self.overrides(view))
+        return step(patched, key, memory, moment)
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        raise NotImplementedError
+
+
+def _without_annotation(obj: Any, annotation: str) -> Any:
+    kept = {k: v for k, v in obj.metadata.annotations.items() if k != annotation}
+    metadata = msgspec.structs.replace(obj.metadata, annotations=kept)
+    return msgspec.structs.replace(obj, metadata=metadata)
+
+
+class DoNotEvictIgnored(_ViewBug):
+    """Ignores the do-not-evict annotation."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def pods_on(node: str) -> tuple[Pod, ...]:
+            return tuple(_without_annotation(pod, names.DO_NOT_EVICT) for pod in view.pods_on(node))
+
+        return {"pods_on": pods_on}
+
+
+class ExhaustedPdbIgnored(_ViewBug):
+    """Ignores PDBs when selecting candidates."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        del view
+        return {"pdbs_in": lambda _namespace: (), "candidate_pdbs": lambda _pod: ()}
+
+
+class ProtectedNodeIgnored(_ViewBug):
+    """Ignores the do-not-disrupt annotation."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def node(name: str) -> Node | None:
+            actual = view.node(name)
+            return None if actual is None else _without_annotation(actual, names.DO_NOT_DISRUPT)
+
+        def sorted_objects(resource: Resource[Any]) -> list[Any]:
+            actual = view.sorted(resource)
+            if resource.kind != "Node":
+                return actual
+            return [_without_annotation(obj, names.DO_NOT_DISRUPT) for obj in actual]
+
+        return {"node": node, "sorted": sorted_objects}
+
+
+class NodeBudgetIgnored(_ViewBug):
+    """Ignores disruption budgets."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def provisioner(name: str) -> Any:
+            actual = view.provisioner(name)
+            return None if actual is None else _without_annotation(actual, names.BUDGETS)
+
+        return {"provisioner": provisioner}
+
+
+class DisruptingNodesNotCounted(_ViewBug):
+    """Does not count already disrupting nodes against the budget."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def all_objects(resource: Resource[Any]) -> Any:
+            actual = view.all(resource)
+            if resource.kind != "Node":
+                return actual
+            return {key: _not_deleting(obj) for key, obj in actual.items() if not obj.disruption}
+
+        def machine_for_node(node: Node) -> Any:
+            actual = view.machine_for_node(node)
+            return None if actual is None else _not_deleting(actual)
+
+        return {"all": all_objects, "machine_for_node": machine_for_node}
+
+
+def _not_deleting(obj: Any) -> Any:
+    metadata = msgspec.structs.replace(obj.metadata, deletion_timestamp=None)
+    return msgspec.structs.replace(obj, metadata=metadata)
+
+
+class CooldownIgnored(_ViewBug):
+    """Ignores the workload cooldown."""
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        settings = msgspec.structs.replace(view.settings, moved_workload_respect_s=0.0)
+        return {"settings": settings}
+
+
+class PricesReversed(Interceptor):
+    """Inverts prices, so expensive types look cheap."""
+
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
+        class InvertedPrices(CloudWrapper):
+            async def instance_types(self) -> tuple[InstanceType, ...]:
+                return tuple(map(_reversed, await super().instance_types()))
+
+        return InvertedPrices(cloud)
+
+
+def _reversed(instance_type: InstanceType) -> InstanceType:
+    replace = msgspec.structs.replace
+    offerings = tuple(
+        replace(offering, price_usd_per_h=1.0 / offering.price_usd_per_h)
+        if offering.price_usd_per_h
+        else offering
+        for offering in instance_type.offerings
+    )
+    return replace(instance_type, offerings=offerings)
+
+
+class StaleValidation(_ViewBug):
+    """Validates a command against the pods from before the cordon."""
+
+    def __init__(self) -> None:
+        self._seen: dict[str, tuple[Pod, ...]] = {}
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        def pods_on(node: str) -> tuple[Pod, ...]:
+            actual = view.node(node)
+            if actual is None or not actual.disruption:
+                self._seen[node] = view.pods_on(node)
+            return self._seen.get(node, ())
+
+        return {"pods_on": pods_on}
+
+
+class CordonLeft(EffectsBug):
+    """Leaves nodes cordoned when a command is cancelled."""
+
+    def rewrite(self, view: View, effect: AnyEffect) -> AnyEffect | None:
+        del view
+        if not isinstance(effect, Patch) or effect.ref.kind != "Node":
+            return effect
+        body = {key: value for key, value in effect.body.items() if key != "spec"}
+        is_cordon = (effect.body.get("spec") or {}).get("unschedulable") is True
+        return effect if is_cordon else msgspec.structs.replace(effect, body=body)
+
+
+class DeletingCommandAssumedDone(ReconcilerBug):
+    """After a restart, marks a Deleting command as Succeeded."""
+
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        result = step(view, key, memory, moment)
+        if memory is not None:
+            return result
+        deleting = [
+            Patch(
+                ref=object_ref(command),
+                body={"status": {"phase": "Succeeded"}},
+                subresource="status",
+            )
+            for command in view.sorted(DISRUPTIONS)
+            if command.phase == "Deleting"
+        ]
+        return msgspec.structs.replace(result, effects=tuple(deleting)) if deleting else result

@@ -1,0 +1,21 @@
+"""Assigns every test to exactly one stage. A stage is a marker that one make target selects."""
+
+import tomllib
+from pathlib import Path
+
+STAGES = ("quick", "ci_slow", "ci_e2e", "soak_slow", "soak_e2e", "bench")
+TABLE = tomllib.loads((Path(__file__).parents[1] / "tiers.toml").read_text())
+LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
+
+
+def resolve_stage(module, function, markers):
+    """`module` is a path relative to tests/; `markers` are the names of the test's markers."""
+    if "bench" in markers:
+        return "bench"
+    entries = (f"{module}::{function}", str(module), *map(str, module.parents))
+    listed = next((LISTED[entry] for entry in entries if entry in LISTED), None)
+    if listed in {"soak_slow", "soak_e2e"}:
+        return listed
+    if "e2e" in markers:  # also the real-server cases of a module that is listed as ci_slow
+        return "ci_e2e"
+    return listed or ("ci_slow" if "slow" in markers else "quick")
