@@ -1,7 +1,7 @@
-# unmoor: every command a person or a machine runs. `make` alone lists them.
+# Development commands. `make` alone lists them.
 #
 # `make demo` and `make test` need only make and Python (3.11 or newer, with venv): the first call
-# installs the hash-locked requirements into .venv, later calls notice that nothing changed.
+# installs the hash-locked requirements into .venv, later calls reuse it.
 
 .DEFAULT_GOAL := help
 
@@ -22,19 +22,19 @@ SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
 SOAK ?= install system-packages controlplane +swarm-wide soak-e2e tutorial soak-slow thorough
 
-# With bytecode files, or each worker compiles all tests again and each subprocess the package.
+# Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
 PYTEST_PARALLEL := $(PYTEST) -n $(WORKERS) --dist worksteal
 # The tests of a module share a control plane, so a module stays on one worker.
 PYTEST_E2E := $(PYTEST) -n $(E2E_WORKERS) --dist loadfile --no-loadscope-reorder -rfEs --durations=10
 
-# A copied or moved checkout brings a virtual environment along whose scripts still point to the old
-# place, so the stamp says where it was made.
+# A copied or moved checkout has a virtual environment whose scripts point to the old path, so the
+# stamp records the directory in which it was created.
 ifneq ($(shell cat $(STAMP) 2>/dev/null),$(CURDIR))
 .PHONY: $(STAMP)
 endif
 
-##@ See it work
+##@ Try it
 
 .PHONY: help
 help: ## List these targets
@@ -43,7 +43,7 @@ help: ## List these targets
 	  /^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: demo
-demo: $(STAMP) ## Play a day of a simulated cluster and watch unmoor work
+demo: $(STAMP) ## Run unmoor on a simulated cluster
 	@$(BIN)/unmoor demo
 
 .PHONY: plan
@@ -51,19 +51,19 @@ plan: $(STAMP) ## Show what unmoor would do with the sample cluster of 60 nodes
 	@$(BIN)/unmoor plan --from examples/sample-cluster.json.gz
 
 .PHONY: tutorial
-tutorial: $(STAMP) ## Do what the README's tutorial says (needs kubectl, or `make controlplane`; 2 minutes)
+tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make controlplane`; 2 minutes)
 	@$(PY) hack/tutorial.py
 
 .PHONY: swarm
-swarm: $(STAMP) ## Rehearse many seeds in virtual time (SEEDS=1-12)
+swarm: $(STAMP) ## Run random simulated clusters and check invariants (SEEDS=1-12)
 	@$(BIN)/unmoor swarm --seeds $(SEEDS)
 
 .PHONY: swarm-wide
-swarm-wide: $(STAMP) ## Rehearse 500 seeds (WIDE=1-500) and 60 shutdown worlds; meet every method, phase and fault
+swarm-wide: $(STAMP) ## Run 500 seeds (WIDE=1-500) and 60 shutdown seeds; require every method, phase and fault
 	@$(BIN)/unmoor swarm --seeds $(WIDE) --hours 1 --jobs $(WORKERS) --coverage
 	@$(BIN)/unmoor swarm --shutdowns --seeds $(SHUTDOWN_WIDE) --hours 0.5 --jobs $(WORKERS) --coverage
 
-##@ Work on it
+##@ Develop
 
 .PHONY: test
 test: $(STAMP) ## Run the quick tests on WORKERS=2 processes
@@ -74,19 +74,19 @@ test-slow: $(STAMP) ## Run the slow tests of all tiers: exhaustive searches, pla
 	@$(PYTEST_PARALLEL) -m "not (quick or e2e or bench)"
 
 .PHONY: thorough
-thorough: $(STAMP) ## Thousands of scenes for the engine (SEED=1 picks them), more requests for the HTTP face
+thorough: $(STAMP) ## Test the engine on thousands of random states (SEED=1), and fuzz the HTTP API longer
 	@echo "make thorough SEED=$(SEED)"
 	@$(PYTEST_PARALLEL) --timeout=1800 --hypothesis-profile=thorough --hypothesis-seed=$(SEED) \
 	  tests/engine/binpacking/test_matches_reference.py
 	@UNMOOR_SCHEMA_EXAMPLES=25 $(PYTEST_PARALLEL) --timeout=1800 -m "not e2e" tests/sim/http/test_openapi_fuzz.py
 
 .PHONY: fmt
-fmt: $(STAMP) ## Format the code and mend what ruff can mend
+fmt: $(STAMP) ## Format the code and apply ruff's fixes
 	@$(BIN)/ruff format
 	@$(BIN)/ruff check --fix
 
 .PHONY: check
-check: format-check lint types imports docs-check test ci-slow swarm-twice ## Run every gate; what must pass before a commit
+check: format-check lint types imports docs-check test ci-slow swarm-twice ## Run every gate; must pass before a commit
 
 .PHONY: format-check
 format-check: $(STAMP)
@@ -101,41 +101,41 @@ types: $(STAMP) ## Gate: mypy, strict, over src
 	@$(BIN)/mypy --strict
 
 .PHONY: imports
-imports: $(STAMP) ## Gate: who may import whom
+imports: $(STAMP) ## Gate: import layers
 	@$(BIN)/lint-imports
 
 .PHONY: docs-check
-docs-check: $(STAMP) ## Gate: generated pages are what the code says
+docs-check: $(STAMP) ## Gate: generated pages are up to date
 	@$(PY) hack/docs.py --check
 	@$(PY) -m hack.sample_cluster --check
 
 .PHONY: swarm-twice
-swarm-twice: $(STAMP) ## Gate: same seed, same story, whatever PYTHONHASHSEED is
+swarm-twice: $(STAMP) ## Gate: a seed gives the same trace under any PYTHONHASHSEED
 	@$(PY) hack/swarm_twice.py --seeds $(SEEDS)
 	@$(PY) hack/swarm_twice.py --seeds $(SHUTDOWN_SEEDS) --shutdowns --hours 0.5
 
 .PHONY: docs
-docs: $(STAMP) ## Write the generated pages again
+docs: $(STAMP) ## Regenerate the generated pages
 	@$(PY) hack/docs.py
 	@$(PY) -m hack.sample_cluster
 
 .PHONY: screenshots
-screenshots: $(STAMP) ## Take the README's screenshots of a plan again (needs chromium)
+screenshots: $(STAMP) ## Retake the screenshots of a plan (needs chromium)
 	@CI=true UNMOOR_SCREENSHOTS=docs $(BIN)/pytest -m e2e tests/e2e/test_plan_page.py -k "readable and 1280"
 
 .PHONY: quiz
-quiz: $(STAMP) ## Ask four questions about five prepared clusters, and compare the answers with the keys
+quiz: $(STAMP) ## Check the reports on five prepared clusters against known answers
 	@$(PY) -m tests.analysis.quiz
 
 .PHONY: bench
-bench: $(STAMP) ## Measure everything, or some of it (BENCH="sync watch")
+bench: $(STAMP) ## Run all benchmarks, or some (BENCH="sync watch")
 	@$(PY) -m tests.bench $(BENCH)
 
 .PHONY: performance
-performance: $(STAMP) ## Write docs/performance.md from what make bench measured last
+performance: $(STAMP) ## Write docs/performance.md from the latest benchmark results
 	@$(PY) -m tests.bench.page
 
-##@ Against the real thing
+##@ Real control plane
 
 .PHONY: controlplane
 controlplane: ## Build a real control plane from source (needs Go; minutes the first time, seconds after)
@@ -144,7 +144,7 @@ controlplane: ## Build a real control plane from source (needs Go; minutes the f
 .PHONY: e2e
 e2e: $(STAMP) ## Run the end-to-end tests on that control plane
 ifeq ($(filter true,$(CI))$(shell command -v go 2>/dev/null),)
-	@echo "e2e: there is no Go here, so no control plane: what needs one says that it is skipped" >&2
+	@echo "e2e: Go is not installed; tests that need the control plane are skipped" >&2
 else
 	@$(MAKE) --no-print-directory controlplane
 endif
@@ -169,7 +169,7 @@ ci-e2e: $(STAMP) controlplane ## The end-to-end tests of .ci/run: scenarios, API
 	@$(PYTEST_E2E) -m ci_e2e
 
 .PHONY: soak
-soak: ## Run everything that .ci/run leaves out, past failures (SOAK="stage ..." picks stages)
+soak: ## Run everything that .ci/run leaves out, continuing after failures (SOAK="stage ..." picks stages)
 	@hack/stages.sh --keep-going $(SOAK)
 
 .PHONY: soak-slow
@@ -199,7 +199,7 @@ lock: ## Resolve the dependencies again and write requirements/*.txt (needs the 
 	@PYTHON=$(PYTHON) hack/lock.sh
 
 .PHONY: clean
-clean: ## Remove what was built, the virtual environment included
+clean: ## Remove build output, caches and the virtual environment
 	@rm -rf $(VENV) .cache .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache \
 	  .benchmarks dist build
 	@find src tests hack -name __pycache__ -type d -prune -exec rm -rf {} +

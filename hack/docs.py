@@ -54,17 +54,17 @@ def make_page(path: str, title: str, source: str, lines: Callable[[], Iterable[s
         note = f"<!-- Generated from {source}. Do not edit: `make docs`. -->"
         link = f"[`{source}`]({'../' * path.count('/')}{source})"
         intro = inspect.cleandoc(lines.__doc__ or "")
-        head = (note, "", f"# {title}", "", intro, "", f"Made from {link}.")
+        head = (note, "", f"# {title}", "", intro, "", f"Generated from {link}.")
         return "\n".join((*head, *lines())).rstrip() + "\n"
 
     return Page(path, text)
 
 
 GROUPS = (
-    ("", "The general ones"),
-    ("unmoor.", "Ours"),
+    ("", "General"),
+    ("unmoor.", "unmoor"),
     ("aws.", "AWS"),
-    ("cadence.", "How often and how long"),
+    ("cadence.", "Intervals and timeouts"),
 )
 
 
@@ -74,31 +74,25 @@ def settings_lines() -> Iterator[str]:
     deleting the whole ConfigMap changes nothing. Durations: `1h30m`, `300ms`.
 
     The last column shows when a value is read. *Live*: changes apply without a restart.
-    *At start*: when the process starts. *Not yet*: validated, but unused in this version.
+    *At start*: when the process starts.
     """
     for prefix, title in GROUPS:
         yield ""
         yield f"## {title}"
-        rows = [setting for setting in SETTINGS if find_group(setting.key) == prefix]
+        rows = [s for s in SETTINGS if find_group(s.key) == prefix and s.key not in UNUSED_KEYS]
         yield from table(
-            ("key", "default", "unit", "what it is", "looked at"),
+            ("key", "default", "unit", "description", "read"),
             (
                 (
                     code(s.key),
                     code(s.default_text()),
                     infer_unit(s),
                     plain(s.description),
-                    describe_reload(s.key),
+                    "at start" if s.key in STARTUP_KEYS else "live",
                 )
                 for s in rows
             ),
         )
-
-
-def describe_reload(key: str) -> str:
-    if key in UNUSED_KEYS:
-        return "not yet"
-    return "at start" if key in STARTUP_KEYS else "live"
 
 
 def find_group(key: str) -> str:
@@ -117,7 +111,7 @@ def infer_unit(setting: Setting) -> str:
         case _ if value.isdecimal():
             return "count"
         case _ if setting.attribute.endswith("_percent"):
-            return "share of 1"
+            return "fraction"
         case _ if setting.attribute.endswith("_enabled"):
             return "true, false, or unset"
         case _:
@@ -133,7 +127,7 @@ def reasons_lines() -> Iterator[str]:
         yield ""
         yield f"## {title}"
         yield from table(
-            ("reason", "what is said, or what it means", "given by"),
+            ("reason", "messages or meaning", "source"),
             (
                 (code(reason), plain(" · ".join(messages)), ", ".join(map(code, modules)))
                 for reason, messages, modules in rows
@@ -156,9 +150,9 @@ def effects_lines() -> Iterator[str]:
     yield f"Every effect also has: {', '.join(map(code, Effect.__struct_fields__))}."
     yield plain(Effect.__doc__)
     yield ""
-    yield "## Named patches"
+    yield "## Patch helpers"
     yield ""
-    yield "What a step uses instead of writing a `Patch` by hand."
+    yield "Steps build common patches with these functions."
     yield from table(("function", "what it does"), list_patch_constructors(body))
 
 
@@ -184,7 +178,7 @@ def kinds_lines() -> Iterator[str]:
     """
     watched = {resource.kind for resource in WATCHED_KINDS}
     yield from table(
-        ("kind", "API", "plural", "scope", "followed", "struct"),
+        ("kind", "API", "plural", "scope", "watched", "struct"),
         (
             (
                 code(kind),
@@ -198,7 +192,7 @@ def kinds_lines() -> Iterator[str]:
         ),
     )
     yield from ("", "## Volumes", kinds.VOLUMES_TEXT.rstrip())
-    yield from ("", "## Only stored", kinds.ONLY_STORED.rstrip())
+    yield from ("", "## Stored only", kinds.ONLY_STORED.rstrip())
     yield from table(
         ("kind", "API", "plural", "scope"),
         (
@@ -217,8 +211,7 @@ def kinds_lines() -> Iterator[str]:
 def rules_lines() -> Iterator[str]:
     """Validation rules that the API server enforces for unmoor's kinds. Types, bounds, patterns and
     enums are in the CRDs (`unmoor crds`). Each rule has a counterpart in the `validate` of its
-    kind.
-    An older object may violate a rule: the invalid field may stay unchanged while others are
+    kind. An older object may violate a rule: the invalid field may stay unchanged while others are
     updated, and unmoor reports it and does not disrupt its nodes.
     """
     for definition in definitions.all_crds():
@@ -227,9 +220,9 @@ def rules_lines() -> Iterator[str]:
         rows = list(collect_rules(version["schema"]["openAPIV3Schema"], ""))
         if rows:
             yield from ("", f"## {kind}")
-            yield from table(("field", "what is wrong, and the remedy"), rows)
-    yield from ("", "## Judged by unmoor alone")
-    yield from table(("kind", "what", "why no rule says it"), validation_rules.CODE_ONLY_CHECKS)
+            yield from table(("field", "message"), rows)
+    yield from ("", "## Checked only by unmoor")
+    yield from table(("kind", "check", "why no CEL rule"), validation_rules.CODE_ONLY_CHECKS)
 
 
 def collect_rules(schema: JSON, path: str) -> Iterator[tuple[str, str]]:
@@ -251,7 +244,7 @@ def metrics_lines() -> Iterator[str]:
         yield ""
         yield f"## {prefix}"
         yield from table(
-            ("metric", "type", "labels", "what it counts"),
+            ("metric", "type", "labels", "description"),
             (
                 (
                     code(f"{prefix}_{row.name}"),
@@ -307,12 +300,12 @@ PAGES = (
             ("metrics.md", "Metrics", "app/observability/metric_definitions.py", metrics_lines),
             (
                 "drift.md",
-                "What drifts",
+                "Drift fields",
                 "model/karpenter/drift_fields.py",
                 lambda: drift.render_lines(table),
             ),
             ("reasons.md", "Reasons", "policy/verdict.py", reasons_lines),
-            ("rules.md", "Rules", "model/crds/validation_rules.py", rules_lines),
+            ("rules.md", "Validation rules", "model/crds/validation_rules.py", rules_lines),
             ("settings.md", "Settings", "model/config/settings.py", settings_lines),
         )
     ),
@@ -330,7 +323,9 @@ def find_stale_pages(pages: Iterable[Page] = PAGES) -> Iterator[tuple[Page, str,
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Write the generated pages.")
-    parser.add_argument("--check", action="store_true", help="only tell what is stale")
+    parser.add_argument(
+        "--check", action="store_true", help="list stale pages without writing them"
+    )
     is_check = parser.parse_args().check
     count = 0
     for page, current, text in find_stale_pages():

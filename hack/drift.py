@@ -12,12 +12,12 @@ Table = Callable[[tuple[str, ...], Iterable[tuple[str, ...]]], Iterator[str]]
 
 def render_lines(table: Table) -> Iterator[str]:
     """Yield the lines of the page below its title."""
-    yield "What the classes mean, and what follows from a drift: [drift](../drift.md)."
+    yield "[Drift](../drift.md) explains the classes and what happens to a drifted node."
     yield ""
     labels = ", ".join(map(_quote, LABELS.values()))
-    yield "Each example is a machine that was made with the field as under *before*, while it is"
-    yield f"as under *now*. The machine is {labels}, in the first subnet of"
-    yield "those selected. Tests play them all. The account:"
+    yield "In each example a machine was launched with the value under *before*, and the field"
+    yield f"has the value under *now*. The machine is {labels}, in the first"
+    yield "selected subnet. Tests run every example against this account:"
     yield ""
     yield "```text"
     for key, text in ACCOUNT.items():

@@ -1,31 +1,31 @@
 """Text for the kinds page: volumes, stored-only kinds and kinds that are not served."""
 
 ONLY_STORED = """
-A simulated cluster takes these, too, so that a folder of manifests can be applied or loaded as it
-is. They can be read, changed and deleted like all others, and go with their owners and namespaces.
-But nobody acts on them: a Service has an address and no endpoints, a ResourceQuota counts nothing,
-a LimitRange gives no defaults to pods, a Role allows nothing to anybody, and no namespace gets a
-ServiceAccount by itself. Their values are hardly judged: what a real server would refuse may pass.
+A simulated cluster also stores these kinds, so that a folder of manifests can be applied or loaded
+unchanged. They can be read, updated and deleted, and are garbage collected with their owners and
+namespaces, but no controller acts on them: a Service gets an address and no endpoints, a
+ResourceQuota counts nothing, a LimitRange sets no defaults, a Role grants nothing, and a namespace
+gets no default ServiceAccount. Validation is minimal, so an object that a real server rejects may
+be accepted.
 """
 VOLUMES_TEXT = """
-The simulated scheduler looks at claims, volumes and classes as a real one does. A claim of a class
-with a provisioner gets a volume: at once, or, if the class waits for the first consumer, when its
-pod has been given a node, in whose zone it then lies. Nothing provides for classes without a
-provisioner, and a claim without any class waits until whoever writes it binds it. The pods of a
-StatefulSet get the claims of its templates, which stay when it goes. No volume ends with its claim.
+The simulated scheduler evaluates claims, volumes and StorageClasses as kube-scheduler does. A claim
+whose class has a provisioner gets a volume immediately or, with `WaitForFirstConsumer`, in the zone
+of the node selected for its pod. Classes without a provisioner get no volumes, and a claim without
+a class stays pending until you bind it. StatefulSet pods get claims from their templates, and the
+claims outlive the StatefulSet. Deleting a claim never deletes its volume.
 
 CSI volumes are attached to nodes with `volumes.kubernetes.io/controller-managed-attach-detach`,
-as those of simulated machines are, and a pod there starts only when its volumes are attached. They
-stay attached to a dead node as in Kubernetes: until its pods are gone and either the node has the
+which simulated machines have, and a pod starts only when its volumes are attached. As in
+Kubernetes, they stay attached to a dead node until its pods are gone and either the node has the
 out-of-service taint or 6 more minutes have passed. `kubectl get --raw /metrics` shows the counters
 of force deleted pods and forced detaches.
-unmoor itself reads claims, volumes and attachments as it does on a real cluster.
 """
 NOT_SERVED = """
-Everything else. Among it is what people may miss: CronJob, Endpoints and EndpointSlice,
-HorizontalPodAutoscaler, ReplicationController, PodTemplate, CertificateSigningRequest, webhooks and
-admission policies. `kubectl` is refused with a sentence; `unmoor sim up --load` and `unmoor demo`
-leave such objects out and say so. A CustomResourceDefinition can be created or loaded, and its kind
-is served from then on, in the version that is stored, if its name is none of those above: a
-simulated cluster knows kinds by their names alone.
+All other kinds, including CronJob, Endpoints, EndpointSlice, HorizontalPodAutoscaler,
+ReplicationController, PodTemplate, CertificateSigningRequest, webhooks and admission policies.
+`kubectl` gets an error that explains this; `unmoor sim up --load` and `unmoor demo` skip such
+objects and report them. A CustomResourceDefinition can be created or loaded, and its storage
+version is then served. Its kind must differ from all of the above, because a simulated cluster
+identifies kinds by name alone.
 """

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Resolves the dependencies of pyproject.toml for every platform at once and writes
-# requirements/*.txt, each file with its hashes. The files name no address: whoever installs uses the
-# package index they are configured for. uv is needed here and nowhere else.
+# requirements/*.txt, each file with its hashes. The files contain no index URL, so pip uses the
+# configured index. Only this script needs uv.
 #
-#   hack/lock.sh                        PYTHON is the interpreter to use, python3 unless told
+#   hack/lock.sh                        PYTHON is the interpreter to use, default python3
 set -euo pipefail
 
 uv_version=0.13.9
@@ -23,5 +23,5 @@ compile() { # compile <output> [option...]
 }
 
 compile requirements/runtime.txt
-# The second sees the first, so that both name the same versions. It has every extra, as tests use them.
+# dev.txt is constrained by runtime.txt, so both pin the same versions. Tests use every extra.
 compile requirements/dev.txt --group dev --all-extras --constraint requirements/runtime.txt

@@ -1,4 +1,4 @@
-"""Renders the plan of the worked example in docs/engine.md as an SVG bar chart.
+"""Renders the plan of the worked example in docs/internals/engine.md as an SVG bar chart.
 
 The output depends only on the engine's result and is reproducible byte for byte.
 """
@@ -82,7 +82,7 @@ def _build_bars(plan: SchedulingResult) -> Iterator[Bar]:
         "node",
         _cpu(NODE.allocatable),
         [existing, *blocks_on(NODE.name)],
-        "a node of zone 1",
+        "existing node in zone 1",
     )
     types = {instance_type.name: instance_type for instance_type in TYPES}
     for machine in plan.machines:
@@ -90,14 +90,14 @@ def _build_bars(plan: SchedulingResult) -> Iterator[Bar]:
         cheapest = types[machine.instance_types[0]]
         allocatable = _cpu(cheapest.allocatable)
         caption = (
-            f"to be bought for {zone.replace('-', ' ')}: {cheapest.name}, "
+            f"new machine in {zone.replace('-', ' ')}: {cheapest.name}, "
             f"{allocatable:g} of {_cpu(cheapest.capacity):g} cpu for pods, "
             f"{format_usd_per_h(machine.price_usd_per_h)}"
         )
         yield Bar(machine.name, "machine", allocatable, blocks_on(machine.name), caption)
     for key, (failure, *_) in plan.unschedulable.items():
         block = Block(pod_names[key], cpu_requests[key], "refused")
-        yield Bar("nowhere", "", 0, [block], str(failure))
+        yield Bar("unschedulable", "", 0, [block], str(failure))
 
 
 def _cpu(amounts: Mapping[str, int]) -> float:

@@ -66,9 +66,12 @@ def collect_usages() -> dict[str, list[tuple[str, str]]]:
 def list_functions() -> tuple[tuple[Path, ast.FunctionDef], ...]:
     paths = sorted(path for package in SCANNED_PACKAGES for path in (SRC / package).rglob("*.py"))
     paths = [path for path in paths if path.parent.name != "explain"]  # Only repeats reasons.
-    bodies = [(path, ast.parse(path.read_text()).body) for path in paths]
     return tuple(
-        (p, node) for p, body in bodies for node in body if isinstance(node, ast.FunctionDef)
+        (path, node)
+        for path in paths
+        for top in ast.parse(path.read_text()).body
+        for node in (top.body if isinstance(top, ast.ClassDef) else [top])
+        if isinstance(node, ast.FunctionDef)
     )
 
 
@@ -141,12 +144,12 @@ def render_part(value: ast.expr) -> str:
         case ast.FormattedValue(value=ast.Attribute(attr=name) | ast.Name(id=name)):
             return f"{{{name}}}"
         case ast.FormattedValue(
-            value=ast.Call(func=ast.Name(id="counted"), args=[_, ast.Constant(value=str() as noun)])
+            value=ast.Call(
+                func=ast.Name(id="pluralize"), args=[_, ast.Constant(value=str() as noun)]
+            )
         ):
             return f"{{number}} {noun}s"
-        case ast.FormattedValue(value=ast.Call(func=ast.Name(id=name))) if (
-            name[0] == "_" or name == "named"
-        ):
-            return f"{{{name.strip('_')}}}"
+        case ast.FormattedValue(value=ast.Call(func=ast.Name(id="format_names"))):
+            return "{names}"
         case _:
             return "{…}"

@@ -220,7 +220,9 @@ def dump() -> bytes:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description="Write the sample cluster.")
-    parser.add_argument("--check", action="store_true", help="only tell whether it is stale")
+    parser.add_argument(
+        "--check", action="store_true", help="check whether it is stale without writing it"
+    )
     is_check, expected = parser.parse_args().check, dump()
     # Compressed bytes differ between versions of zlib.
     if PATH.exists() and gzip.decompress(PATH.read_bytes()) == expected:

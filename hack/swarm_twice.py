@@ -58,7 +58,7 @@ def main() -> int:
             for hash_seed, line in zip(HASH_SEEDS, (first, second), strict=True):
                 print(f"  PYTHONHASHSEED={hash_seed}: {line}", file=sys.stderr)
             return 1
-    print(f"swarm-twice: seeds {seeds} tell the same story twice: {outputs[0][-1]}")
+    print(f"swarm-twice: seeds {seeds} gave identical traces: {outputs[0][-1]}")
     return 0
 
 

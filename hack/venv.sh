@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Makes the virtual environment with nothing but Python: hash-locked requirements, then unmoor itself,
+# Creates the virtual environment using only Python: hash-locked requirements, then unmoor itself,
 # editable. unmoor is built by the locked build backend (--no-build-isolation), so nothing is fetched
 # that requirements/dev.txt does not name.
 #
-#   hack/venv.sh <directory>      PYTHON is the interpreter to use, python3 unless told
+#   hack/venv.sh <directory>      PYTHON is the interpreter to use, default python3
 set -euo pipefail
 
 python=${PYTHON:-python3}
@@ -21,13 +21,13 @@ command -v "$python" >/dev/null || stop \
   "unmoor needs Python 3.11 or newer, and '$python' is $("$python" --version 2>&1)." \
   "Point to a newer one: make PYTHON=/path/to/python3.11"
 "$python" -c 'import ensurepip, venv' 2>/dev/null || stop \
-  "'$python' cannot make virtual environments: its venv module is missing." \
+  "'$python' cannot create virtual environments: its venv module is missing." \
   "On Debian and Ubuntu: apt-get install python3-venv"
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
 echo "installing requirements/dev.txt into $venv (a minute or more, once) ..." >&2
 
-# Interrupted half-way it has no pip; copied from elsewhere, its pip belongs to the other place.
+# Recreate an environment that has no pip (interrupted) or whose pip points elsewhere (copied).
 grep -qsF "$(pwd -P)/$venv/bin/python" "$venv/bin/pip" || "$python" -m venv --clear "$venv"
 "$venv/bin/python" -m pip install --quiet --require-hashes -r requirements/dev.txt
 "$venv/bin/python" -m pip install --quiet --no-deps --no-build-isolation -e .

@@ -11,6 +11,7 @@ from hack.docs import Page
 from tests.support.docs.docs import FENCE
 from tests.tidy import tree
 from unmoor.app.cli import COMMANDS
+from unmoor.policy.verdict import Reason
 
 INLINE = re.compile(r"`([^`\n]+)`")
 SHELL = {"sh", "bash", "console"}
@@ -61,16 +62,15 @@ def test_every_reference_page_has_a_generator() -> None:
     on_disk = {tree.relative(f) for f in tree.files() if f.parent.name == "reference"}
 
     generated = {page.path for page in docs.PAGES if "/reference/" in page.path}
-    assert on_disk == generated, "nothing makes it: delete it, or add a Page to hack/docs.py"
+    assert on_disk == generated, "no generator writes it: delete it, or add a Page to hack/docs.py"
 
 
-def test_every_used_reason_has_a_message() -> None:
+def test_every_reason_has_a_row_and_a_message() -> None:
     rows = [row for _, rows in reasons.list_sections() for row in rows]
 
-    without_message = [row.reason for row in rows if row.modules and not any(row.messages)]
-    assert without_message == [], (
-        "its sentence stands in pieces: say in policy/verdict.py what it means"
-    )
+    assert [row.reason for row in rows] == [reason.value for reason in Reason]
+    without_message = [row.reason for row in rows if not any(row.messages)]
+    assert without_message == [], "no message can be extracted: add a docstring to the Reason"
 
 
 def test_make_targets_exist() -> None:
