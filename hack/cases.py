@@ -1,4 +1,4 @@
-"""docs/cases.md: upstream test cases, documented behaviour and bug reports, each with its test."""
+"""tests/cases.md: upstream test cases, documented behaviour and bug reports, each with its test."""
 
 import tomllib
 from collections import Counter
@@ -8,18 +8,22 @@ from pathlib import Path
 from hack.markup import code, plain, table
 
 ROOT = Path(__file__).resolve().parents[1]
+SOURCES = {
+    "deprovisioning": "https://karpenter.sh/v0.30/concepts/deprovisioning/",
+    "drift-design": "https://github.com/kubernetes-sigs/karpenter/blob/main/designs/drift.md",
+    "node-shutdown": "https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/",
+}
 SECTIONS = (
-    ("sentences", "sentence", "What the pages say", ("line", "what it says")),
-    ("reports", "failure", "What fails", ("spec", "what fails", "what becomes of it")),
-    ("reports", "report", "Bug reports", ("#", "report", "what is right")),
+    ("sentences", "sentence", "Documented behaviour", ("source", "behaviour")),
+    ("reports", "failure", "Failures during a command", ("failure", "outcome")),
+    ("reports", "report", "Bug reports", ("#", "report", "correct behaviour")),
 )
 
 
 def render_lines() -> Iterator[str]:
-    """Test cases of Karpenter v0.30 (T), current Karpenter (V) and Kubernetes node shutdown (ids
-    with
-    a hyphen), paraphrased. Each has a test here, or is excluded with a code and a reason.
-    R-numbers are [rulings](rulings.md).
+    """Test cases of Karpenter v0.30 (T), current Karpenter (V) and Kubernetes node shutdown (IDs
+    with a hyphen), paraphrased. Each has a test here, or is excluded with a code and a reason.
+    R-numbers are [differences from upstream](../docs/differences.md).
     """
     cases = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
     status = [case["status"].partition(" ")[0].partition(":") for case in cases]
@@ -28,21 +32,26 @@ def render_lines() -> Iterator[str]:
     yield from ("", f"**{run} of {len(cases)} run: {100 * run / max(len(cases), 1):.0f} %.**")
     yield from (f"- {count} {code(name)}" for name, count in sorted(Counter(excluded).items()))
     yield from table(
-        ("case", "what it says", "here"),
+        ("case", "behaviour", "test"),
         ((case["id"], plain(case["summary"]), format_status(case["status"])) for case in cases),
     )
     for file, kind, title, header in SECTIONS:
         entries = tomllib.loads((ROOT / f"tests/{file}.toml").read_text())[kind]
         yield from ("", f"## {title}")
+        if kind == "sentence":
+            yield from (
+                "",
+                "Sources: " + ", ".join(f"[{k}]({v})" for k, v in SOURCES.items()) + ".",
+            )
         rows = [tuple(entry.values()) for entry in entries]
         yield from table(
-            (*header, "here"), ((*map(plain, row[:-1]), format_status(row[-1])) for row in rows)
+            (*header, "test"), ((*map(plain, row[:-1]), format_status(row[-1])) for row in rows)
         )
 
 
 def format_status(status: str) -> str:
     if not status.startswith("test:"):
         name, _, reason = status.removeprefix("excluded:").partition(" ")
-        return f"left out, {code(name)}" + (f": {plain(reason)}" if reason else "")
+        return f"excluded, {code(name)}" + (f": {plain(reason)}" if reason else "")
     path, _, test = status.removeprefix("test:").partition("::")
     return f"[`{test}`](../{path})"

@@ -1,4 +1,4 @@
-"""Generates docs/cases.md, docs/reference and the images.
+"""Generates tests/cases.md, docs/reference and the images.
 
 Each page depends only on its source, which it names in its first line.
 
@@ -290,7 +290,7 @@ PAGES = (
     Page("docs/demo.svg", demo_images.render_demo),
     Page("docs/shutdown.svg", demo_images.render_shutdowns),
     Page("docs/engine.svg", plan_diagram.render_worked_example),
-    make_page("docs/cases.md", "Upstream test cases", "tests/cases.toml", cases.render_lines),
+    make_page("tests/cases.md", "Upstream test cases", "tests/cases.toml", cases.render_lines),
     *(
         make_page(f"docs/reference/{name}", title, f"src/unmoor/{source}", lines)
         for name, title, source, lines in (

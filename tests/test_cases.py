@@ -6,12 +6,15 @@ import ast
 import functools
 import re
 import tomllib
+from itertools import groupby
 from pathlib import Path
+
+from hack.cases import SOURCES
 
 ROOT = Path(__file__).parents[1]
 CASES = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
 SENTENCES = tomllib.loads((ROOT / "tests/sentences.toml").read_text())["sentence"]
-CODE = re.compile(r"excluded:(webhook|linking|go-internals|overridden-by-R\d+|step-\d+) \w+")
+CODE = re.compile(r"excluded:(webhook|linking|go-internals|overridden-by-R\d+) \w+")
 SHUTDOWN = {
     "AD-": 18,
     "ASW-": 9,
@@ -103,12 +106,9 @@ def test_every_case_has_a_summary() -> None:
     assert [case["id"] for case in CASES if len(case["summary"].split()) < 3] == []
 
 
-def test_every_sentence_has_a_location_and_a_test() -> None:
-    listed = [sentence["at"] for sentence in SENTENCES]
+def test_every_sentence_has_a_source_and_a_test() -> None:
+    sources = [sentence["source"] for sentence in SENTENCES]
 
-    assert [at for at in listed if not re.fullmatch(r"00[1-4]:\d{1,3}", at)] == []
-    assert listed == sorted(listed, key=lambda at: [int(part) for part in at.split(":")])
-    assert [
-        sentence["at"] for sentence in SENTENCES if not sentence["status"].startswith("test:")
-    ] == []
-    assert len({sentence["summary"] for sentence in SENTENCES}) == len(SENTENCES)
+    assert [source for source, _ in groupby(sources)] == list(SOURCES)
+    assert [s["summary"] for s in SENTENCES if not s["status"].startswith("test:")] == []
+    assert len({(s["source"], s["summary"]) for s in SENTENCES}) == len(SENTENCES)

@@ -21,7 +21,7 @@ REPORT = re.compile(r"\b[CENT][0-9]{2}\b")
 
 
 def hand_written() -> list[Path]:
-    generated = {page.path for page in docs.PAGES if page.path.startswith("docs/")}
+    generated = {page.path for page in docs.PAGES}
     return [f for f in tree.files() if f.suffix == ".md" and tree.relative(f) not in generated]
 
 
@@ -92,7 +92,7 @@ def test_calls_are_found() -> None:
 
 @pytest.mark.parametrize("pattern", [RULING, REPORT], ids=["rulings", "bug reports"])
 def test_cited_numbers_are_documented(pattern: re.Pattern[str]) -> None:
-    pages = [(tree.ROOT / "docs" / name).read_text() for name in ("rulings.md", "cases.md")]
+    pages = [(tree.ROOT / name).read_text() for name in ("docs/rulings.md", "tests/cases.md")]
     listed = set(re.findall(r"^\| ([A-Z][0-9]{1,2}) \|", "\n".join(pages), re.MULTILINE))
     cited = {
         number: source.path for source in tree.sources() for number in pattern.findall(source.text)

@@ -1,4 +1,4 @@
-"""Each public bug report and failure mode has a test that cites it, or a reason for having none."""
+"""Each public bug report and failure mode has a test, or a reason for having none."""
 
 from __future__ import annotations
 
@@ -84,9 +84,8 @@ def test_every_report_has_source_and_summary() -> None:
         assert len(entry["summary"].split()) > 2, entry["id"]
 
 
-def test_every_failure_mode_has_a_test_that_cites_it() -> None:
-    assert [entry["at"] for entry in FAILURES] == [f"4.2.{row}" for row in range(1, 11)]
+def test_every_failure_mode_has_its_own_test() -> None:
+    tests = {entry["status"].removeprefix("test:") for entry in FAILURES}
 
-    for entry in FAILURES:
-        source = get_test_source(entry["status"].removeprefix("test:"))
-        assert re.search(rf"\b{re.escape(entry['at'])}\b(?!\d)", source), entry["at"]
+    assert len(tests) == len(FAILURES) == 10
+    assert [test for test in tests if not get_test_source(test)] == []
