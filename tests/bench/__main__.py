@@ -61,7 +61,7 @@ def save_result(name: str, record: dict[str, Any]) -> None:
 
 def main() -> None:
     """Run the selected benchmarks."""
-    parser = argparse.ArgumentParser(description="Measure.")
+    parser = argparse.ArgumentParser(description="Run benchmarks.")
     names = [benchmark.name for benchmark in BENCHMARKS]
     parser.add_argument("names", nargs="*", choices=[*names, []], metavar="|".join(names))
     for field, value in BenchSize()._asdict().items():

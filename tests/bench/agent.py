@@ -102,23 +102,20 @@ def run(size: BenchSize) -> dict[str, Any]:
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
-    yield Figure("from the signal to the first kill", raw["kill_s"] * 1e3, "ms", goal=100.0)
+    yield Figure("signal to first kill", raw["kill_s"] * 1e3, "ms", goal=100.0)
     yield Figure("spread of one phase's kills", raw["spread_s"] * 1e3, "ms", goal=50.0)
-    yield Figure("until the server has the first deletion", raw["first_s"] * 1e3, "ms")
-    yield Figure("until it has all 250", raw["last_s"] * 1e3, "ms")
+    yield Figure("signal to first deletion on the server", raw["first_s"] * 1e3, "ms")
+    yield Figure("signal to all 250 deletions", raw["last_s"] * 1e3, "ms")
     yield Figure("idle memory", raw["mb"] * 1e6 / 2**20, "MiB", goal=60.0)
-    yield Figure("idle processor use", raw["idle"] * 100, "%", goal=0.1)
+    yield Figure("idle CPU", raw["idle"] * 100, "%", goal=0.1)
     yield Figure("start: lock held and pods listed", raw["start_s"], "s", goal=1.0)
-    yield Figure("start: processor time", raw["start_cpu_s"], "s")
+    yield Figure("start: CPU time", raw["start_cpu_s"], "s")
 
 
 BENCHMARK = Benchmark(
     "agent",
-    "The node agent",
-    "250 small pods in one phase, a real systemd-logind, and the embedded API server over TLS. "
-    "Times count from the reboot request, just before the signal. A kill counts when it is handed "
-    "to the kill port, inside the benchmark's process; the other figures are of `unmoor agent` as "
-    "a process. Medians of three runs.",
+    "Node agent",
+    "250 pods and a real systemd-logind. Median of three runs.",
     run,
     read,
 )

@@ -93,9 +93,8 @@ def read(raw):
 
 BENCHMARK = Benchmark(
     "aws-terminations",
-    "Terminations on AWS",
-    "A whole controller starts on 500 deleted Machines whose nodes are gone, with the AWS provider "
-    "on moto. Each instance is described first, to check that no other cluster owns it.",
+    "AWS terminations",
+    "500 deleted Machines, on moto.",
     run,
     read,
 )

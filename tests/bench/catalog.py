@@ -54,10 +54,10 @@ def read(raw):
 
 
 BENCHMARK = Benchmark(
-    "catalogue",
-    "A plan with the full catalogue",
-    "`unmoor plan` on the sample of 60 nodes, by processor time, the median of three runs. Open "
-    "pools: the same cluster with pools that allow every c, m and r type.",
+    "catalog",
+    "Instance catalog",
+    "`unmoor plan` on the 60-node sample, 1,340 types against 355. Open pools allow every c, m and "
+    "r type.",
     run,
     read,
 )

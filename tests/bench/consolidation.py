@@ -10,7 +10,7 @@ from tests.bench import agent, aws_terminations, catalog, engine, interruption, 
 from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
 
 CLUSTERS = (100, 300, 1_000)
-STRATEGIES = {"ours": "our way", "plain": "the page's plain way"}
+STRATEGIES = {"ours": "unmoor", "plain": "baseline"}
 MINUTES = ("10", "20")
 LONG_LIMIT_S = 10_800
 CHURN_NODES = 1_000
@@ -21,8 +21,8 @@ KARPENTER_MOVES_PER_USD = {100: 24.0, 300: 9.32, 1_000: 8.81}
 """Pods that Karpenter moved per USD/h saved in twenty minutes, by cluster size: 606 for 25.24, 562
 for 60.27 and 1,315 for 149.21.
 """
-RECORDED = "Karpenter's cluster"
-RECORDED_STRATEGIES = {**STRATEGIES, "eager": "our way, movedWorkloadRespect 0s"}
+RECORDED = "recorded cluster"
+RECORDED_STRATEGIES = {**STRATEGIES, "eager": "unmoor, workloadMoveCooldown 0s"}
 KARPENTER_USD_PER_H, KARPENTER_EVICTIONS, KARPENTER_BOUND_USD_PER_H = 22.32, 606, 19.05
 """Karpenter on that cluster after twenty minutes (tests/data/README.md)."""
 
@@ -35,30 +35,32 @@ def run_disruption_pass(size: BenchSize) -> dict[str, Any]:
 
 def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for passes without a command, and for the multi-node search."""
-    yield Figure("a look of all methods, nothing to do", raw["cold_s"], "s", goal=5.0)
-    after = "the same after 1 % of the pods have changed"
+    yield Figure("first pass without a command", raw["cold_s"], "s", goal=5.0)
+    after = "pass after 1 % of the pods changed"
     yield Figure(after, raw["changed_s"] * 1e3, "ms", goal=200.0)
-    yield Figure("the same when the search for several nodes is due", raw["rested_s"] * 1e3, "ms")
+    yield Figure("pass with a multi-node search due", raw["rested_s"] * 1e3, "ms")
     yield Figure("pods that changed", raw["changed_pods"], "")
-    yield Figure("the same again, nothing has changed", raw["same_s"] * 1e3, "ms")
-    for metric, label in (("cold", "candidates looked at"), ("changed", "after the change")):
+    yield Figure("pass with no change", raw["same_s"] * 1e3, "ms")
+    for metric, label in (("cold", "candidates evaluated"), ("changed", "after the change")):
         share = raw[f"{metric}_coverage"] * 100
         yield Figure(f"{label}, share", share, "%", goal=100.0, is_most=False)
     yield Figure("candidates", raw["cold_eligible"], "")
-    yield Figure("simulations of the first look", raw["cold_asked"], "")
+    yield Figure("simulations in the first pass", raw["cold_asked"], "")
     yield Figure("simulations after the change", raw["changed_asked"], "")
-    yield Figure("the search for several nodes", raw["search_s"], "s", goal=5.0)
-    yield Figure("nodes that it finds", raw["search_gone"], "")
-    yield Figure("pods that it moves", raw["search_moved"], "")
-    yield Figure("what that saves", raw["search_usd_per_h"], "USD/h")
-    yield Figure("peak memory, the cluster included", raw["peak_mb"] / GIB, "GiB")
-    yield Figure("longest pause of the event loop meanwhile", raw["pause_p100_ms"], "ms", goal=50.0)
+    yield Figure("multi-node search", raw["search_s"], "s", goal=5.0)
+    yield Figure("multi-node search: nodes removed", raw["search_gone"], "")
+    yield Figure("multi-node search: pods moved", raw["search_moved"], "")
+    yield Figure("multi-node search: saving", raw["search_usd_per_h"], "USD/h")
+    yield Figure("peak memory, with the cluster", raw["peak_mb"] / GIB, "GiB")
+    yield Figure("longest event loop pause", raw["pause_p100_ms"], "ms", goal=50.0)
     yield Figure("pause, 99.9 %", raw["pause_p99.9_ms"], "ms")
     yield Figure("pause, 99 %", raw["pause_p99_ms"], "ms")
-    search = "longest search for garbage, by processor time"
+    search = "longest garbage collection, CPU time"
     yield Figure(search, raw["longest_collection_ms"], "ms")
-    yield Figure("longest pause beside a later look", raw["later_pause_p100_ms"], "ms", goal=50.0)
-    yield Figure("longest search for garbage then", raw["later_longest_collection_ms"], "ms")
+    yield Figure("longest pause during a later pass", raw["later_pause_p100_ms"], "ms", goal=50.0)
+    yield Figure(
+        "longest garbage collection in a later pass", raw["later_longest_collection_ms"], "ms"
+    )
 
 
 def run_convergence(size: BenchSize) -> dict[str, Any]:
@@ -86,19 +88,19 @@ def _initial_figures(nodes: str, measured: dict[str, Any], first: float) -> Iter
     yield Figure(f"{int(nodes):,} nodes: price before", first, "USD/h")
     delete_only, bound = measured["bound_kept_usd_per_h"], measured["bound_usd_per_h"]
     yield Figure(f"{int(nodes):,} nodes: bound", bound, "USD/h")
-    yield Figure(f"{int(nodes):,} nodes: bound of deleting alone", delete_only, "USD/h")
+    yield Figure(f"{int(nodes):,} nodes: delete-only bound", delete_only, "USD/h")
 
 
 def _convergence_figures(name: str, measured: dict[str, Any]) -> Iterator[Figure]:
     saved = measured["first_usd_per_h"] - measured["last_usd_per_h"]
     yield Figure(f"{name}: price after", measured["last_usd_per_h"], "USD/h")
     yield Figure(
-        f"{name}: times the bound", measured["last_usd_per_h"] / measured["bound_usd_per_h"], ""
+        f"{name}: price / bound", measured["last_usd_per_h"] / measured["bound_usd_per_h"], ""
     )
     yield Figure(f"{name}: commands", measured["commands"], "")
-    yield Figure(f"{name}: machines bought", measured["bought"], "")
+    yield Figure(f"{name}: machines launched", measured["bought"], "")
     yield Figure(f"{name}: pods moved per USD/h saved", measured["moves"] / max(saved, 1e-9), "")
-    yield Figure(f"{name}: longest look", measured["worst_s"], "s")
+    yield Figure(f"{name}: longest pass", measured["worst_s"], "s")
 
 
 def run_end_to_end(size: BenchSize) -> dict[str, Any]:
@@ -142,7 +144,7 @@ def _recorded_figures(by_strategy: dict[str, Any]) -> Iterator[Figure]:
     first, after = by_strategy["ours"]["prices"]["0"], f"price after {MINUTES[-1]} minutes"
     yield Figure(f"{RECORDED}: price before", first, "USD/h")
     yield Figure(f"{RECORDED}: bound", by_strategy["ours"]["bound_usd_per_h"], "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: bound of its run", KARPENTER_BOUND_USD_PER_H, "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: bound for that run", KARPENTER_BOUND_USD_PER_H, "USD/h")
     yield Figure(f"{RECORDED}, Karpenter: {after}", KARPENTER_USD_PER_H, "USD/h")
     yield Figure(f"{RECORDED}, Karpenter: evictions", KARPENTER_EVICTIONS, "")
     for strategy, measured in by_strategy.items():
@@ -179,9 +181,9 @@ def _end_to_end_figures(nodes: int, strategy: str, measured: dict[str, Any]) -> 
     for minute in MINUTES:
         yield Figure(f"{name}: price after {minute} minutes", prices[minute], "USD/h")
     share = prices[MINUTES[0]] / bound
-    yield Figure(f"{name}: times the bound after {MINUTES[0]}", share, "", goal=goal)
+    yield Figure(f"{name}: price / bound at minute {MINUTES[0]}", share, "", goal=goal)
     share = prices[MINUTES[0]] / measured["bound_kept_usd_per_h"]
-    yield Figure(f"{name}: times that of deleting alone", share, "")
+    yield Figure(f"{name}: price / delete-only bound", share, "")
     yield Figure(f"{name}: commands", measured["commands"], "")
     yield Figure(f"{name}: moved pods", measured["moved_pods"], "")
     moves = measured["moves"] / max(measured["moved_pods"], 1)
@@ -192,8 +194,8 @@ def _end_to_end_figures(nodes: int, strategy: str, measured: dict[str, Any]) -> 
     yield Figure(f"{name}: planned machines", measured["planned_machines"], "")
     goal = 0.0 if is_unmoor else None
     yield Figure(f"{name}: unplanned machines", measured["unplanned_machines"], "", goal=goal)
-    yield Figure(f"{name}: waited for a place, pod seconds", measured["pending_pod_s"], "")
-    yield Figure(f"{name}: processor time", measured["cpu_s"], "s")
+    yield Figure(f"{name}: pending pod-seconds", measured["pending_pod_s"], "")
+    yield Figure(f"{name}: CPU time", measured["cpu_s"], "s")
 
 
 def run_churn(size: BenchSize) -> dict[str, Any]:
@@ -206,18 +208,18 @@ def read_churn(raw: dict[str, Any]) -> Iterator[Figure]:
     """The first minute is dominated by consolidation, and later ones by churn."""
     first, *run = raw["rows"]
     yield Figure("simulated time", raw["minutes"], "min")
-    yield Figure("pods that come and go", raw["deleted"] / raw["minutes"] / 60, "/s")
+    yield Figure("pod churn", raw["deleted"] / raw["minutes"] / 60, "/s")
     total_s, unmoor_s = (mean(row[metric] for row in run) for metric in ("cpu_s", "unmoor_cpu_s"))
-    yield Figure("unmoor's processor time, the first minute", first["unmoor_cpu_s"], "s")
-    yield Figure("unmoor's processor time for a minute, then", unmoor_s, "s")
-    yield Figure("the simulated cluster's", total_s - unmoor_s, "s")
+    yield Figure("controller CPU time, first minute", first["unmoor_cpu_s"], "s")
+    yield Figure("controller CPU time per later minute", unmoor_s, "s")
+    yield Figure("simulator CPU time per minute", total_s - unmoor_s, "s")
     yield Figure("steps a minute", mean(row["steps"] for row in run), "")
-    yield Figure("API calls, the first minute", first["calls"], "")
-    yield Figure("API calls a minute, then", mean(row["calls"] for row in run), "")
+    yield Figure("API calls, first minute", first["calls"], "")
+    yield Figure("API calls per later minute", mean(row["calls"] for row in run), "")
     for quarter in range(1, 5):
         minute = max(raw["minutes"] * quarter // 4, 1)
         yield Figure(f"memory after {minute} minutes", raw["rows"][minute - 1]["memory_mb"], "MB")
-    yield Figure("Events that the server holds at the end", run[-1]["events"], "")
+    yield Figure("Events stored at the end", run[-1]["events"], "")
     yield Figure("nodes, the second minute", run[0]["nodes"], "")
     yield Figure("nodes, the last minute", run[-1]["nodes"], "")
     yield Figure("steps that crashed", len(raw["crashes"]), "", goal=0.0)
@@ -232,16 +234,16 @@ def run_planning(size: BenchSize) -> dict[str, Any]:
 def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
     """Time and memory."""
     yield Figure("size of the file", raw["file_mb"], "MB")
-    yield Figure("objects left out", raw["left_out"], "", goal=0.0)
+    yield Figure("objects skipped", raw["left_out"], "", goal=0.0)
     yield Figure("reading", raw["read_s"], "s", goal=15.0)
-    yield Figure("until the first command", raw["first_s"], "s", goal=30.0)
-    yield Figure("until the first command that moves pods", raw["moving_s"], "s")
-    yield Figure("the whole plan", raw["whole_s"], "s")
-    yield Figure("its commands", raw["commands"], "")
+    yield Figure("time to the first command", raw["first_s"], "s", goal=30.0)
+    yield Figure("time to the first command that moves pods", raw["moving_s"], "s")
+    yield Figure("time to the whole plan", raw["whole_s"], "s")
+    yield Figure("commands in the plan", raw["commands"], "")
     yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
     yield Figure("explain a protected node, after reading", raw["blocked_s"], "s", goal=1.0)
-    yield Figure("explain a node whose pods are placed", raw["simulated_s"], "s", goal=1.0)
-    yield Figure("all of `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=2.0)
+    yield Figure("explain a node that needs a simulation", raw["simulated_s"], "s", goal=1.0)
+    yield Figure("whole `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=2.0)
 
 
 BENCHMARKS = (
@@ -249,61 +251,38 @@ BENCHMARKS = (
     agent.BENCHMARK,
     Benchmark(
         "consolidation",
-        "A look of all methods",
-        "A realistic cluster of 5,000 nodes and 100,000 pods. First the search for several nodes, "
-        "with what it finds. Then whole looks of which nothing comes: every question is answered, "
-        "but each answer is taken for a no, so that every node is looked at; from scratch, again, "
-        "and after one pod in a hundred has changed, of which every second one is another one on "
-        "another node. By processor time. Pauses are those of an event loop that does nothing "
-        "else, while a first look goes on beside it on a thread.",
+        "Disruption pass",
+        "All methods on 5,000 nodes and 100,000 pods, with every candidate evaluated. CPU time.",
         run_disruption_pass,
         read_disruption_pass,
     ),
     Benchmark(
         "convergence",
-        "What consolidation plans",
-        "Generated clusters at about 60 % of their requests, with constraints of pods, of which "
-        "every node may go. Command by command, until nothing more pays; what is planned is what "
-        "happens, and no time passes, so what was moved lately does not count; 60 commands at "
-        "most. The page's plain way is the bisection over its order, then single nodes, whatever "
-        "it saves. The bound is a linear program by the same rules: which nodes may go, what may "
-        "be bought at its cheapest offering, less what DaemonSets take, and for no spot node; pods "
-        "only where their selectors, taints and volumes let them; but pods are a liquid and nodes "
-        "divisible, and what pods say of each other is left aside. The other bound buys nothing.",
+        "Planned consolidation",
+        "Applies up to 60 commands as planned, without cooldowns, to generated clusters at about "
+        "60 % utilization. The baseline bisects one candidate order, then tries single nodes.",
         run_convergence,
         read_convergence,
     ),
     Benchmark(
-        "living",
-        "Where consolidation is after some minutes",
-        "The same clusters in virtual time, with the whole of `unmoor run`, beside the same "
-        "bounds: machines boot, pods stop and start, and the scheduler spreads as kube-scheduler "
-        "does. A moved pod is one that was there at first and was evicted; who came in its stead "
-        "and was evicted is one more move. An unplanned machine is one that was bought for pods "
-        "that found no place. Goals for moves by what they save are what Karpenter took in twenty "
-        "minutes, measured once on a real control plane, in other clusters of such a size. The "
-        "processor time is that of the whole simulated cluster. The largest cluster goes our way "
-        "alone, to save minutes. Karpenter's cluster is a dump of the 103 nodes on which it was "
-        "measured; as in that run, machines and pods start and stop at once there.",
+        "end-to-end",
+        "Consolidation",
+        "The controller in virtual time, on generated clusters at about 60 % utilization and on a "
+        "dump of the 103 nodes on which Karpenter was recorded.",
         run_end_to_end,
         read_end_to_end,
     ),
     Benchmark(
-        "churning",
-        "An hour of `unmoor run`",
-        "A realistic cluster of 1,000 nodes in virtual time; ten pods a second are deleted, their "
-        "workloads make others, the scheduler finds these places. The first minute has the first "
-        "consolidations. Cluster and unmoor are one process. Processor time is attributed by "
-        "sampling; unmoor's includes decoding what it watches, but no HTTP. Memory is that of "
-        "both; the server keeps two minutes of history at most, and every Event.",
+        "churn",
+        "Churn",
+        "One virtual hour with 1,000 nodes and ten pods replaced per second.",
         run_churn,
         read_churn,
     ),
     Benchmark(
         "planning",
-        "A plan from a dump",
-        "5,000 nodes and 100,000 pods with managed fields, as one indented JSON List. By "
-        "processor time, from the opening of the file.",
+        "Planning",
+        "An 878 MB dump of 5,000 nodes and 100,000 pods. CPU time.",
         run_planning,
         read_planning,
     ),

@@ -30,14 +30,14 @@ STEPS = (
     GrowthStep("median_s", "one simulation, median", "a simulation", 1.0),
     GrowthStep(
         "compile_s",
-        "before the first question",
-        "what comes before the first question",
+        "building the arrays",
+        "building the arrays",
         1.2,
     ),
-    GrowthStep("filter_s", "which are hopeless, of all nodes", "what finds the hopeless", 1.2),
-    GrowthStep("scene_s", "1 % changed: view to places", "a changed view becoming places", 1.2),
-    GrowthStep("rows_s", "1 % changed: places to rows", "changed places becoming rows", 1.2),
-    GrowthStep("both_s", "1 % changed: view to rows", "a changed view becoming rows", 1.2),
+    GrowthStep("filter_s", "unremovable node filter", "the unremovable node filter", 1.2),
+    GrowthStep("scene_s", "1 % changed: view to cluster state", "the cluster state update", 1.2),
+    GrowthStep("rows_s", "1 % changed: cluster state to arrays", "the array update", 1.2),
+    GrowthStep("both_s", "1 % changed: view to arrays", "the whole update", 1.2),
 )
 
 
@@ -49,22 +49,22 @@ def run_engine_pass(size: BenchSize) -> dict[str, Any]:
 
 def read_engine_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for one simulation and for a full pass."""
-    yield Figure("before the first question", raw["compile_s"], "s")
-    yield Figure("which are hopeless, asked of all at once", raw["filter_s"], "s")
+    yield Figure("building the arrays", raw["compile_s"], "s")
+    yield Figure("unremovable node filter", raw["filter_s"], "s")
     yield Figure("one simulation, median", raw["median_s"] * 1e3, "ms")
     yield Figure("one simulation, worst", raw["worst_s"] * 1e3, "ms")
-    yield Figure("a full pass, by processor time", raw["total_s"], "s", goal=5.0)
-    yield Figure("a full pass, by the clock", raw["wall_s"], "s")
-    yield Figure("the same pass again", raw["again_s"] * 1e3, "ms")
-    yield Figure("a pass after 1 % of the pods changed", raw["changed_s"], "s", goal=5.0)
-    yield Figure("peak memory, the cluster included", raw["peak_mb"] / GIB, "GiB", goal=1.5)
+    yield Figure("full pass, CPU time", raw["total_s"], "s", goal=5.0)
+    yield Figure("full pass, wall time", raw["wall_s"], "s")
+    yield Figure("pass with no change", raw["again_s"] * 1e3, "ms")
+    yield Figure("pass after 1 % of the pods changed", raw["changed_s"], "s", goal=5.0)
+    yield Figure("peak memory, with the cluster", raw["peak_mb"] / GIB, "GiB", goal=1.5)
     yield Figure("nodes whose pods fit elsewhere", raw["deleted"], "")
     yield Figure("nodes whose pods need a new machine", raw["replaced"], "")
     yield Figure("nodes with pods that fit nowhere", raw["refused"], "")
-    yield Figure("of these, hopeless before any was tried", raw["hopeless"], "")
-    yield Figure("which are hopeless after the change", raw["changed_filter_s"], "s")
-    yield Figure("nodes with pods that fit nowhere then", raw["changed_refused"], "")
-    yield Figure("of these, found without a simulation", raw["changed_hopeless"], "")
+    yield Figure("of these, found by the filter", raw["hopeless"], "")
+    yield Figure("unremovable node filter after the change", raw["changed_filter_s"], "s")
+    yield Figure("nodes with pods that fit nowhere after the change", raw["changed_refused"], "")
+    yield Figure("of these, found by the filter after the change", raw["changed_hopeless"], "")
 
 
 def run_engine_changed(size: BenchSize) -> dict[str, Any]:
@@ -76,9 +76,9 @@ def run_engine_changed(size: BenchSize) -> dict[str, Any]:
 def read_engine_changed(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for each stage from the view to the arrays."""
     yield Figure("pods that changed", raw["changed_pods"], "")
-    yield Figure("places and templates", raw["scene_s"] * 1e3, "ms")
-    yield Figure("rows", raw["rows_s"] * 1e3, "ms")
-    yield Figure("both", raw["both_s"] * 1e3, "ms", goal=100.0)
+    yield Figure("cluster state update", raw["scene_s"] * 1e3, "ms")
+    yield Figure("array update", raw["rows_s"] * 1e3, "ms")
+    yield Figure("whole update", raw["both_s"] * 1e3, "ms", goal=100.0)
 
 
 def run_engine_growth(size: BenchSize) -> dict[str, Any]:
@@ -104,31 +104,22 @@ BENCHMARKS = (
     *harness.BENCHMARKS,
     Benchmark(
         "engine-pass",
-        "Would its pods fit elsewhere? Asked of every node",
-        "A realistic cluster of 5,000 nodes and 100,000 pods with every constraint kind in it. "
-        "One filter finds nodes that certainly cannot be emptied. Each other node in turn is taken "
-        "out with its pods, these are placed on the others and on new machines, and everything is "
-        "put back. A question that was answered is remembered as long as the cluster is the same; "
-        "after a change all are asked anew, but rows and classes are kept.",
+        "Removal simulation",
+        "Simulates removing each of 5,000 nodes with 100,000 pods and every constraint kind.",
         run_engine_pass,
         read_engine_pass,
     ),
     Benchmark(
         "engine-changed",
-        "After a change, until it can be asked again",
-        "That cluster, after a hundred questions. One pod in a hundred changes: every second of "
-        "them is annotated, the others go and a successor comes on another node. A view of the "
-        "store becomes places, and these become the rows that questions are asked of. Medians of "
-        "the processor time of seven rounds.",
+        "Incremental update",
+        "That cluster after 1 % of its pods changed. Median CPU time of seven rounds.",
         run_engine_changed,
         read_engine_changed,
     ),
     Benchmark(
         "engine-growth",
-        "How that grows with the cluster",
-        "The same in clusters of several sizes, with 20 pods on a node: all rows, all hopeless "
-        "nodes, a hundred simulations, and the medians of seven rounds in which one pod in a "
-        "hundred changes. An exponent of 1 means: twice the cluster, twice the time.",
+        "Scaling",
+        "100 to 10,000 nodes with 20 pods each. An exponent of 1 is linear.",
         run_engine_growth,
         read_engine_growth,
     ),

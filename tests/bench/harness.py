@@ -16,7 +16,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.bench.cluster import DRAINING
 from unmoor.sim.http import certificates
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -137,18 +136,18 @@ def run_sync_tls(size: BenchSize) -> dict[str, Any]:
 
 def read_sync(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield the figures of either sync benchmark."""
-    yield Figure("until all is known", raw["wall_s"], "s", goal=6.0)
-    yield Figure("processor time of the client for it", raw["cpu_s"], "s")
+    yield Figure("time to sync", raw["wall_s"], "s", goal=6.0)
+    yield Figure("client CPU time", raw["cpu_s"], "s")
     yield Figure("peak memory of the client", raw["peak_mb"] / GIB, "GiB", goal=0.6)
     yield from read_pauses(raw)
 
 
 def read_pauses(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield the event loop latency figures."""
-    yield Figure("longest pause of the event loop", raw["pause_p100_ms"], "ms", goal=50.0)
+    yield Figure("longest event loop pause", raw["pause_p100_ms"], "ms", goal=50.0)
     for percent in ("99.9", "99", "90", "50"):
         yield Figure(f"pause, {percent} %", raw[f"pause_p{percent}_ms"], "ms")
-    yield Figure("longest turn by processor time", raw["busy_p100_ms"], "ms")
+    yield Figure("longest loop iteration, CPU time", raw["busy_p100_ms"], "ms")
 
 
 # ------------------------------------------------------------------------------------------ watch
@@ -168,23 +167,21 @@ def read_watch(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for the paced stream, the startup and the maximum throughput."""
     paced, unpaced = raw["paced"], raw["unpaced"]
     rate = paced["events"] / paced["wall_s"]
-    yield Figure("events a second", rate, "/s", goal=20_000.0, is_most=False)
-    yield Figure("processor time per second", paced["cpu_s"] / paced["wall_s"], "s")
-    yield Figure("processor time per event", paced["cpu_s"] / paced["events"] * 1e6, "us")
-    yield Figure("steps a second meanwhile", paced["steps"] / paced["wall_s"], "/s")
-    yield Figure("from sent to known, median", paced["late_p50_ms"], "ms")
-    yield Figure("from sent to known, 99 %", paced["late_p99_ms"], "ms")
+    yield Figure("event rate", rate, "/s", goal=20_000.0, is_most=False)
+    yield Figure("CPU time per second", paced["cpu_s"] / paced["wall_s"], "s")
+    yield Figure("CPU time per event", paced["cpu_s"] / paced["events"] * 1e6, "us")
+    yield Figure("reconcile rate", paced["steps"] / paced["wall_s"], "/s")
+    yield Figure("event latency, median", paced["late_p50_ms"], "ms")
+    yield Figure("event latency, 99 %", paced["late_p99_ms"], "ms")
     yield from read_pauses(paced)
     yield Figure("peak memory", paced["peak_mb"] / GIB, "GiB")
-    yield Figure("as fast as it goes", unpaced["events"] / unpaced["wall_s"], "/s")
-    yield Figure(
-        "as fast as it goes, by processor time", unpaced["events"] / unpaced["cpu_s"], "/s"
-    )
-    yield Figure("start: until every key was stepped", raw["start_wall_s"], "s")
-    yield Figure("start: processor time", raw["start_cpu_s"], "s")
+    yield Figure("unthrottled rate", unpaced["events"] / unpaced["wall_s"], "/s")
+    yield Figure("unthrottled rate, by CPU time", unpaced["events"] / unpaced["cpu_s"], "/s")
+    yield Figure("start: time to reconcile every key", raw["start_wall_s"], "s")
+    yield Figure("start: CPU time", raw["start_cpu_s"], "s")
     start = raw["start_pauses"]
     yield Figure("start: longest pause", start["pause_p100_ms"], "ms", goal=50.0)
-    yield Figure("start: longest turn by processor time", start["busy_p100_ms"], "ms")
+    yield Figure("start: longest loop iteration, CPU time", start["busy_p100_ms"], "ms")
     yield Figure("steps that crashed", paced["crashes"] + unpaced["crashes"], "", goal=0.0)
 
 
@@ -203,8 +200,8 @@ def read_apiserver_load(raw: dict[str, Any]) -> Iterator[Figure]:
     pods = raw["pods"]
     for verb in ("create", "bind", "delete"):
         server_s = raw[f"{verb}_server_cpu_s"]
-        yield Figure(f"{verb}: requests a second", pods / raw[f"{verb}_wall_s"], "/s")
-        yield Figure(f"{verb}: processor time of the server", server_s / pods * 1e6, "us")
+        yield Figure(f"{verb}: request rate", pods / raw[f"{verb}_wall_s"], "/s")
+        yield Figure(f"{verb}: CPU time of the server", server_s / pods * 1e6, "us")
     yield Figure("memory of 10,000 pods", raw["held_mb"] / pods * 10_000, "MB")
 
 
@@ -220,8 +217,8 @@ def run_cluster_state(size: BenchSize) -> dict[str, Any]:
 def read_cluster_state(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for full and incremental builds."""
     yield Figure("from scratch", raw["fresh_s"] * 1e3, "ms", goal=1000.0)
-    yield Figure("again, nothing has changed", raw["same_s"] * 1e3, "ms")
-    after = f"again, {raw['changed_pods']:,} pods have changed"
+    yield Figure("update with no change", raw["same_s"] * 1e3, "ms")
+    after = f"update after {raw['changed_pods']:,} pod changes"
     yield Figure(after, raw["changed_s"] * 1e3, "ms")
 
 
@@ -229,7 +226,10 @@ def read_cluster_state(raw: dict[str, Any]) -> Iterator[Figure]:
 
 
 class KarpenterResult(NamedTuple):
-    """One measurement of Karpenter's scheduler on its public mix, on two cores."""
+    """One measurement of Karpenter's scheduler on its public mix, on two cores.
+
+    ``per_s`` is from another machine, so it only sets a goal and is never reported as a ratio.
+    """
 
     pods: int
     per_s: float
@@ -250,8 +250,8 @@ KARPENTER_RESULTS = (
 SPEEDUP_GOAL, FASTER_FROM_PODS, MAX_PRICE_RATIO = 20, 500, 0.95
 RATES_PER_S = {20_000: 10_000.0}
 """Goals that are not a multiple of Karpenter's rate."""
-PREFERRING_PODS, PREFERRING_PER_S, PREFERRING_NODES = 4_000, 77, 4_000
-BACKLOG_PODS, BACKLOG_KARPENTER_S, BACKLOG_GOAL_S = 11_000, 580, 2.0
+PREFERRING_PODS = 4_000
+BACKLOG_PODS, BACKLOG_GOAL_S = 11_000, 2.0
 
 
 def run_binpacking(size: BenchSize) -> dict[str, Any]:
@@ -282,27 +282,20 @@ def read_binpacking(raw: dict[str, Any]) -> Iterator[Figure]:
         goal = SPEEDUP_GOAL * karpenter.per_s if karpenter.pods >= FASTER_FROM_PODS else None
         goal = RATES_PER_S.get(karpenter.pods, goal)
         yield Figure(
-            f"{name}: a second", measured["pods"] / measured["cpu_s"], "/s", goal, is_most=False
-        )
-        yield Figure(
-            f"{name}: times the peer's rate",
-            measured["pods"] / measured["cpu_s"] / karpenter.per_s,
-            "",
+            f"{name}: rate", measured["pods"] / measured["cpu_s"], "/s", goal, is_most=False
         )
         yield Figure(f"{name}: machines", measured["machines"], "", goal=karpenter.nodes)
         if karpenter.usd_per_h is not None:
             goal = MAX_PRICE_RATIO if karpenter.pods >= FASTER_FROM_PODS else None
             share = measured["usd_per_h"] / karpenter.usd_per_h
-            yield Figure(f"{name}: price, share of the peer's", share, "", goal)
-        yield Figure(f"{name}: without a place", measured["refused"], "", goal=0.0)
+            yield Figure(f"{name}: price / Karpenter's", share, "", goal)
+        yield Figure(f"{name}: unschedulable", measured["refused"], "", goal=0.0)
     measured = raw["preferring"]
-    yield Figure("4,000 that prefer: a second", measured["pods"] / measured["cpu_s"], "/s")
-    times = measured["pods"] / measured["cpu_s"] / PREFERRING_PER_S
-    yield Figure("4,000 that prefer: times the peer's rate", times, "")
-    yield Figure("4,000 that prefer: machines (peer: 4,000)", measured["machines"], "")
+    yield Figure("4,000 pods with preferences: rate", measured["pods"] / measured["cpu_s"], "/s")
+    yield Figure("4,000 pods with preferences: machines", measured["machines"], "")
     measured = raw["backlog"]
-    yield Figure("a backlog of 11,000 (peer: 580 s)", measured["cpu_s"], "s", goal=BACKLOG_GOAL_S)
-    yield Figure("a backlog of 11,000: without a place", measured["refused"], "", goal=0.0)
+    yield Figure("backlog of 11,000 pods", measured["cpu_s"], "s", goal=BACKLOG_GOAL_S)
+    yield Figure("backlog of 11,000 pods: unschedulable", measured["refused"], "", goal=0.0)
     peak_mb = max(measured["peak_mb"] for measured in raw.values())
     yield Figure("peak memory", peak_mb / GIB, "GiB")
 
@@ -342,61 +335,50 @@ def read_microbenchmarks(raw: dict[str, Any]) -> Iterator[Figure]:
 BENCHMARKS = (
     Benchmark(
         "sync",
-        "The first list of a big cluster",
-        "Nodes and pods are listed in pages of 500 into the store and its indexes, over HTTP.",
+        "Initial sync",
+        "Lists 5,000 nodes and 150,000 pods of 6 kB from a server process with canned responses.",
         run_sync,
         read_sync,
     ),
     Benchmark(
         "sync-tls",
-        "The same under TLS",
-        "As above, over HTTPS, as in a real cluster.",
+        "Initial sync over TLS",
+        "The initial sync over HTTPS.",
         run_sync_tls,
         read_sync,
     ),
     Benchmark(
         "watch",
-        "A stream of pod events",
-        "Half of the events tell the lives of new pods, half the readiness of others. A whole "
-        "controller follows: all kinds, store, indexes, all rows, log and metrics. Each event "
-        f"makes a machine look again, and {DRAINING} nodes are being drained against a server that "
-        "lets no pod go.",
+        "Pod events",
+        "A whole controller watches that cluster while it drains three blocked nodes.",
         run_watch,
         read_watch,
     ),
     Benchmark(
-        "face",
-        "The embedded API server",
-        "Pods are created, bound and deleted over HTTPS by 16 workers, with a watch open. The "
-        "server is as particular as it can be.",
+        "apiserver",
+        "Embedded API server",
+        "16 workers create, bind and delete pods over HTTPS, with a watch open and all validation "
+        "on.",
         run_apiserver_load,
         read_apiserver_load,
     ),
     Benchmark(
-        "scenery",
-        "What the engine looks at",
-        "Nodes, machines and provisioners become places and templates, with what DaemonSets and "
-        "limits leave; 5,000 nodes, 100,000 pods and the 355 simulated types. Medians of the "
-        "processor time of five looks.",
+        "cluster-state",
+        "Building the cluster state",
+        "5,000 nodes, 100,000 pods and 355 instance types. Median CPU time of five builds.",
         run_cluster_state,
         read_cluster_state,
     ),
     Benchmark(
-        "placing",
-        "Machines for pods that wait",
-        "The public benchmark's mix on an empty cluster: 400 types, one Provisioner, pods in five "
-        "equal kinds (plain; spread over zones; spread over hosts; near their kind; alone on their "
-        "host). [The peer](#in-short) is Karpenter. "
-        "Rates are by processor time; 10 times the peer's is the least, 20 times the goal. Small "
-        "crowds are the dear ones: 500 pods are of 389 classes, 1,000 of 669, and each class is "
-        "met for the first time; looking for garbage takes a tenth. A backlog: whole deployments "
-        "of 11,000 pods at once.",
+        "binpacking",
+        "Provisioning",
+        "The pod mix of Karpenter's scheduling benchmark: 400 types, empty cluster. CPU time.",
         run_binpacking,
         read_binpacking,
     ),
     Benchmark(
-        "parts",
-        "The parts",
+        "micro",
+        "Microbenchmarks",
         "Medians of single operations, in a store of 150,000 pods.",
         run_microbenchmarks,
         read_microbenchmarks,

@@ -75,7 +75,7 @@ def measure_updates(
         scene_s = watch.cpu_s
         what_if.update(state)
         both_s = watch.cpu_s
-        assert what_if.is_ready, "the rows were to be kept"
+        assert what_if.is_ready, "the arrays were rebuilt instead of updated"
         for key, seconds in (("scene_s", scene_s), ("rows_s", both_s - scene_s)):
             durations[key].append(seconds)
         durations["both_s"].append(both_s)

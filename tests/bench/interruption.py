@@ -101,15 +101,15 @@ def run(size):
 def read(raw):
     flood, warnings = raw["flood"], raw["warnings"]
     yield Figure("flood: messages", flood["messages"], "")
-    yield Figure("flood: until all are handled", flood["wall_s"], "s", goal=30.0)
-    yield Figure("flood: processor time of the controller", flood["cpu_s"], "s")
+    yield Figure("flood: time to handle all", flood["wall_s"], "s", goal=30.0)
+    yield Figure("flood: CPU time of the controller", flood["cpu_s"], "s")
     yield Figure("flood: Machines that were not deleted", flood["lost"], "", goal=0.0)
     yield Figure("flood: messages left in the queue", flood["left"], "", goal=0.0)
     first, *later = warnings["launch_s"]
-    yield Figure("warning to launch, the first since the start", first, "s", goal=2.0)
+    yield Figure("warning to launch, first after startup", first, "s", goal=2.0)
     yield Figure("warning to launch, median", percentile(sorted(later), 50), "s", goal=2.0)
     yield Figure("warning to launch, slowest", max(later), "s", goal=2.0)
-    yield Figure("the longest consolidation pass that ended", warnings["pass_s"], "s")
+    yield Figure("longest completed consolidation pass", warnings["pass_s"], "s")
     yield Figure("peak memory of the controller", warnings["peak_mb"] / GIB, "GiB", goal=1.5)
     yield Figure("steps that crashed", flood["crashes"] + warnings["crashes"], "", goal=0.0)
 
@@ -117,11 +117,8 @@ def read(raw):
 BENCHMARK = Benchmark(
     "interruption",
     "Interruptions",
-    "A whole controller, the embedded API server and a fake SQS, each in a process of its own. "
-    "Flood: the queue holds a spot warning for each of 1,000 nodes with 10,000 pods; the time runs "
-    "from setting the queue's name until every message is deleted. Warnings: 5,000 nodes and "
-    "100,000 pods, with consolidation passes running back to back; the time runs from sending a "
-    "warning until the simulated cloud is called to launch the replacement.",
+    "Fake SQS. Flood: 1,000 spot warnings. Single warnings: 5,000 nodes under constant "
+    "consolidation.",
     run,
     read,
 )

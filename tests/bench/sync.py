@@ -52,8 +52,8 @@ def main() -> None:
     """Print the figures as JSON."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--url", required=True)
-    parser.add_argument("--authority", default="", help="PEM text of who vouches for the server")
-    parser.add_argument("--weigh", action="store_true", help="say which objects take the memory")
+    parser.add_argument("--authority", default="", help="the server's CA certificate, as PEM")
+    parser.add_argument("--weigh", action="store_true", help="report memory use by field")
     args = parser.parse_args()
     print(json.dumps(asyncio.run(measure(args.url, args.authority, profile_memory=args.weigh))))
 

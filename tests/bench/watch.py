@@ -171,7 +171,7 @@ def main() -> None:
     """Print the figures as JSON."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--url", required=True)
-    parser.add_argument("--rate", type=int, required=True, help="events a second")
+    parser.add_argument("--rate", type=int, required=True, help="event rate")
     parser.add_argument("--seconds", type=float, required=True)
     args = parser.parse_args()
     with Path(os.devnull).open("w") as devnull:

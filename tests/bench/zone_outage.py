@@ -233,9 +233,7 @@ def run(size: BenchSize) -> dict[str, Any]:
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
     """Times start when proof of power-off is available."""
     for mode, measured in raw.items():
-        yield Figure(
-            f"{mode}: from proof to taint, slowest node", measured["taint_s"], "s", goal=10.0
-        )
+        yield Figure(f"{mode}: proof to taint, slowest node", measured["taint_s"], "s", goal=10.0)
         yield Figure(f"{mode}: until all nodes are tainted", measured["all_tainted_s"], "s")
         yield Figure(
             f"{mode}: until all pods and volumes are freed", measured["freed_s"], "s", goal=180.0
@@ -245,12 +243,9 @@ def read(raw: dict[str, Any]) -> Iterator[Figure]:
 
 BENCHMARK = Benchmark(
     "zone",
-    "A zone is lost",
-    "1,000 nodes, each with 10 pods and one volume, turn Ready=Unknown at once, and their machines "
-    "are stopped. Times count from then, so they include asking the cloud. unmoor and each of "
-    "Kubernetes' four controllers have a client at the default rate (200/s, burst 300); the "
-    "simulated cloud shares unmoor's. The nodes have no Machines, and nobody replaces the pods. "
-    "Over HTTP, marking all nodes Unknown takes seconds itself, which spreads unmoor's work.",
+    "Zone outage",
+    "1,000 nodes with ten pods and a volume each lose power at once. Clients send up to 200 "
+    "requests/s.",
     run,
     read,
 )

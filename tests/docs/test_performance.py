@@ -15,10 +15,11 @@ from tests.bench.harness import Benchmark, BenchSize, Figure
 TINY = BenchSize(
     nodes=12, pods=300, rate=500, seconds=0.5, face_pods=20, placed_pods=100, placed_in_all=100
 )
-MEASURED = [benchmark for benchmark in BENCHMARKS if benchmark.name != "parts"] + [
+MEASURED = [benchmark for benchmark in BENCHMARKS if benchmark.name != "micro"] + [
     interruption.BENCHMARK
 ]
-"""The "parts" benchmark consists of tests."""
+"""The "micro" benchmark consists of tests."""
+NEED_FULL_SIZE = {name for name in page.KEY_FIGURES["binpacking"] if name[0].isdigit()}
 
 
 @pytest.mark.slow
@@ -29,9 +30,10 @@ def test_a_benchmark_runs(measured: Benchmark) -> None:
     # A constant-time measurement has an exponent near 0, of either sign.
     minimum = {name: -1.0 if name.startswith("exponent") else 0.0 for name in figures}
     assert [name for name, figure in figures.items() if not figure.value >= minimum[name]] == []
+    assert set(page.KEY_FIGURES.get(measured.name, ())) - set(figures) <= NEED_FULL_SIZE
     if measured.name == "watch":
-        assert figures["events a second"].value > 0
-        assert figures["steps a second meanwhile"].value > 0
+        assert figures["event rate"].value > 0
+        assert figures["reconcile rate"].value > 0
         assert figures["steps that crashed"].value == 0
 
 
@@ -64,47 +66,53 @@ RUN_INFO = {
     "machine": dict.fromkeys(("processor", "memory", "system", "python"), "some")
     | {"unmoor": "0.1", "aiohttp": "3", "msgspec": "0"},
 }
-STORED = {"watch": {"figures": [Figure("start: longest pause", 68.8, "ms", goal=50.0)._asdict()]}}
+PUBLISHED = json.loads(page.PAGE.with_suffix(".json").read_text())
 
 
-def test_summary_counts_goals_and_explains_misses() -> None:
-    extra = {"sync": {"figures": [Figure("until all is known", 3.0, "s", goal=6.0)._asdict()]}}
-    text = "\n".join(page.render_summary(STORED | extra))
+def make_record(*figures: Figure) -> dict:
+    return RUN_INFO | {"figures": [figure._asdict() for figure in figures], "raw": {}}
 
-    assert "| all of a big cluster is known | at most 6 s | 3 s | met |" in text
-    assert "Of all 2 goals below, 1 are met." in text
-    explanation = page.MISS_REASONS["watch", "start: longest pause"]
-    assert (
-        "start: longest pause: 68.8 ms, goal at most 50 ms. "
-        f"{explanation[0].upper()}{explanation[1:]}." in text
+
+def test_page_counts_goals_and_explains_misses() -> None:
+    text = page.render_page(
+        {
+            "watch": make_record(Figure("start: longest pause", 68.8, "ms", goal=50.0)),
+            "sync": make_record(
+                Figure("time to sync", 3.0, "s", goal=6.0), Figure("minor", 1, "s")
+            ),
+        }
     )
+
+    cause = page.MISS_REASONS["watch", "start: longest pause"]
+    assert "| time to sync | 3 s | at most 6 s | met |" in text
+    assert f"| start: longest pause | 68.8 ms | at most 50 ms | **missed**: {cause} |" in text
+    assert "1 of 2 goals are met" in text
+    assert "some, some, some" in text
+    assert "| minor |" not in text
+    assert "(`planning`)" not in text
 
 
 def test_unexplained_missed_goal_fails(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     results_file = tmp_path / "measured.json"
-    missed = Figure("start: processor time", 9.0, "s", goal=5.0)._asdict()
-    results_file.write_text(json.dumps({"watch": {"figures": [missed], "raw": {}} | RUN_INFO}))
+    record = make_record(Figure("start: CPU time", 9.0, "s", goal=5.0))
+    results_file.write_text(json.dumps({"watch": record}))
 
     assert page.write_page(results_file, tmp_path / "page.md") == 1
-    assert "watch: start: processor time" in capsys.readouterr().err
-    assert page.UNKNOWN.capitalize() in (tmp_path / "page.md").read_text()
+    assert "watch: start: CPU time" in capsys.readouterr().err
+    assert page.UNKNOWN in (tmp_path / "page.md").read_text()
 
 
-def test_summary_figures_are_on_page() -> None:
-    rows = page.PAGE.read_text()
-    named = [name for _, name, _ in page.SUMMARY_FIGURES] + [name for _, name in page.MISS_REASONS]
+def test_key_figures_and_explained_misses_are_published() -> None:
+    named = [(name, figure) for name, figures in page.KEY_FIGURES.items() for figure in figures]
 
-    assert [name for name in named if f"| {name} |" not in rows] == []
+    assert [
+        (name, figure)
+        for name, figure in (*named, *page.MISS_REASONS)
+        if figure not in page.load_figures(PUBLISHED[name])
+    ] == []
 
 
-def test_page_renders_stored_results() -> None:
-    record = RUN_INFO | {
-        "figures": [Figure("until all is known", 7.0, "s", goal=6.0)._asdict()],
-        "raw": {"wall_s": 7.0, "weight pod.spec": 16.8, "weight key": 3.0},
-    }
-    text = "\n".join(page.render_sections({"sync": record}))
-
-    assert "| until all is known | 7 s | at most 6 s | MISSED |" in text
-    assert "20 MB in all: pod.spec 17 MB, key 3 MB." in text
-    assert "2026-01-05 08:00 UTC" in text
-    assert "face" not in text
+def test_page_matches_published_results() -> None:
+    assert set(PUBLISHED) == {benchmark.name for benchmark in page.BENCHMARKS}
+    assert page.PAGE.read_text() == page.render_page(PUBLISHED), "run `make performance`"
+    assert page.UNKNOWN not in page.PAGE.read_text()

@@ -1,4 +1,4 @@
-"""Compare plan and run on a range of random dumps (docs/plan-accuracy.md)."""
+"""Compare plan and run on a range of random dumps (docs/performance.md)."""
 
 from __future__ import annotations
 
