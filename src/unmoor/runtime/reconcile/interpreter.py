@@ -412,8 +412,8 @@ class Interpreter:
             QueryKind.LAUNCH, token, lambda cloud: cloud.create(effect.request)
         )
         launch = self._store.observation(QueryKind.LAUNCH, token)
-        outcome = problem or (launch and launch.result)
-        for name in map(str, outcome.unavailable_offerings if outcome else ()):
+        sold_out = launch.result.sold_out if launch and launch.result else ()
+        for name in map(str, problem.unavailable_offerings if problem else sold_out):
             times = offerings.count_capacity_errors(self._store, name, self._clock.now())
             self._record_result(QueryKind.UNAVAILABLE_OFFERING, name, times, None)
         if effect.owner is not None:
