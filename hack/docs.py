@@ -289,7 +289,7 @@ PAGES = (
     Page("docs/reference/plan.schema.json", plan_schema.render_schema),
     Page("docs/demo.svg", demo_images.render_demo),
     Page("docs/shutdown.svg", demo_images.render_shutdowns),
-    Page("docs/engine.svg", plan_diagram.render_worked_example),
+    Page("docs/internals/engine.svg", plan_diagram.render_worked_example),
     make_page("tests/cases.md", "Upstream test cases", "tests/cases.toml", cases.render_lines),
     *(
         make_page(f"docs/reference/{name}", title, f"src/unmoor/{source}", lines)

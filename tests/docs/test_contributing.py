@@ -1,7 +1,8 @@
-"""The files and limits that CONTRIBUTING.md names are real."""
+"""The files and limits that CONTRIBUTING.md and docs/internals name are real."""
 
 import re
 from itertools import chain
+from pathlib import Path
 
 import pytest
 
@@ -10,11 +11,14 @@ from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import Method
 
 PAGE = tree.ROOT / "CONTRIBUTING.md"
+INTERNALS = sorted((tree.ROOT / "docs/internals").glob("*.md"))
 MAX_LINES = 100
 PATH = re.compile(r"`([\w.<>/-]+/[\w.<>/-]*|[\w<>-]+\.(?:py|toml|md))`")
-EXAMPLES = {"<method>": "emptiness", "<actor>": "pdb"}
+EXAMPLES = {"<method>": "emptiness", "<controller>": "pdb"}
 """An existing example for each placeholder."""
-METHOD_CHECKLIST = "## A new disruption method touches"
+METHOD_MODULES = {"consolidation": "policy/consolidation/method.py"}
+"""Methods that are not in policy/methods/<method>.py."""
+METHOD_CHECKLIST = "## Adding a disruption method"
 
 
 def find_paths(text: str) -> list[str]:
@@ -31,16 +35,15 @@ def resolve_placeholders(path: str, **overrides: str) -> str:
     return path
 
 
-@pytest.mark.parametrize("path", find_paths(PAGE.read_text()))
-def test_each_named_file_exists(path: str) -> None:
-    candidates = [
-        tree.ROOT / resolve_placeholders(path),
-        tree.ROOT / "src/unmoor" / resolve_placeholders(path),
-    ]
+@pytest.mark.parametrize("page", [PAGE, *INTERNALS], ids=lambda page: page.name)
+def test_each_named_file_exists(page: Path) -> None:
+    paths = [resolve_placeholders(path) for path in find_paths(page.read_text())]
+    if page != PAGE:  # Annotation keys and object names also contain a slash.
+        paths = [path for path in paths if path.endswith((".py", "/")) and ".dev/" not in path]
 
-    assert [candidate for candidate in candidates if candidate.exists()] != [], (
-        f"{path} is not there"
-    )
+    roots = (tree.ROOT, tree.ROOT / "src/unmoor")
+    assert paths
+    assert [path for path in paths if not any((root / path).exists() for root in roots)] == []
 
 
 def test_each_placeholder_has_an_example_that_is_used() -> None:
@@ -68,7 +71,7 @@ def test_checklist_covers_every_module_that_names_a_method(method: Method) -> No
     }
 
     assert {
-        f"src/unmoor/policy/methods/{module}.py",
+        f"src/unmoor/{METHOD_MODULES.get(module, f'policy/methods/{module}.py')}",
         "src/unmoor/policy/methods/registry.py",
     } <= mentioning
     assert mentioning - listed == set(), "a new method would have to touch them, too"
@@ -86,4 +89,6 @@ def test_documented_limits_match_enforced_limits() -> None:
 def test_page_stays_short() -> None:
     lines = PAGE.read_text().count("\n")
 
-    assert lines <= MAX_LINES, f"at most {MAX_LINES} lines: say it shorter, or elsewhere"
+    assert lines <= MAX_LINES, (
+        f"at most {MAX_LINES} lines: shorten it, or move text to docs/internals"
+    )

@@ -1,4 +1,4 @@
-"""The example in docs/engine.md matches the engine's output."""
+"""The example in docs/internals/engine.md matches the engine's output."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 from unmoor.model.formatting import format_usd_per_h
 
-PAGE = Path(__file__).parents[2] / "docs" / "engine.md"
+PAGE = Path(__file__).parents[2] / "docs/internals/engine.md"
 
 
 def render_lines(plan: SchedulingResult) -> list[str]:
