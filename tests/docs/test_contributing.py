@@ -42,8 +42,11 @@ def test_each_named_file_exists(page: Path) -> None:
         paths = [path for path in paths if path.endswith((".py", "/")) and ".dev/" not in path]
 
     roots = (tree.ROOT, tree.ROOT / "src/unmoor")
-    assert paths
     assert [path for path in paths if not any((root / path).exists() for root in roots)] == []
+
+
+def test_pages_and_paths_are_found() -> None:
+    assert "model/names.py" in find_paths(INTERNALS[0].read_text())
 
 
 def test_each_placeholder_has_an_example_that_is_used() -> None:

@@ -1,8 +1,8 @@
 """Detects clock skew against the API server from the Date header (RFC 9110).
 
 A response is generated between sending the request and receiving it, so one response gives a lower
-bound on the skew regardless of latency. Skew is reported, never corrected; docs/internals/state.md describes
-its effects.
+bound on the skew regardless of latency. Skew is reported, never corrected;
+docs/internals/state.md describes its effects.
 """
 
 from __future__ import annotations
