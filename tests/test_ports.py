@@ -10,8 +10,8 @@ from tests.support import ports
 
 OTHER = """
 import os
-os.getpid = lambda: {pid}  # begins where we have begun
-from tests import ports
+os.getpid = lambda: {pid}  # the same first port as the parent
+from tests.support import ports
 print(*(ports.free() for _ in range(200)))
 """
 

@@ -306,7 +306,7 @@ async def test_service_ports_merge_by_port_number(env: ApiEnv, client: RawClient
     ],
 )
 async def test_name_validation(
-    kind: str, name: str, is_valid: bool, env: ApiEnv, client: RawClient
+    kind: str, name: str, is_valid, env: ApiEnv, client: RawClient
 ) -> None:
     ref = env.ref(PASSIVE_KINDS[kind], name.format(env.suffix))
     body = {"metadata": {"name": ref.name}, **ROLE}

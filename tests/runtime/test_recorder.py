@@ -134,7 +134,7 @@ async def test_event_is_created_in_its_objects_namespace(env: RecorderHarness) -
 
 
 async def test_repeated_event_increments_count(env: RecorderHarness) -> None:
-    """kubectl shows this as "x3 over 30m"."""
+    """Shown by kubectl as "x3 over 30m"."""
     recorder = env.recorder()
     for round_ in range(3):
         recorder.publish(make_event(), START + 15 * round_ * MINUTE)

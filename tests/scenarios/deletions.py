@@ -132,7 +132,7 @@ async def instance_terminated_during_drain(cluster: ScenarioCluster) -> None:
 
 
 async def third_party_finalizer(cluster: ScenarioCluster) -> None:
-    """unmoor drains and terminates; another controller's finalizer keeps the Node."""
+    """Another controller's finalizer keeps the Node after its instance is terminated."""
     pool = await cluster.create_pool("finalizer")
     (node_name,) = await cluster.create_nodes(pool, "finalizer-1")
     node = await cluster.api.get(kinds.NODES.ref(node_name))

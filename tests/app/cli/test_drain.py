@@ -129,7 +129,9 @@ async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> 
     ],
 )
 async def test_too_short_timeout_is_rejected(
-    cluster: LoopbackCluster, timeout: str, expected: str
+    cluster: LoopbackCluster,
+    timeout: str,  # noqa: ASYNC109
+    expected: str,
 ) -> None:
     code, _, err = await drain(cluster, "a", "--timeout", timeout)
 

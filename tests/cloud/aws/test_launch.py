@@ -241,9 +241,9 @@ async def test_t428_successful_launch_reports_unavailable_offerings(aws, cloud):
     instance = await cloud.create(launch_request(types=["m5.large", "m5.xlarge"]))
 
     assert instance.instance_type == "m5.xlarge"
-    assert {(name.instance_type, name.capacity_type) for name in instance.sold_out} == {
-        ("m5.large", names.ON_DEMAND)
-    }
+    assert {
+        (name.instance_type, name.capacity_type) for name in instance.unavailable_offerings
+    } == {("m5.large", names.ON_DEMAND)}
 
 
 @pytest.mark.parametrize(

@@ -104,7 +104,7 @@ def random_change(
     removed = [bound for bound in base.pods if rng.random() < 0.3]
     added = [random_pod(rng, 10 * number + index) for index in range(rng.randrange(3))]
     remaining = [bound for bound in base.pods if bound not in removed]
-    extra: dict[str, Any] = {"reserved": rng.choice((base.daemon_reserved, *RESERVED))}
+    extra: dict[str, Any] = {"daemon_reserved": rng.choice((base.daemon_reserved, *RESERVED))}
     if rng.random() < 0.2:
         extra["allocatable"] = {**base.allocatable, "cpu": rng.randrange(9)}
     return msgspec.structs.replace(base, pods=(*remaining, *added), **extra), added, removed

@@ -20,7 +20,7 @@ def test_only_caches_are_kept_when_idle() -> None:
     env.settle(PROVISIONING)
     memory = env.memories[PROVISIONING.name, "all"]
 
-    assert memory == Memory(state_builder=before.scenery, solver=before.solver)
+    assert memory == Memory(state_builder=before.state_builder, solver=before.solver)
     assert before != memory
 
 

@@ -76,8 +76,8 @@ def test_validation_backoff_doubles(
         cancelled_command("a", replacements=(ReplacementSpec(name="m"),)),
         cancelled_command("a", is_observed=True),
         cancelled_command("a", phase=DisruptionPhase.SUCCEEDED),
-        cancelled_command("ab", left_out={"a": NodeExclusion(ExclusionReason.INELIGIBLE)}),
-        cancelled_command("a", left_out={"a": NodeExclusion(ExclusionReason.INELIGIBLE)}),
+        cancelled_command("ab", excluded={"a": NodeExclusion(ExclusionReason.INELIGIBLE)}),
+        cancelled_command("a", excluded={"a": NodeExclusion(ExclusionReason.INELIGIBLE)}),
     ],
 )
 def test_different_command_is_not_delayed(other: Disruption) -> None:
@@ -88,7 +88,7 @@ def test_backoff_key_ignores_excluded_nodes() -> None:
     assert (
         disrupted_nodes(
             propose_deletion(
-                cancelled_command("ac", left_out={"c": NodeExclusion(ExclusionReason.INELIGIBLE)}),
+                cancelled_command("ac", excluded={"c": NodeExclusion(ExclusionReason.INELIGIBLE)}),
                 after_s=1,
             )
         )
@@ -130,7 +130,7 @@ def failed_command(name: str, ended_s: float, by: str = "default", **overrides: 
     excluded = {"z": NodeExclusion(ExclusionReason.REPLACEMENT_FAILED)}
     machine = ReplacementSpec(name=f"m-{name}", provisioner=by)
     return cancelled_command(
-        "z", name, ended_s, left_out=excluded, replacements=(machine,), **overrides
+        "z", name, ended_s, excluded=excluded, replacements=(machine,), **overrides
     )
 
 

@@ -327,7 +327,7 @@ def test_cooldown_requires_uncordon_of_same_node() -> None:
     unfit = NodeExclusion(
         reason=ExclusionReason.INELIGIBLE, message="node a runs 1 pod: shop/web-1"
     )
-    excluded = builders.replace_fields(uncordoned_command(), status__left_out={"a": unfit})
+    excluded = builders.replace_fields(uncordoned_command(), status__excluded={"a": unfit})
 
     assert evaluate(node(), machine(), excluded).candidate is not None
     assert (

@@ -117,7 +117,7 @@ def test_limit_cancellation_neither_counts_nor_resets_failures(
 ) -> None:
     first, second, third = (finished_command(number, failed=True) for number in range(3))
     second = builders.replace_fields(
-        second, status__left_out={"a": NodeExclusion(ExclusionReason.LIMIT_EXCEEDED)}
+        second, status__excluded={"a": NodeExclusion(ExclusionReason.LIMIT_EXCEEDED)}
     )
 
     assert (

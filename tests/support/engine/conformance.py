@@ -23,8 +23,8 @@ def feasible_nodes(case: ConformanceCase, engine: Engine = mutants.unmodified) -
     view = case_view(case)
     pod = decoding.read_pod(case.pod)
     relaxation = pod_infos.max_relaxation(pod, has_soft_taints=True)
-    pod_info = pod_infos.get_pod_info(pod, view, relaxation, has_soft_taints=True)
-    nodes = engine("snapshot.builder").build(view, ()).nodes
+    pod_info = pod_infos.build_pod_info(pod, view, relaxation, has_soft_taints=True)
+    nodes = engine("snapshot.builder").build_cluster_state(view, ()).nodes
     node_infos = [engine("scheduling.nodes").ExistingNode(state_node, view) for state_node in nodes]
     topology = engine("scheduling.topology").build_topology(pod_info, view, node_infos, {})
     return {

@@ -80,12 +80,14 @@ def explain(
             "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
     topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
-    module = importlib.import_module(f"unmoor.analysis.explain.{topic}")
+    explain_subject = getattr(
+        importlib.import_module(f"unmoor.analysis.explain.{topic}"), f"explain_{topic}"
+    )
     with without_gc():
         snapshot = read_snapshot(source, edits=edits)
         view, moment = snapshot.store, snapshot.moment
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
-        explanation = translate_report(view, module.explain(view, moment, subject, *extra_args))
+        explanation = translate_report(view, explain_subject(view, moment, subject, *extra_args))
         reports.print_report(
             snapshot, output, explanation, reports.format_explanation(explanation, moment.wall)
         )

@@ -231,7 +231,7 @@ def _is_expected(error: Exception) -> bool:
         return True
     # Only a loaded module can have raised, and importing these would slow down `--help`.
     names = (
-        ("unmoor.kube.rest_config", "ConfigError"),
+        ("unmoor.kube.errors", "ConfigError"),
         ("unmoor.kube.auth.types", "AuthError"),
         ("unmoor.runtime.ports", "PortError"),
     )

@@ -227,7 +227,7 @@ class Launcher:
             subnet=override["SubnetId"],
             security_groups=fleet.security_groups,
             launched_at=self._clock.now().wall,
-            sold_out=unavailable,
+            unavailable_offerings=unavailable,
         )
 
 

@@ -70,7 +70,7 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     allocatable: dict[str, int] = {}
     price_usd_per_h: float | None = None
     price_book: str = ""
-    sold_out: tuple[OfferingName, ...] = ()
+    unavailable_offerings: tuple[OfferingName, ...] = ()
     """From a launch: the offerings that had no capacity before this one succeeded."""
 
     def __post_init__(self) -> None:

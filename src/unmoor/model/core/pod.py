@@ -125,6 +125,8 @@ class Pod(Object):
         """A bare pod: no controller will create a replacement."""
         return self.metadata.controller is None and not self.is_static
 
+    is_naked = is_unmanaged  # the name in release 0.1.0
+
     @property
     def has_empty_dir(self) -> bool:
         """It has an emptyDir volume, whose data is lost on eviction."""

@@ -43,7 +43,7 @@ class ApplyRequest:
         table: ResourceTable,
         key: Key,
         options: RequestOptions,
-        dry_run: bool,
+        dry_run: bool,  # noqa: FBT001
     ) -> None:
         """Store the target and the request options."""
         self._store, self._table, self._key = store, table, key

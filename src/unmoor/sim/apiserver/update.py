@@ -257,9 +257,9 @@ class UpdateRequest:
         previous = self.old["spec"].get("tolerations") or []
         current = spec.get("tolerations") or []
         lost = [
-            toleration
-            for toleration in previous
-            if toleration not in current and toleration.get("tolerationSeconds") == 300
+            entry
+            for entry in previous
+            if entry not in current and entry.get("tolerationSeconds") == 300  # noqa: PLR2004
         ]
         return {**spec, "tolerations": [*current, *lost]} if lost else spec
 

@@ -103,7 +103,9 @@ def nulls_to_empty_strings(values: dict[str, str | None]) -> dict[str, str]:
 
 
 def validate_metadata(
-    resource: Resource[Any], meta: JSON, is_custom: bool
+    resource: Resource[Any],
+    meta: JSON,
+    is_custom: bool,  # noqa: FBT001
 ) -> Iterator[StatusCause]:
     """Validate labels, annotations, finalizers and owner references."""
     for key, value in (meta.get("labels") or {}).items():

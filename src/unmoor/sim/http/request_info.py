@@ -71,7 +71,7 @@ def resolve_target(catalog: ResourceCatalog, parts: list[str]) -> RequestTarget:
     namespace = ""
     if (
         remaining[:1] == ["namespaces"]
-        and len(remaining) > 2
+        and len(remaining) > 2  # noqa: PLR2004
         and remaining[2] not in _NAMESPACE_SUBRESOURCES
     ):
         namespace, remaining = remaining[1], remaining[2:]

@@ -241,7 +241,7 @@ class InvariantChecker:
 def _pod_leaves_by_eviction(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """unmoor removes a pod only by eviction, or after a drain deadline."""
+    """A pod is removed only by eviction, or after a drain deadline."""
     pod = entry.old or entry.obj
     if write.call.subresource == "eviction":
         checker.truth.record_eviction(pod)

@@ -93,7 +93,6 @@ async def create_storage(k: Kubectl) -> None:
 
 
 async def create_custom(k: Kubectl) -> None:
-    """unmoor's custom resources."""
     machine = objects.machine("one")
     unknown_field = json.dumps({**machine, "spec": {"requirement": [], "taints": [{"value": "x"}]}})
     status = '{"status":{"conditions":[{"type":"Ready","status":"True"}],"nodeName":"n"}}'

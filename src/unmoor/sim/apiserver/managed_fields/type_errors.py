@@ -293,10 +293,8 @@ def format_go_value(value: Any) -> str:
         case list():
             return f"[{' '.join(format_go_value(item) for item in value)}]"
         case dict():
-            return (
-                "map["
-                f"{' '.join(f'{key}:{format_go_value(item)}' for key, item in sorted(value.items()))}]"
-            )
+            pairs = (f"{key}:{format_go_value(item)}" for key, item in sorted(value.items()))
+            return f"map[{' '.join(pairs)}]"
         case None:
             return "<nil>"
         case _:
