@@ -77,7 +77,7 @@ def _render_svg(lines: Iterable[Text]) -> str:
         for part in _wrap_line(console, line):
             console.print(part, no_wrap=True)
     svg = EXTERNAL_REFERENCES.sub("", console.export_svg(title="unmoor demo", unique_id="demo"))
-    assert len(svg) <= MAX_BYTES, f"the picture has {len(svg)} bytes: show less"
+    assert len(svg) <= MAX_BYTES, f"the image has {len(svg)} bytes: show fewer lines"
     return svg
 
 
@@ -89,7 +89,7 @@ def _elide_repeats(lines: Iterable[Text]) -> Iterator[Text]:
         if line.plain in REPETITIVE_SECTION:
             in_section = line.plain == first
             if line.plain == last:
-                yield from (Text(f"           ... and so {finished - 1} more, one by one"), Text())
+                yield from (Text(f"           ... and {finished - 1} more, one at a time"), Text())
         if not (in_section and finished):
             yield line
         finished += in_section and COMMAND_DONE in line.plain

@@ -143,7 +143,7 @@ def effects_lines() -> Iterator[str]:
     classes = [vars(effects)[node.name] for node in body if isinstance(node, ast.ClassDef)]
     kinds = [kind for kind in classes if issubclass(kind, Effect) and kind is not Effect]
     yield from table(
-        ("effect", "what it does", "fields"),
+        ("effect", "description", "fields"),
         ((code(kind.__name__), plain(kind.__doc__), format_fields(kind)) for kind in kinds),
     )
     yield ""

@@ -137,7 +137,7 @@ WORKLOADS = (  # name, replicas, prefix of the groups that they run on
 HISTORY = (  # hours ago, seconds, method, reason, nodes, pods moved, USD/h saved, why cancelled
     (52, 48, "emptiness", "empty for longer than ttlSecondsAfterEmpty", 3, 0, "0.3672", ""),
     (30, 171, "consolidation", "12 pods fit elsewhere", 2, 12, "0.68", ""),
-    (27, 15, "consolidation", "5 pods fit elsewhere", 1, 5, "0.34", "a pod no longer has a place"),
+    (27, 15, "consolidation", "5 pods fit elsewhere", 1, 5, "0.34", "a pod became unschedulable"),
     (21, 1012, "expiration", "older than ttlSecondsUntilExpired", 1, 8, "0.384", ""),
     (6, 104, "consolidation", "3 pods fit elsewhere", 1, 3, "0.192", ""),
 )

@@ -81,7 +81,7 @@ def parse_blocks(text: str) -> list[Block]:
         elif language == "text" and parsed and not parsed[-1].expected:
             parsed[-1] = parsed[-1]._replace(expected=tuple(body.splitlines()))
         else:
-            raise TutorialError(f"what is this block for? ```{language}: {body[:60]!r}")
+            raise TutorialError(f"block is neither run nor compared: ```{language}: {body[:60]!r}")
         end = fence.end()
     return parsed
 
@@ -145,7 +145,7 @@ class Shell:
                 if self._bash.poll() is not None:
                     raise TutorialError(f"a command failed: {self._bash.returncode}") from None
                 if perf_counter() > ends_at:
-                    raise TutorialError(f"it did not end within {timeout_s:g} s") from None
+                    raise TutorialError(f"timed out after {timeout_s:g} s") from None
                 continue
             if line == END_MARKER:
                 return
@@ -184,7 +184,7 @@ def run_blocks(parsed: list[Block], environment: Mapping[str, str], timeout_s: f
                     output.append(line)
                 if absent := find_missing_line(block.expected, output):
                     raise TutorialError(
-                        f"block {number} did not print, or not in its place: {absent}"
+                        f"block {number}: expected line is missing or out of order: {absent}"
                     )
     finally:
         shell.close()
@@ -197,9 +197,7 @@ def env_with_kubectl() -> dict[str, str]:
     result = subprocess.run([BUILD, "--where"], check=True, capture_output=True, text=True)
     built = result.stdout.strip()
     if shutil.which("kubectl", path=built) is None:
-        raise TutorialError(
-            "there is no kubectl: install it, or build one with `make controlplane`"
-        )
+        raise TutorialError("kubectl not found: install it, or build one with `make controlplane`")
     return {**os.environ, "PATH": f"{os.environ['PATH']}:{built}"}
 
 
@@ -207,7 +205,7 @@ def run_tutorial(page: Path, timeout_s: float) -> int:
     """Run the tutorial of a page and return its number of blocks."""
     if STALE_KUBECONFIG.exists():
         raise TutorialError(
-            f"{STALE_KUBECONFIG} is there: end the `unmoor sim up` that uses it, or remove it"
+            f"{STALE_KUBECONFIG} exists: stop the `unmoor sim up` that uses it, or remove it"
         )
     parsed = parse_blocks(extract_section(page.read_text()))
     run_blocks(parsed, env_with_kubectl(), timeout_s)
@@ -222,7 +220,7 @@ def main() -> int:
     except TutorialError as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1
-    print(f"\ntutorial: {count} blocks hold, {perf_counter() - started_at:.0f} s")
+    print(f"\ntutorial: {count} blocks passed in {perf_counter() - started_at:.0f} s")
     return 0
 
 

@@ -16,8 +16,8 @@ from unmoor.policy.shutdown.non_graceful import format_items
 from unmoor.policy.shutdown.schedule import ScheduledPod, ShutdownSchedule, build_schedule
 
 RAISE_LIMIT_REMEDY = (
-    "shorten the periods, or raise InhibitDelayMaxSec; `unmoor agent --check-config` on the node "
-    "names the file that sets it"
+    "shorten the periods or raise InhibitDelayMaxSec; run `unmoor agent --check-config` on the "
+    "node to find the file that sets it"
 )
 MORE_TIME_REMEDY = "lengthen the phase, or give the pod the priority of a longer one"
 LATER_PHASE_REMEDY = (
@@ -70,14 +70,18 @@ def preview_shutdown(
 def describe_shortfall(pod: ScheduledPod) -> str:
     """Return why the pod may be killed before its grace period ends, or "" if it cannot."""
     if pod.is_cut_off:
-        return f"logind's limit may pass before its {pod.grace_s}s are over"
-    return f"it asks for {pod.own_grace_s}s and gets {pod.grace_s}s" if pod.is_shortened else ""
+        return f"logind's limit may expire before its {pod.grace_s}s grace period ends"
+    return (
+        f"its grace period is shortened from {pod.own_grace_s}s to {pod.grace_s}s"
+        if pod.is_shortened
+        else ""
+    )
 
 
 def describe_limit(plan: ShutdownSchedule) -> str:
     """Compare the sum of the phases with logind's limit."""
     limit = "unknown" if plan.limit_s is None else f"{plan.limit_s:g}s"
-    return f"the phases add up to {plan.requested_s}s; logind's InhibitDelayMaxSec is {limit}"
+    return f"the phases total {plan.requested_s}s; logind's InhibitDelayMaxSec is {limit}"
 
 
 def find_early_csi_plugins(
@@ -103,7 +107,7 @@ def find_early_csi_plugins(
                 prefix = f"the node plugin of {driver} stops in phase {phase_number}"
                 yield (
                     plugin,
-                    f"{prefix}, but has to unmount the volumes of {format_items(users, 'pod')}",
+                    f"{prefix}, but must still unmount the volumes of {format_items(users, 'pod')}",
                 )
 
 

@@ -62,13 +62,12 @@ class ApiAvailabilityMonitor(ApiMiddleware):
     def _mark_reachable(self) -> None:
         if self.problem:
             self.problem = ""
-            self._on_change("the cluster answers again")
+            self._on_change("the API server is reachable again")
 
     def _mark_unreachable(self) -> None:
         is_new = not self.problem
-        self.problem = f"the cluster cannot be reached: {self.last_error}"
+        self.problem = f"the API server is unreachable: {self.last_error}"
         if is_new:
             self._on_change(
-                f"{self.problem}; it is tried again until it can. Ctrl-C ends that and leaves the "
-                "node as it is"
+                f"{self.problem}; retrying. Press Ctrl-C to stop and leave the node as it is"
             )

@@ -27,7 +27,7 @@ async def connect(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[
             raise Failure(str(error)) from None  # the error already names the source and the remedy
         except Unreachable as error:
             raise Failure(
-                f"{rest_config.server}: {error}; check the server's address in {rest_config.origin}"
+                f"{rest_config.server}: {error}; check the server address in {rest_config.origin}"
             ) from None
 
 
@@ -39,8 +39,8 @@ async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
     if missing:
         missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
         raise Failure(
-            f"the API server does not serve {missing_names}: apply the definitions with "
-            "`unmoor crds | kubectl apply -f -`"
+            f"the API server does not serve {missing_names}: install the CRDs with `unmoor crds | "
+            "kubectl apply -f -`"
         )
 
 
@@ -52,13 +52,13 @@ async def _is_served(api: Api, resource: Resource[Any]) -> bool:
             return False
         if error.code == HTTPStatus.UNAUTHORIZED:
             raise Failure(
-                f"the API server does not accept our credentials ({error.message}): check the "
-                "user in the kubeconfig"
+                f"the API server rejected the credentials ({error.message}): check the user in the "
+                "kubeconfig"
             ) from None
         if error.code == HTTPStatus.FORBIDDEN:
             raise Failure(
-                f"we may not list {resource.plural} ({error.message}): grant what "
-                "deploy/rbac.yaml lists"
+                f"cannot list {resource.plural} ({error.message}): grant the permissions in "
+                "deploy/rbac.yaml"
             ) from None
         raise
     return True

@@ -44,7 +44,7 @@ def load_catalog(spec: str = "", *, keep_rest: bool = False) -> tuple[PricedCata
 def describe_unused(book: PriceBook, file: str) -> str:
     """Name the entries of a price file that match no simulated offering; "" if there are none."""
     unused = book.unused_entries(ec2_types())
-    return f"{file} prices what is not on sale: {format_names(unused)}" if unused else ""
+    return f"{file}: ignored {format_names(unused)} (not in the instance catalog)" if unused else ""
 
 
 def load_price_book(
@@ -56,8 +56,7 @@ def load_price_book(
     """
     if keep_rest and (not spec or pricing.is_percentage(spec)):
         raise click.UsageError(
-            "--keep-rest is about what a file does not name: give a file with --prices, or leave "
-            "it out"
+            "--keep-rest requires a price file: add --prices FILE, or remove --keep-rest"
         )
     base = base or pricing.identity_book(list_name(), SPOT_NOTE)
     try:
@@ -81,11 +80,11 @@ def _read_price_file(file: str, fallback: PriceBook | None) -> PriceBook:
         reason = error.strerror if isinstance(error, OSError) else str(error)
         if number := _NUMBER.fullmatch(file):
             remedy = f"write {file if number[1] else f'+{file}'}% for a percentage"
-            raise Failure(f"--prices: there is no file {file}: {remedy}") from None
-        raise Failure(f"--prices: {file}: {reason}: check the path and its mode") from None
+            raise Failure(f"--prices: file {file} not found: {remedy}") from None
+        raise Failure(f"--prices: {file}: {reason}: check the path and its permissions") from None
     name = "".join(char if char.isprintable() else "?" for char in path.name)
     book = price_file.read(name, data, fallback_factor=1.0 if fallback else None)
     if not fallback:
         return book
-    name = f"{book.name}, the rest {fallback.name}"
+    name = f"{book.name}, otherwise {fallback.name}"
     return msgspec.structs.replace(book, name=name, spot_note=fallback.spot_note)

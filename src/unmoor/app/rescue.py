@@ -120,12 +120,14 @@ class RescueRunner:
         while True:
             node, moment = self._store.node(self.node), self._ports.clock.now()
             if node is None or node.uid != original.uid:
-                raise Failure(f"node/{self.node} was deleted meanwhile; check its workloads")
+                raise Failure(
+                    f"node/{self.node} was deleted during the rescue; check its workloads"
+                )
             heartbeat = power_state.update_heartbeat(self._store, node, heartbeat, moment)
             progress = assess(self._store, node, request, heartbeat, moment)
             if progress.state is RescueState.TAINTING and "tainted" in self.checks:
                 raise Failure(
-                    f"somebody removed the taint of node/{self.node}; it is not set again"
+                    f"the taint on node/{self.node} was removed externally; not setting it again"
                 )
             self._report_progress(progress)
             if self.state in _FINAL_STATES or (dry_run and self.state is not RescueState.CHECKING):
@@ -138,13 +140,13 @@ class RescueRunner:
         outcomes = await self._interpreter.execute(progress.effects)
         for outcome in outcomes:
             if outcome.crash:
-                raise Failure(f"this is a bug of unmoor, please report it:\n{outcome.crash}")
+                raise Failure(f"internal error, please report this bug:\n{outcome.crash}")
             if (
                 isinstance(outcome.effect, Patch)
                 and outcome.problem
                 and outcome.problem.kind in PERMANENT_ERRORS
             ):
-                raise Failure(f"node/{self.node} cannot be patched: {outcome.problem.message}")
+                raise Failure(f"cannot patch node/{self.node}: {outcome.problem.message}")
         return bool(outcomes) and all(outcome.problem is None for outcome in outcomes)
 
     def _report_progress(self, progress: RescueProgress) -> None:

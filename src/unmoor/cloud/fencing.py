@@ -48,7 +48,7 @@ def load(name: str, *, timeout_s: float = TIMEOUT_S) -> Fencing:
     if not has_colon and name not in installed.names:
         available = ", ".join(sorted(installed.names)) or "none"
         raise PluginError(
-            f"no plug-in {name!r} is installed (there are: {available}): install it, or write "
+            f"plug-in {name!r} is not installed (available: {available}): install it, or use "
             "exec:PROGRAM or module:factory"
         )
     try:
@@ -74,7 +74,7 @@ class _Guarded:
         except PortError:
             raise
         except TimeoutError:
-            raise Unreachable(f"no answer within {self._timeout_s:g} s") from None
+            raise Unreachable(f"timed out after {self._timeout_s:g} s") from None
         except Exception as error:
             raise CloudError("failed", truncate_text(repr(error))) from error
 

@@ -91,7 +91,7 @@ def choose_offering(
     if not ranked:
         requests = resources.render(request.requests)
         return NoMatchingOffering(
-            f"no instance type suits {_parse_requirements(request)} with {requests}"
+            f"no instance type satisfies {_parse_requirements(request)} with {requests}"
         )
     for choice in ranked:
         is_unavailable = any(

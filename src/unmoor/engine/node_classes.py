@@ -48,7 +48,10 @@ class PoolClass(msgspec.Struct, frozen=True):
         if self.problem:
             return self.problem, self.remedy
         if listed and not resolved:
-            problem = f"no instance type suits the images and subnets of {self.node_class.name}"
+            problem = (
+                "no instance type is compatible with the images and subnets of "
+                f"{self.node_class.name}"
+            )
             return problem, "select other images or subnets"
         return None
 
@@ -198,7 +201,7 @@ def _check_template(
     if selection is None:
         if answer is None or answer.problem is None:
             return "", ""
-        return f"discovery failed: {answer.problem.message}", "it is retried"
+        return f"discovery failed: {answer.problem.message}", "it will be retried"
     empty = find_empty_selectors(selectors, selection)
     if answer is None:  # A status may leave a list out, which does not mean that it is empty.
         listed = {"spec.subnetSelector": (), "spec.securityGroupSelector": status.security_groups}

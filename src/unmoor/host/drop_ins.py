@@ -122,9 +122,9 @@ class DropIns:
         if other is None or other.limit_s >= wanted_s:
             return ""
         return (
-            f"{other.path} sets {KEY} to {other.limit_s:g}s and overrides {NAME}, but the phases "
-            f"need {wanted_s}s; set {KEY}={wanted_s} under [Login] in "
-            f"{self.ours.with_name(Path(other.path).name)}, or shorten the periods"
+            f"{other.path} sets {KEY} to {other.limit_s:g}s and overrides {NAME}, but the shutdown "
+            f"phases need {wanted_s}s; set {KEY}={wanted_s} under [Login] in "
+            f"{self.ours.with_name(Path(other.path).name)}, or shorten the grace periods"
         )
 
     def _files(self) -> Iterator[tuple[Path, bool]]:

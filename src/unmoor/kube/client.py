@@ -161,7 +161,7 @@ class KubeApi:
             page = get_codec(resource).decode_page(body)
         if not page.resource_version:
             # Accepting an empty, unversioned list would wipe the informer's store.
-            raise Unreachable(f"{request}: the list does not say as of which version it is")
+            raise Unreachable(f"{request}: list response has no resourceVersion")
         return page
 
     async def watch(
@@ -381,10 +381,10 @@ class KubeApi:
 
 
 _TRANSPORT_ERROR_MESSAGES: tuple[tuple[type[Exception], str], ...] = (
-    (aiohttp.ServerDisconnectedError, "the connection was closed before an answer came"),
-    (aiohttp.ClientPayloadError, "the connection was closed in the middle of the answer"),
-    (TimeoutError, "no answer in time"),
-    (ConnectionResetError, "the connection was reset"),
+    (aiohttp.ServerDisconnectedError, "connection closed before the response"),
+    (aiohttp.ClientPayloadError, "connection closed during the response"),
+    (TimeoutError, "request timed out"),
+    (ConnectionResetError, "connection reset"),
 )
 
 

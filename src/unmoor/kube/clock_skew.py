@@ -33,11 +33,11 @@ class ClockSkewDetector:
         ahead_s = estimate_min_skew_s(sent_at, received_at, server_time)
         was_skewed, self._is_skewed = self._is_skewed, abs(ahead_s) >= SKEW_THRESHOLD_S
         if self._is_skewed and not was_skewed:
-            direction, effect = ("ahead of", "soon") if ahead_s > 0 else ("behind", "late")
+            direction, effect = ("ahead of", "early") if ahead_s > 0 else ("behind", "late")
             self.on_skew(
-                f"our clock is at least {abs(ahead_s):.0f} s {direction} that of the API server: "
-                f"what hangs on times of day comes too {effect}; look at the time service of both "
-                "machines"
+                f"local clock is at least {abs(ahead_s):.0f} s {direction} the API server: "
+                f"deadlines and schedules will fire {effect}; check time synchronization on both "
+                "hosts"
             )
 
 

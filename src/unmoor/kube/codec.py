@@ -101,9 +101,7 @@ class Codec(Generic[T]):
         try:
             page = _RAW_LIST.decode(text)
         except _DECODE_ERRORS as error:
-            raise MalformedResponseError(
-                f"the list of {self._kind} cannot be read: {error}"
-            ) from None
+            raise MalformedResponseError(f"cannot decode {self._kind} list: {error}") from None
         decoded = [self._decode_item(bytes(item)) for item in page.items or ()]
         items = tuple(entry for entry in decoded if not isinstance(entry, Undecodable))
         broken = tuple(entry for entry in decoded if isinstance(entry, Undecodable))
@@ -113,9 +111,7 @@ class Codec(Generic[T]):
         self, page: _List[Any], items: tuple[T, ...], broken: tuple[Undecodable, ...]
     ) -> ListPage[T]:
         if page.kind not in {"", "List", f"{self._kind}List"}:
-            raise MalformedResponseError(
-                f"a list of {self._kind} was asked for, and a {page.kind[:40]} came"
-            )
+            raise MalformedResponseError(f"expected a {self._kind} list, got {page.kind[:40]}")
         for item in items:
             self._intern(item)
         meta = page.metadata or _ListMeta()
@@ -129,9 +125,7 @@ class Codec(Generic[T]):
         except _DECODE_ERRORS:
             return  # decode_event reports the error
         if event.type != "ERROR" and kind not in {"", self._kind}:
-            raise MalformedResponseError(
-                f"a watch of {self._kind} was asked for, and a {kind[:40]} came"
-            )
+            raise MalformedResponseError(f"expected {self._kind} watch events, got {kind[:40]}")
 
     def decode_event(self, line: bytes) -> WatchEvent[T]:
         """Decode one watch event.
@@ -150,7 +144,7 @@ class Codec(Generic[T]):
             event = _RAW_EVENT.decode(line)
         except _DECODE_ERRORS as error:
             raise MalformedResponseError(
-                f"a watch event of {self._kind} cannot be read: {error}"
+                f"cannot decode {self._kind} watch event: {error}"
             ) from None
         text = bytes(event.object)
         match event.type:
@@ -165,7 +159,7 @@ class Codec(Generic[T]):
                 raise WatchStatusError(_decode_lenient(text))
             case _:
                 raise MalformedResponseError(
-                    f"a watch event of {self._kind} has type {event.type[:40]!r}"
+                    f"{self._kind} watch event has unknown type {event.type[:40]!r}"
                 )
 
     def decode_item(self, text: bytes) -> T | Undecodable:
@@ -192,7 +186,7 @@ def decode_object(text: bytes) -> JSON:
     try:
         return _OBJECT.decode(text)
     except _DECODE_ERRORS as error:
-        raise MalformedResponseError(f"the answer is not a JSON object: {error}") from None
+        raise MalformedResponseError(f"response is not a JSON object: {error}") from None
 
 
 def _decode_lenient(text: bytes) -> JSON:

@@ -50,7 +50,9 @@ class LineSplitter:
             self._chunks.append(partial_line)
             self._size += len(partial_line)
             if self._size > self._max_bytes:
-                raise LineTooLongError(f"a line is longer than {self._max_bytes / 2**20:g} MiB")
+                raise LineTooLongError(
+                    f"watch event is longer than {self._max_bytes / 2**20:g} MiB"
+                )
 
     def remainder(self) -> bytes:
         """Return the data after the last newline."""
@@ -122,7 +124,7 @@ async def read_body(response: aiohttp.ClientResponse, max_bytes: int, deadline: 
         async for chunk in response.content.iter_any():
             size += len(chunk)
             if size > max_bytes:
-                raise ResponseTooLargeError(f"the answer is longer than {max_bytes / 2**20:g} MiB")
+                raise ResponseTooLargeError(f"response is longer than {max_bytes / 2**20:g} MiB")
             chunks.append(chunk)
     return b"".join(chunks)
 

@@ -56,13 +56,11 @@ def error_from_response(
     wait_s = _parse_retry_after_s(headers.get("Retry-After", ""), now)
     if status.get("kind") == "Status":
         return error_from_status(status, code=code, retry_after_s=wait_s)
-    body_excerpt = excerpt(body.decode(errors="replace")) or "with an empty body"
+    body_excerpt = excerpt(body.decode(errors="replace")) or "(empty body)"
     # Every kube-apiserver response has an Audit-Id, even its plain "404 page not found".
     is_redirect = 300 <= code < 400  # noqa: PLR2004  # redirects are never followed
     if is_redirect or (code in _OBJECT_STATE_CODES and "Audit-Id" not in headers):
-        return Unreachable(
-            f"not the API server answered, but something before it: {code} {body_excerpt}"
-        )
+        return Unreachable(f"response came from a proxy, not the API server: {code} {body_excerpt}")
     return ApiError(code, _reason_for_code(code), body_excerpt, retry_after_s=wait_s)
 
 
@@ -80,7 +78,7 @@ def error_from_status(
         code,
         _str_or_empty(status.get("reason")) or _reason_for_code(code),
         _truncate(_str_or_empty(status.get("message")), MAX_STATUS_MESSAGE_CHARS)
-        or "the server did not say why",
+        or "no message from the server",
         retry_after_s=retry_after_s,
         status=status,
     )
@@ -108,9 +106,13 @@ def check_response_matches(
     """
     kind, meta = response.get("kind", ""), response.get("metadata")
     if kind == "Status" and may_be_status:
-        return "" if response.get("status") != "Failure" else "a failure is told as a success"
+        return (
+            ""
+            if response.get("status") != "Failure"
+            else "success response contains a failure Status"
+        )
     if not isinstance(meta, dict):
-        return "the answer is no object: it has no metadata"
+        return "response is not an API object: metadata is missing"
     kind_matches = kind in {"", ref.kind} or subresource not in {"", "status"}
     if kind == ref.kind and may_be_status and not meta:
         return ""  # kube-apiserver can return empty metadata for a deleted object.
@@ -118,7 +120,7 @@ def check_response_matches(
     if kind_matches and key == (ref.namespace, ref.name or key[1]):
         return ""
     label = "/".join(str(part) for part in key if part)
-    return f"the answer is about something else: {excerpt(f'{kind} {label}')}"
+    return f"response is for a different object: {excerpt(f'{kind} {label}')}"
 
 
 def excerpt(text: str) -> str:

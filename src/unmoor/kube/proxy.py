@@ -39,7 +39,7 @@ def is_valid_host(text: str) -> bool:
 
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 _SOCKS_SCHEMES = {"socks", "socks4", "socks4a", "socks5", "socks5h"}
-_REMEDY = "write it as http://host:port or https://host:port"
+_REMEDY = "use http://host:port or https://host:port"
 
 IpAddress: TypeAlias = IPv4Address | IPv6Address
 
@@ -69,19 +69,19 @@ def parse_proxy_url(text: str, origin: str, field: str) -> Proxy:
         parts = urlsplit(text)
         host, port = parts.hostname, parts.port
     except ValueError:
-        raise ConfigError(origin, field, f"{prefix}it is not a URL", _REMEDY) from None
+        raise ConfigError(origin, field, f"{prefix}not a URL", _REMEDY) from None
     if parts.scheme in _SOCKS_SCHEMES:
         raise ConfigError(
             origin,
             field,
             f"{parts.scheme} proxies are not supported",
-            "name an http proxy, or forward a port: ssh -L 6443:API_SERVER:6443 HOST, with "
-            "https://127.0.0.1:6443 as server and the server's own name as tls-server-name",
+            "use an http proxy, or forward a port (ssh -L 6443:API_SERVER:6443 HOST) and set "
+            "server to https://127.0.0.1:6443 and tls-server-name to the API server's name",
         )
     if parts.scheme not in _DEFAULT_PORTS or not host or not is_valid_host(host):
-        raise ConfigError(origin, field, f"{prefix}it is not the URL of a proxy", _REMEDY)
+        raise ConfigError(origin, field, f"{prefix}not a valid proxy URL", _REMEDY)
     if parts.path.strip("/") or parts.query or parts.fragment:
-        raise ConfigError(origin, field, f"{prefix}it has a path or a query", _REMEDY)
+        raise ConfigError(origin, field, f"{prefix}must not have a path or query", _REMEDY)
     name = f"[{host}]" if ":" in host else host
     return Proxy(
         f"{parts.scheme}://{name}:{port or _DEFAULT_PORTS[parts.scheme]}",

@@ -45,7 +45,7 @@ def object_path(ref: Ref, subresource: str = "") -> str:
     # An invalid name gets the same 404 details as a missing object.
     not_found_status: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
     if not ref.name:  # an empty name would address the whole collection
-        text = f"a {ref.kind.lower()} without a name cannot exist"
+        text = f"{ref.kind.lower()} name must not be empty"
         raise ApiError(404, "NotFound", text, status=not_found_status)
     namespace, name = (
         _escape_segment(ref.namespace, not_found_status),
@@ -67,7 +67,7 @@ def _escape_segment(name: str, not_found_status: JSON | None = None) -> str:
     """
     is_valid = name.isprintable() and len(name) <= MAX_NAME_CHARS
     if not is_valid or name in {".", ".."} or "/" in name or "%" in name:
-        text = f"{truncate_text(repr(name))} is no name that an object can have"
+        text = f"{truncate_text(repr(name))} is not a valid object name"
         raise ApiError(404, "NotFound", text, status=not_found_status)
     return quote(name, safe="")
 

@@ -42,7 +42,7 @@ def update(
     after = merge(before, new, removed=removed, moment=moment)
     if after == before and not status:
         return ()
-    cause = describe_changes(before, after) or "what is known of it"
+    cause = describe_changes(before, after) or "status changed"
     patch = set_conditions(machine, after, status, cause=cause)
     return (msgspec.structs.replace(patch, metrics=metrics),)
 
@@ -58,9 +58,7 @@ def describe_changes(before: Iterable[Condition], after: Iterable[Condition]) ->
         if condition_type not in old or _differs(condition, old[condition_type])
     ]
     changes += [
-        f"{condition_type} is not there any more"
-        for condition_type in old
-        if condition_type not in new
+        f"{condition_type} was removed" for condition_type in old if condition_type not in new
     ]
     return "; ".join(changes)
 

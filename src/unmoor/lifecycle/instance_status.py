@@ -121,7 +121,7 @@ def check_state(view: View, provider_id: str) -> tuple[Observe, ...]:
     if state is not None and state.at.mono >= termination.at.mono:
         return ()
     return (
-        Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="terminate did not find it"),
+        Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="terminate returned not-found"),
     )
 
 
@@ -142,8 +142,8 @@ def termination_error_verdict(
         method=method,
         reason=Reason.TERMINATION_REFUSED,
         message=(
-            f"the cloud did not accept the termination of {provider_id} "
-            f"({observation.problem.kind}): {observation.problem.message}; it is asked again{hint}"
+            f"failed to terminate instance {provider_id} ({observation.problem.kind}): "
+            f"{observation.problem.message}; retrying{hint}"
         ),
         evidence={"provider_id": provider_id},
         event="TerminationRefused",

@@ -76,7 +76,7 @@ def _selector_keys(view: View) -> dict[str, bool]:
 MAX_NODE_READS_PER_STEP = 1_000
 
 
-LIST_NODES = Observe(kind=QueryKind.NODES, subject="all", cause="is one of them on it?")
+LIST_NODES = Observe(kind=QueryKind.NODES, subject="all", cause="listing nodes")
 
 
 class LiveRead(msgspec.Struct, frozen=True):
@@ -90,14 +90,16 @@ class LiveRead(msgspec.Struct, frozen=True):
 
 def list_pods(view: View, node: Node, method: Method) -> LiveRead:
     """Return the read of the pods on a node."""
-    query = Observe(kind=QueryKind.PODS, subject=node.name, cause="who is on it now?")
+    query = Observe(kind=QueryKind.PODS, subject=node.name, cause="listing the node's pods")
     return LiveRead(query, node, method, view.settings.cadence.pods_memory_s)
 
 
 def get_node(view: View, machine: Machine) -> LiveRead:
     """Return the read of the node that the Machine's status names."""
     ref = NODES.ref(machine.node_name)
-    query = Observe(kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is its node gone?")
+    query = Observe(
+        kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="confirming that the node is gone"
+    )
     return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.absence_memory_s)
 
 
@@ -109,7 +111,7 @@ def list_nodes(view: View, subject: Object) -> LiveRead:
 def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
     """Return the read of the pods still bound to the Machine's missing node."""
     query = Observe(
-        kind=QueryKind.PODS, subject=machine.node_name, cause="who is still on its node?"
+        kind=QueryKind.PODS, subject=machine.node_name, cause="listing the missing node's pods"
     )
     return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
 
@@ -126,7 +128,10 @@ def confirm_command_gone(
     observation = view.observation(QueryKind.OBJECT, str(ref))
     max_age_s = view.settings.cadence.absence_memory_s
     query = Observe(
-        kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is its disruption gone?"
+        kind=QueryKind.OBJECT,
+        subject=str(ref),
+        ref=ref,
+        cause="confirming that the Disruption is gone",
     )
     if observation is None or moment.mono > observation.at.after(max_age_s):
         return Step(effects=(query,))
@@ -184,8 +189,8 @@ def read_error_verdict(subject: Ref, method: Method, query: Observe, problem: Pr
         method=method,
         reason=Reason.NOT_CONFIRMED,
         message=(
-            f"{source} was asked about {subject} ({query.cause}) and could not say "
-            f"({problem.kind}): {problem.message}; nothing goes before it does, it is asked again"
+            f"{subject}: a read from {source} failed while {query.cause} ({problem.kind}): "
+            f"{problem.message}; retrying before deleting anything"
         ),
         evidence={"code": problem.code},
         event="NotConfirmed",

@@ -32,7 +32,7 @@ class Step(msgspec.Struct, Generic[M], frozen=True):
     def __post_init__(self) -> None:
         """Enforce MAX_EFFECTS."""
         if len(self.effects) > MAX_EFFECTS:
-            raise ValueError(f"{len(self.effects)} effects in one step, at most {MAX_EFFECTS}")
+            raise ValueError(f"step has {len(self.effects)} effects; the limit is {MAX_EFFECTS}")
 
 
 def join(first: Step[M], second: Step[M]) -> Step[M]:

@@ -27,7 +27,7 @@ class DurationError(ValueError):
     """An invalid duration; ``value`` is the input text."""
 
     def __init__(
-        self, value: str, hint: str = "write numbers with units, as in 1h30m or 300ms"
+        self, value: str, hint: str = "use numbers with units, e.g. 1h30m or 300ms"
     ) -> None:
         """``hint`` describes the expected format."""
         self.value = value

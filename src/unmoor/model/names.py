@@ -309,11 +309,11 @@ def check_qualified_name(key: str) -> str:
     """Return why ``key`` is not a qualified name ("prefix/name" or "name"), "" if it is."""
     prefix, slash, name = key.rpartition("/")
     if slash and (len(prefix) > MAX_PREFIX_CHARS or not _PREFIX.fullmatch(prefix)):
-        return "the part before '/' must be a lower-case DNS name of at most 253 characters"
+        return "the prefix before '/' must be a lower-case DNS name of at most 253 characters"
     if len(name) > MAX_NAME_CHARS or not _NAME.fullmatch(name):
         return (
-            "a name has 1 to 63 letters, digits, '-', '_' or '.', "
-            "and begins and ends with a letter or digit"
+            "a name must have 1 to 63 letters, digits, '-', '_' or '.', and begin and end with a "
+            "letter or digit"
         )
     return ""
 
@@ -323,8 +323,8 @@ def check_label_value(value: str) -> str:
     if not value or (len(value) <= MAX_NAME_CHARS and _NAME.fullmatch(value)):
         return ""
     return (
-        "a label value has at most 63 letters, digits, '-', '_' or '.', "
-        "and begins and ends with a letter or digit"
+        "a label value must have at most 63 letters, digits, '-', '_' or '.', and begin and end "
+        "with a letter or digit"
     )
 
 
@@ -336,13 +336,13 @@ def check_restricted_label(key: str) -> str:
     if key in WELL_KNOWN_LABELS:
         return ""
     if key in RESTRICTED_LABELS:
-        return "is set on each node by the system"
+        return "is set automatically on each node"
     domain = label_domain(key)
     if domain in RESTRICTED_DOMAIN_EXCEPTIONS:
         return ""
     for restricted in RESTRICTED_DOMAINS:
         if domain == restricted or domain.endswith("." + restricted):
-            return f"is in the domain {restricted}, which is kept for the system"
+            return f"is in the restricted domain {restricted}"
     return ""
 
 

@@ -32,7 +32,9 @@ _SYNTAX = re.compile(
 _MAX_EXPONENT = 2 * MAX_TEXT_CHARS
 """Beyond this exponent, every accepted text yields the cap or the smallest quantity."""
 
-_HINT = "write a number with n, u, m, k, M, G, T, P, E or Ki to Ei, as in 500m or 2Gi"
+_HINT = (
+    "use a number with an optional suffix (n, u, m, k, M, G, T, P, E or Ki to Ei), e.g. 500m or 2Gi"
+)
 
 
 class QuantityError(ValueError):

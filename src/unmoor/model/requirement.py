@@ -102,10 +102,10 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
             case "Gt" | "Lt" | "Gte" | "Lte":
                 return _from_bound(key, operator, value_set)
             case "In":
-                raise RequirementError(f"{key} In []: name at least one value")
+                raise RequirementError(f"{key} In []: specify at least one value")
             case _:
                 raise RequirementError(
-                    f"{operator!r} on {key} is no operator: use one of {', '.join(OPERATORS_V1)}"
+                    f"invalid operator {operator!r} on {key}: use one of {', '.join(OPERATORS_V1)}"
                 )
 
     @property
@@ -197,9 +197,9 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
     def __str__(self) -> str:
         """Format for messages: ``zone In [a, b]``, ``cpu > 3``."""
         if self.is_unsatisfiable:
-            return f"{self.key} allows nothing"
+            return f"{self.key} allows no value"
         if self == unconstrained(self.key):
-            return f"{self.key} may be anything"
+            return f"{self.key} is unconstrained"
         parts = []
         if self.greater_than is not None:
             parts.append(f"> {self.greater_than}")
@@ -219,7 +219,7 @@ def _from_bound(key: str, operator: str, values: frozenset[str]) -> Requirement:
     bound = parse_int(next(iter(values))) if len(values) == 1 else None
     if bound is None:
         listed = join_limited(sorted(values))
-        raise RequirementError(f"{key} {operator} [{listed}]: give exactly one integer")
+        raise RequirementError(f"{key} {operator} [{listed}]: specify exactly one integer")
     match operator:
         case "Gt":
             return Requirement(key, is_complement=True, greater_than=bound)
@@ -238,7 +238,7 @@ def _tighter_bound(
     return pick(bounds) if bounds else None
 
 
-UNDEFINED_LABEL_HINT = "a provisioner whose spec.labels or spec.requirements have it would do"
+UNDEFINED_LABEL_HINT = "define it in a Provisioner's spec.labels or spec.requirements"
 """The hint for a required label that no Provisioner defines."""
 
 
@@ -270,11 +270,11 @@ class RequirementConflict(msgspec.Struct, frozen=True):
         """The conflict as a sentence."""
         if self.offered is None:
             suggestion = self.hint
-            text = f"wanted {self.required}, but the label {self.key} has no known values"
+            text = f"requires {self.required}, but the label {self.key} has no known values"
             return (
                 f"{text} ({f'did you mean {suggestion}?' if suggestion else UNDEFINED_LABEL_HINT})"
             )
-        return f"wanted {self.required}, but {self.offered}"
+        return f"requires {self.required}, but {self.offered}"
 
 
 @lru_cache(1_000)

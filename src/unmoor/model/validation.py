@@ -20,7 +20,7 @@ AT_LEAST_ONE_VALUE = frozenset({"In"})
 ONE_INTEGER = frozenset({"Gt", "Lt", "Gte", "Lte"})
 BOUND_PATTERN = "0*[0-9]{1,18}"
 """A non-negative integer that still fits 64 bits after adding one."""
-BOUND_DESCRIPTION = "one integer that is not negative and has 18 digits or fewer"
+BOUND_DESCRIPTION = "one non-negative integer of at most 18 digits"
 MAX_LABELS = 100
 MAX_TAINTS = 100
 """In each of taints and startupTaints."""
@@ -82,9 +82,9 @@ class ErrorList:
 
     def check_key(self, field: str, key: str) -> bool:
         """Check a label, annotation or taint key; True if it is valid."""
-        problem = names.check_qualified_name(key) if key else "it is empty"
+        problem = names.check_qualified_name(key) if key else "must not be empty"
         if problem:
-            self.add(field, key, f"the key {key!r} is not valid: {problem}", "rename the key")
+            self.add(field, key, f"invalid key {key!r}: {problem}", "rename the key")
         return not problem
 
     def check_label_value(self, field: str, value: str) -> None:
@@ -96,18 +96,18 @@ class ErrorList:
     def check_min(self, field: str, value: int | None, minimum: int, remedy: str) -> None:
         """Check a number that may be unset."""
         if value is not None and value < minimum:
-            self.add(field, value, f"it is below {minimum}", remedy)
+            self.add(field, value, f"must be at least {minimum}", remedy)
 
     def check_max_items(self, field: str, count: int, maximum: int) -> None:
         """Check how many entries a list or a map has."""
         if count > maximum:
-            self.add(field, f"{count} entries", f"it has more than {maximum}", "remove some")
+            self.add(field, f"{count} entries", f"must have at most {maximum}", "remove some")
 
     def check_range(self, field: str, value: int | None, minimum: int, maximum: int) -> None:
         """Check an optional number against an inclusive range."""
         if value is not None and not minimum <= value <= maximum:
-            side = f"below {minimum}" if value < minimum else f"above {maximum}"
-            self.add(field, value, f"it is {side}", f"use {minimum} to {maximum}")
+            bound = f"at least {minimum}" if value < minimum else f"at most {maximum}"
+            self.add(field, value, f"must be {bound}", f"use {minimum} to {maximum}")
 
     def check_enum(self, field: str, value: str | None, allowed: Iterable[str]) -> None:
         """Check an optional value against the allowed ones."""
@@ -116,17 +116,17 @@ class ErrorList:
             suggestion = names.closest_match(value, choices)
             hint = f" (did you mean {suggestion}?)" if suggestion else ""
             remedy = f"use one of {', '.join(choices)}{hint}"
-            self.add(field, value, "it is not a known choice", remedy)
+            self.add(field, value, "unsupported value", remedy)
 
     def check_duration(self, field: str, text: str) -> None:
         """Check a duration, which must not be negative."""
         try:
             duration.parse(text)
         except duration.DurationError:
-            self.add(field, text, "it is not a duration", "write it as in 1h30m or 300ms")
+            self.add(field, text, "invalid duration", "use a value such as 1h30m or 300ms")
             return
         if text.startswith("-"):
-            self.add(field, text, "it is negative", "use zero or more")
+            self.add(field, text, "must not be negative", "use zero or more")
 
     def check_amounts(self, field: str, quantities: resources.Quantities) -> None:
         """Check quantities by resource name, none of which may be negative."""
@@ -138,12 +138,12 @@ class ErrorList:
         try:
             amount = resources.parse_amount(name, value)
         except quantity.QuantityError as error:
-            self.add(field, value, "it is not a quantity", error.hint)
+            self.add(field, value, "invalid quantity", error.hint)
             return
         if amount < 0:
-            self.add(field, value, "it is negative", "use zero or more")
+            self.add(field, value, "must not be negative", "use zero or more")
         elif amount >= resources.MAX_AMOUNT:
-            self.add(field, value, "it is more than can be counted", "use a smaller quantity")
+            self.add(field, value, "too large", "use a smaller quantity")
 
     def check_labels(self, field: str, labels: Mapping[str, str]) -> None:
         """Check user-defined node labels."""
@@ -151,7 +151,7 @@ class ErrorList:
         for key, value in labels.items():
             path = f"{field}[{key}]"
             if key == names.PROVISIONER_NAME:
-                self.add(path, value, "this label is set by the system", "remove it")
+                self.add(path, value, "this label is set automatically", "remove it")
                 continue
             if self.check_key(path, key):
                 self._check_restricted(path, key, value)
@@ -160,7 +160,7 @@ class ErrorList:
     def _check_restricted(self, field: str, key: str, value: str) -> None:
         problem = names.check_restricted_label(key)
         if problem:
-            remedy = "use a label of your own domain, or node-restriction.kubernetes.io"
+            remedy = "use a label in your own domain, or in node-restriction.kubernetes.io"
             self.add(field, value, f"the label {key} {problem}", remedy)
 
     def check_taints(self, fields: Mapping[str, tuple[Taint, ...]]) -> None:
@@ -176,7 +176,7 @@ class ErrorList:
                     self.check_enum(f"{path}.effect", entry.effect, taint.EFFECTS)
                 first = seen.setdefault(entry.identity, path)
                 if first != path:
-                    problem = f"the same key and effect stand in {first}"
+                    problem = f"duplicates the key and effect of {first}"
                     self.add(path, entry.identity_text, problem, "remove one of them")
 
     def check_requirements(
@@ -192,7 +192,7 @@ class ErrorList:
             path = f"{field}[{index}]"
             key = names.normalize_label(requirement.key)
             if key == names.PROVISIONER_NAME:
-                self.add(f"{path}.key", key, "this label is set by the system", "remove it")
+                self.add(f"{path}.key", key, "this label is set automatically", "remove it")
             elif self.check_key(f"{path}.key", key):
                 self._check_restricted(f"{path}.key", key, key)
             self.check_enum(f"{path}.operator", requirement.operator, operators)
@@ -203,8 +203,8 @@ class ErrorList:
     def _check_arity(self, field: str, req: NodeSelectorRequirement) -> None:
         values = ", ".join(req.values)
         if req.operator in AT_LEAST_ONE_VALUE and not req.values:
-            self.add(field, values, f"{req.operator} has no values", "name at least one")
+            self.add(field, values, f"{req.operator} has no values", "specify at least one")
         is_bound = len(req.values) == 1 and re.fullmatch(BOUND_PATTERN, req.values[0]) is not None
         if req.operator in ONE_INTEGER and not is_bound:
-            problem = f"{req.operator} compares with {BOUND_DESCRIPTION}"
-            self.add(field, values, problem, "give exactly one, as in [8]")
+            problem = f"{req.operator} requires {BOUND_DESCRIPTION}"
+            self.add(field, values, problem, "specify exactly one, e.g. [8]")

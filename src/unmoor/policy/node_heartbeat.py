@@ -21,11 +21,11 @@ def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
     """Return a clause with evidence that the machine is running, or ""."""
     for node in view.nodes_by_provider_id(provider_id):
         if _is_lease_renewed(view, node, moment):
-            return f"the kubelet of node {node.name} renews its lease"
+            return f"the kubelet of node {node.name} is renewing its Lease"
         power = view.observation(QueryKind.POWER, node.uid)
         cutoff = moment.mono - view.settings.cadence.heartbeat_s
         if power is not None and power.result == PowerState.ON and power.at.mono > cutoff:
-            return f"the fencing plug-in reports the power of node {node.name} as on"
+            return f"the fencing plug-in reports node {node.name} as powered on"
     return ""
 
 

@@ -39,9 +39,9 @@ def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> 
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if method in view.settings.observe:
-        return f"the setting unmoor.observe names {method}"
+        return f"the setting unmoor.observe includes {method}"
     if has_observe_annotation(provisioner):
-        return f'provisioner {provisioner.name} carries the annotation "{names.OBSERVE}"'
+        return f'provisioner {provisioner.name} has the annotation "{names.OBSERVE}"'
     return ""
 
 

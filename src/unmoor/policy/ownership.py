@@ -66,7 +66,7 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
         configured = f'"{identity.scheme}"' if identity.scheme else "none"
         return (
             f"node {node.name} has providerID {node.provider_id}, but the configured cloud is "
-            f"{configured}: nothing is known about its machine"
+            f"{configured}, so its instance state is unknown"
         )
     unmanaged = [
         machine.name
@@ -84,12 +84,12 @@ def explain_unmanaged_machine(machine: Machine, identity: OperatorIdentity) -> s
         return _explain_missing_annotation(f"machine {machine.name}", identity)
     if not identity.scheme:
         return (
-            f"machine {machine.name} is handed to us, but no cloud is configured: nothing can be "
-            "known or done about it; start with --cloud NAME"
+            f"machine {machine.name} is annotated for this cluster, but no cloud is configured to "
+            "manage it; start with --cloud NAME"
         )
     return (
         f"machine {machine.name} has providerID {machine.provider_id}, but the configured cloud is "
-        f'"{identity.scheme}": nothing is known about it'
+        f'"{identity.scheme}", so its instance state is unknown'
     )
 
 
@@ -104,20 +104,24 @@ def check_cluster_name(view: View) -> str:
     if not name or not owner_counts or name in owner_counts:
         return ""
     ranked = sorted(owner_counts.items(), key=lambda item: (-item[1], item[0]))
-    others = [f"{count:,} of {other}" for other, count in ranked]
+    others = [f"{count:,} for {other}" for other, count in ranked]
     more = len(others) - MAX_LISTED_OWNERS
     listed = ", ".join(others[:MAX_LISTED_OWNERS]) + (
-        f" and {pluralize(more, 'more name')}" if more > 0 else ""
+        f" and {pluralize(more, 'more cluster')}" if more > 0 else ""
     )
-    return f"no Machine is annotated {names.MANAGED_BY}: {name}; annotated for others: {listed}"
+    return (
+        f"no Machine is annotated {names.MANAGED_BY}: {name}; annotated for other clusters: "
+        f"{listed}"
+    )
 
 
 def _explain_missing_annotation(subject: str, identity: OperatorIdentity) -> str:
     if not identity.cluster:
         return (
-            f"{subject} is not ours, as nothing is without a name; start with --cluster-name NAME"
+            f"{subject} is not managed because no cluster name is set; start with --cluster-name "
+            "NAME"
         )
     return (
-        f'{subject} is not annotated {names.MANAGED_BY}="{identity.cluster}": '
-        "whoever owns it must act, or annotate it to hand it over"
+        f'{subject} is not annotated {names.MANAGED_BY}="{identity.cluster}": leave it to its '
+        "owner, or add the annotation to let unmoor manage it"
     )

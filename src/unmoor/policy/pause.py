@@ -82,14 +82,14 @@ def get_node_pause(node: Node, moment: Moment) -> Pause | None:
 def explain_pause(view: View, node: Node, provisioner: Provisioner | None, moment: Moment) -> str:
     """Describe the pause that applies to this node and how to end it, or return ""."""
     if pause := get_node_pause(node, moment):
-        return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to go on'
+        return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
     if provisioner is not None and (pause := get_provisioner_pause(provisioner, moment)):
         return (
-            f"provisioner {provisioner.name} is {pause}; "
-            f'remove its annotation "{names.PAUSED}" to go on'
+            f'provisioner {provisioner.name} is {pause}; remove its annotation "{names.PAUSED}" to '
+            "resume"
         )
     if pause := get_cluster_pause(view, moment):
-        return f"the cluster is {pause}; remove the setting unmoor.paused to go on"
+        return f"the cluster is {pause}; remove the setting unmoor.paused to resume"
     return ""
 
 
@@ -104,5 +104,11 @@ def _parse_time(text: str) -> tuple[datetime | None, str]:
     try:
         at = datetime.fromisoformat(text)
     except ValueError:
-        return None, f"until={text} is no time, so it has no end; write 2026-12-01T18:00:00Z"
+        return (
+            None,
+            (
+                f"until={text} is not a valid time, so the pause does not expire; use a time such "
+                "as 2026-12-01T18:00:00Z"
+            ),
+        )
     return (at if at.tzinfo is not None else at.replace(tzinfo=UTC)), ""

@@ -46,7 +46,7 @@ class PodDrainClass(msgspec.Struct, frozen=True):
 STATIC = PodDrainClass(False, False, False, False, "static")
 DAEMON = PodDrainClass(False, False, False, False, "owned by a DaemonSet")
 TERMINAL = PodDrainClass(False, False, False, False, "finished")
-STUCK = PodDrainClass(False, False, False, False, "terminating and stuck")
+STUCK = PodDrainClass(False, False, False, False, "stuck terminating")
 TERMINATING = PodDrainClass(True, False, False, True, "terminating")
 ORDINARY = PodDrainClass(True, True, True, True, "an ordinary pod")
 
@@ -54,8 +54,8 @@ ORDINARY = PodDrainClass(True, True, True, True, "an ordinary pod")
 def describe_unreadable(key: Key, problem: str) -> str:
     """Explain that a pod cannot be decoded, why, and how to fix it."""
     return (
-        f"pod {'/'.join(key)} cannot be read: {problem}; it is taken for one that must stay: write "
-        'the field as "kubectl explain pod --recursive" has it, or delete the pod'
+        f"pod {'/'.join(key)} cannot be decoded: {problem}; it blocks its node until you correct "
+        "the field (see `kubectl explain pod --recursive`) or delete the pod"
     )
 
 

@@ -60,7 +60,7 @@ class LeaderElector:
         times: LeaseTimes = LeaseTimes(),
     ) -> None:
         """``identity`` must differ between instances."""
-        assert identity, "who has no name cannot be told from the others"
+        assert identity, "leader election needs a non-empty identity"
         self._api = api
         self._clock = clock
         self._identity = identity
@@ -103,12 +103,12 @@ class LeaderElector:
             await self._clock.sleep(self._times.retry_s)
 
     def _describe_error(self, error: PortError | TimeoutError) -> str:
-        message = f"{self._ref} is not held: {str(error) or 'no answer in time'}"
+        message = f"failed to acquire or renew {self._ref}: {str(error) or 'timed out'}"
         if isinstance(error, ApiError) and error.code == _FORBIDDEN:
             message += (
-                '; without it nothing is done. Let this service account "get", "create" and '
-                f'"patch" leases of coordination.k8s.io in namespace {self._ref.namespace}, as '
-                "deploy/rbac.yaml has it"
+                '; the controller does nothing without it. Grant this service account "get", '
+                '"create" and "patch" on leases.coordination.k8s.io in namespace '
+                f"{self._ref.namespace}, as in deploy/rbac.yaml"
             )
         return message
 

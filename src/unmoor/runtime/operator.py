@@ -40,8 +40,8 @@ from unmoor.runtime.reconcile.reconciler import ExecutionMode, Reconciler
 from unmoor.runtime.trace import Observer, Trace
 
 SETTINGS_DELETED_MESSAGE = (
-    "it is gone, and what it said stays in force; make it again without the keys that are to "
-    "return to their defaults"
+    "deleted; the last settings stay in effect. To reset keys to their defaults, re-create it "
+    "without them"
 )
 """Logged because a user may delete the ConfigMap expecting to lift a pause."""
 

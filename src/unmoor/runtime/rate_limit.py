@@ -10,8 +10,8 @@ class TokenBucket:
 
     def __init__(self, rate_per_s: float, burst: float) -> None:
         """The rate must be positive and the burst at least 1, or callers would block forever."""
-        assert rate_per_s > 0, "a bucket that never fills"
-        assert burst >= 1, "a bucket that never holds one whole token"
+        assert rate_per_s > 0, "rate_per_s must be positive"
+        assert burst >= 1, "burst must be at least 1"
         self._rate_per_s = rate_per_s
         self._burst = burst
         self._tokens = burst

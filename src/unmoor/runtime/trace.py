@@ -127,8 +127,8 @@ def format_trace(records: Iterable[StepRecord]) -> str:
     for record in records:
         stamp = f"{record.moment.wall:%H:%M:%S.%f}"[:-3]
         lines.append(f"{stamp} {record.reconciler} {record.key}")
-        lines += [f"    says  {verdict.message}" for verdict in record.step.verdicts]
-        lines += [f"    does  {_format_outcome(outcome)}" for outcome in record.outcomes]
+        lines += [f"    verdict {verdict.message}" for verdict in record.step.verdicts]
+        lines += [f"    effect  {_format_outcome(outcome)}" for outcome in record.outcomes]
         if record.crash:
             is_repeat = record.crash in crashes
             crashes.add(record.crash)
@@ -163,15 +163,15 @@ def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each
         case Nominate():
             pods = sum(len(keys) for keys in effect.nominations.values())
             return (
-                f"nominate {pluralize(len(effect.nominations), 'place')} for "
+                f"nominate {pluralize(len(effect.nominations), 'node')} for "
                 f"{pluralize(pods, 'pod')}"
             )
         case Avoid():
-            return f"avoid {effect.subject}: {effect.count} in a row"
+            return f"avoid {effect.subject}: {pluralize(effect.count, 'consecutive failure')}"
         case Acknowledge():
             return f"acknowledge {effect.notice.kind} notice {effect.notice.id}"
         case Suppose():
-            return f"suppose conditions of {effect.machine}"
+            return f"assume conditions of {effect.machine}"
         case Publish():
             return f"publish {effect.reason} on {effect.regarding}: {effect.message}"
 

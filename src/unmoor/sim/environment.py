@@ -101,7 +101,7 @@ class Environment:
         """Start the components."""
         self.components = self.cast()
         self._tasks = [
-            asyncio.create_task(self.stage.run(self.components), name="cast"),
+            asyncio.create_task(self.stage.run(self.components), name="controllers"),
             asyncio.create_task(self._garbage_collector.run(), name="garbage collector"),
             asyncio.create_task(send_bookmarks(self.server, self.clock), name="bookmarks"),
         ]
@@ -165,7 +165,7 @@ class ControllerProcess:
 
     async def start(self) -> None:
         """Start a new process, with no in-memory state from the previous one."""
-        assert not self.is_running, "it is running"
+        assert not self.is_running, "the process is already running"
         gate = self._gate = ApiGate(self._api)
         recorder = EventRecorder(gate, self.clock, instance=self._options.identity)
         rng = self._env.rng

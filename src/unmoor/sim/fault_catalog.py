@@ -54,25 +54,29 @@ class PeriodicFault(msgspec.Struct, frozen=True):
 
 
 CALL_FAULTS: dict[str, CallFault] = {
-    "api-lost-request": CallFault("lost_request", OFTEN, "a call does not reach the API server"),
-    "api-lost-answer": CallFault("lost_answer", OFTEN, "a call is carried out, its answer is lost"),
-    "api-conflict": CallFault("conflict", OFTEN, "409: somebody else was first"),
-    "api-too-many": CallFault("too_many", OFTEN, "429: slow down"),
-    "api-server-error": CallFault("server_error", OFTEN, "500: nothing was done"),
-    "api-slow": CallFault("slow", OFTEN, "an answer takes up to 5 s"),
-    "api-watch-cut": CallFault("watch_cut", SOMETIMES, "a watch ends"),
-    "api-watch-expired": CallFault("watch_expired", (1, 3), "410: a watch must start again"),
-    "api-watch-late": CallFault("watch_late", SOMETIMES, "a watch is up to 3 s behind"),
-    "cloud-lost-request": CallFault("lost_request", OFTEN, "a call does not reach the cloud"),
+    "api-lost-request": CallFault("lost_request", OFTEN, "a request does not reach the API server"),
+    "api-lost-answer": CallFault(
+        "lost_answer", OFTEN, "a request succeeds, but its response is lost"
+    ),
+    "api-conflict": CallFault("conflict", OFTEN, "a write fails with 409 Conflict"),
+    "api-too-many": CallFault("too_many", OFTEN, "a request fails with 429 Too Many Requests"),
+    "api-server-error": CallFault(
+        "server_error", OFTEN, "a request fails with 500 and has no effect"
+    ),
+    "api-slow": CallFault("slow", OFTEN, "a response takes up to 5 s"),
+    "a watch is closed early": CallFault("watch_cut", SOMETIMES, "a watch ends"),
+    "api-watch-expired": CallFault(
+        "watch_expired", (1, 3), "a watch fails with 410 Gone and must relist"
+    ),
+    "api-watch-late": CallFault("watch_late", SOMETIMES, "a watch lags by up to 3 s"),
+    "cloud-lost-request": CallFault("lost_request", OFTEN, "a request does not reach the cloud"),
     "cloud-lost-answer": CallFault(
-        "lost_answer", OFTEN, "a call is carried out, its answer is lost"
+        "lost_answer", OFTEN, "a request succeeds, but its response is lost"
     ),
-    "cloud-rate-limited": CallFault("rate_limited", OFTEN, "a call is refused: too many"),
-    "cloud-stock-out": CallFault("stock_out", (1, 2), "a launch is refused: out of capacity"),
-    "cloud-slow": CallFault("slow", OFTEN, "an answer takes up to 20 s"),
-    "cloud-lagging": CallFault(
-        "lagging", (1, 2), "lists show machines as they were, up to 60 s ago"
-    ),
+    "cloud-rate-limited": CallFault("rate_limited", OFTEN, "a request is rate limited"),
+    "cloud-stock-out": CallFault("stock_out", (1, 2), "a launch fails with insufficient capacity"),
+    "cloud-slow": CallFault("slow", OFTEN, "a response takes up to 20 s"),
+    "cloud-lagging": CallFault("lagging", (1, 2), "instance lists are up to 60 s stale"),
     "cloud-invisible": CallFault(
         "invisible", ALWAYS, "a new instance is not found for up to 5 min"
     ),
@@ -82,12 +86,14 @@ CALL_FAULTS: dict[str, CallFault] = {
     ),
 }
 PERIODIC_FAULTS: dict[str, PeriodicFault] = {
-    "node-dies": PeriodicFault(300.0, "a machine is gone, without a word"),
-    "node-silent": PeriodicFault(180.0, "a kubelet is silent for 1 to 3 min, its pods run on"),
-    "server-restart": PeriodicFault(120.0, "all watches end, kubectl's too; history is forgotten"),
-    "unmoor-restart": PeriodicFault(120.0, "unmoor stops cleanly and comes back after 5 to 30 s"),
-    "unmoor-crash": PeriodicFault(120.0, "unmoor is killed and comes back after 5 to 30 s"),
-    "unmoor-forgets": PeriodicFault(180.0, "unmoor loses everything that it need not remember"),
+    "node-dies": PeriodicFault(300.0, "an instance is terminated without notice"),
+    "node-silent": PeriodicFault(180.0, "a kubelet is down for 1 to 3 min; its pods keep running"),
+    "server-restart": PeriodicFault(
+        120.0, "all watches close, including kubectl's, and history is compacted"
+    ),
+    "unmoor-restart": PeriodicFault(120.0, "unmoor stops gracefully and restarts after 5 to 30 s"),
+    "unmoor-crash": PeriodicFault(120.0, "unmoor is killed and restarts after 5 to 30 s"),
+    "unmoor-forgets": PeriodicFault(180.0, "unmoor loses its non-essential in-memory state"),
 }
 FAULT_DESCRIPTIONS: dict[str, str] = {
     name: fault.description for name, fault in (CALL_FAULTS | PERIODIC_FAULTS).items()
@@ -200,7 +206,7 @@ class FaultInjector:
         if not running:
             return False
         name = rng.choice(running)
-        self._notify(f"machine {name} dies")
+        self._notify(f"instance {name} is terminated without notice")
         await self._env.machines.kill(name)
         return True
 
@@ -212,20 +218,20 @@ class FaultInjector:
             return False
         name = rng.choice(running)
         for_s = rng.uniform(*KUBELET_OUTAGE_S)
-        self._notify(f"the kubelet of {name} is silent for {for_s:.0f} s")
+        self._notify(f"the kubelet on {name} is down for {for_s:.0f} s")
         self._env.kubelets.crash(name, for_s)
         return True
 
     async def restart_server(self, _: Random) -> bool:
         """Close all watches and compact the event history."""
-        self._notify("the API server restarts: all watches end")
+        self._notify("the API server restarts and closes all watches")
         self._env.server.compact()
         self._env.server.close_watches()
         return True
 
     async def restart_controller(self, rng: Random) -> bool:
         """Stop unmoor gracefully and restart it after a while."""
-        return await self._restart_process(rng, "unmoor restarts", kill=False)
+        return await self._restart_process(rng, "unmoor is stopped", kill=False)
 
     async def kill_controller(self, rng: Random) -> bool:
         """Kill unmoor and restart it after a while."""
@@ -236,7 +242,7 @@ class FaultInjector:
         if process is None or not process.is_running:
             return False
         downtime_s = rng.uniform(*DOWNTIME_S)
-        self._notify(f"{message}, and comes back in {downtime_s:.0f} s")
+        self._notify(f"{message}; restarting it in {downtime_s:.0f} s")
         await (process.kill() if kill else process.stop())
         await self._env.clock.sleep(downtime_s)
         await process.start()
@@ -247,7 +253,7 @@ class FaultInjector:
         process = self.process
         if process is None or not process.is_running or process.controller is None:
             return False
-        self._notify("unmoor forgets what it need not remember")
+        self._notify("unmoor loses its non-essential in-memory state")
         process.controller.loop.clear_memory()
         return True
 

@@ -72,7 +72,7 @@ class PacedLoop(asyncio.SelectorEventLoop):
 def get_running_loop() -> PacedLoop:
     """Return the running loop, which must be a PacedLoop."""
     loop = asyncio.get_running_loop()
-    assert isinstance(loop, PacedLoop), "runs on a paced loop only"
+    assert isinstance(loop, PacedLoop), "the running event loop is not a PacedLoop"
     return loop
 
 

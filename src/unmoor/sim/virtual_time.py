@@ -83,7 +83,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
             if self._iterations_at_instant > MAX_ITERATIONS_PER_INSTANT:
                 self._iterations_at_instant = 0
                 raise Livelock(
-                    f"time stands still at {self._virtual_s:.3f} s; {self._describe_tasks()}"
+                    f"virtual time is not advancing at {self._virtual_s:.3f} s; "
+                    f"{self._describe_tasks()}"
                 )
         elif timers:
             self._iterations_at_instant = 0
@@ -93,7 +94,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
                 self._on_jump(jump_s)
         else:
             raise Deadlock(
-                f"nothing to wait for at {self._virtual_s:.3f} s; {self._describe_tasks()}"
+                f"all tasks are blocked at {self._virtual_s:.3f} s; {self._describe_tasks()}"
             )
         while timers and timers[0].when() <= self._virtual_s:
             ready.append(_pop_timer(timers))

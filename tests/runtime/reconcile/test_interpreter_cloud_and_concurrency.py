@@ -44,12 +44,12 @@ BY_NAME = {"argnames": ("effect", "kind", "subject"), "argvalues": CLOUD_EFFECTS
 
 
 @pytest.mark.parametrize(**BY_NAME)  # type: ignore[arg-type]
-def test_cloud_result_is_stored(effect: AnyEffect, asked: QueryKind | None, subject: str) -> None:
+def test_cloud_result_is_stored(effect: AnyEffect, kind: QueryKind | None, subject: str) -> None:
     env = InterpreterHarness(ScriptedCloud())
 
     assert env.problem_kind(effect) is None
-    observation = env.store.observation(asked, subject) if asked else None
-    if asked is not None:
+    observation = env.store.observation(kind, subject) if kind else None
+    if kind is not None:
         assert observation is not None
         assert observation.at.mono == 1.0
         assert observation.problem is None
@@ -69,7 +69,7 @@ def test_cloud_result_is_stored(effect: AnyEffect, asked: QueryKind | None, subj
     ],
 )
 def test_cloud_error_is_stored(
-    error: PortError, effect: AnyEffect, asked: QueryKind | None, subject: str
+    error: PortError, effect: AnyEffect, kind: QueryKind | None, subject: str
 ) -> None:
     cloud = ScriptedCloud()
     cloud.error = error
@@ -78,15 +78,15 @@ def test_cloud_error_is_stored(
 
     [outcome] = env.execute(effect)
     assert outcome.problem == expected
-    if asked is not None:
-        observation = env.store.observation(asked, subject)
+    if kind is not None:
+        observation = env.store.observation(kind, subject)
         assert observation is not None
         assert observation.problem == expected
 
 
 @pytest.mark.parametrize(**BY_NAME)  # type: ignore[arg-type]
 def test_cloud_effects_fail_without_a_provider(
-    effect: AnyEffect, asked: QueryKind | None, subject: str
+    effect: AnyEffect, kind: QueryKind | None, subject: str
 ) -> None:
     env = InterpreterHarness()
     [outcome] = env.execute(effect)
@@ -94,8 +94,8 @@ def test_cloud_effects_fail_without_a_provider(
     assert outcome.problem is not None
     assert outcome.problem.kind is ProblemKind.UNKNOWN
     assert "no cloud provider is configured" in outcome.problem.message
-    if asked is not None:
-        observation = env.store.observation(asked, subject)
+    if kind is not None:
+        observation = env.store.observation(kind, subject)
         assert observation is not None
         assert not observation.is_not_found
 

@@ -48,15 +48,15 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
     ordered = sorted(nodes, key=lambda node: names.MOVED not in node.metadata.annotations)
     if len(nodes) == 1 or not has_workload(ctx.view.pods_on(ordered[0].name)):
         return ordered[0]
-    assert ctx.simulation is not None, "a survey knows the instance types"
+    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
     simulation = ctx.simulation.with_cordoned({node.name for node in nodes})
     for node in ordered:
         outcome = simulation.simulate_removal([node.name])
         if outcome.is_feasible and not outcome.machines:
             return node
     raise PreconditionError(
-        "its pods fit elsewhere only if its nodes are drained together, which takes a running "
-        "unmoor; or plan fewer nodes with --node"
+        "its pods fit elsewhere only if its nodes are drained together, which requires a running "
+        "controller; start unmoor, or plan fewer nodes with --node"
     )
 
 
@@ -67,8 +67,8 @@ def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
     )[:1]:
         raise PreconditionError(
             f"the pods of {owner.kind} {owner.namespace}/{owner.name} must be evicted first, or "
-            "others could take their only room; that takes a running unmoor, or evict them and "
-            "plan again"
+            "other pods could take the only capacity that fits them; start unmoor, or evict them "
+            "and plan again"
         )
 
 
@@ -102,7 +102,7 @@ def read_moved_owners(node: Node) -> tuple[MovedOwner, ...]:
 
 def describe_skip_remedy(node: Node) -> str:
     """Return the command that skips the wait for pods moved from this node."""
-    return f"to go on without waiting: kubectl annotate node {node.name} {names.MOVED}-"
+    return f"to continue without waiting: kubectl annotate node {node.name} {names.MOVED}-"
 
 
 def build_moved_patch(node: Node, moved: Sequence[MovedOwner]) -> JSON:
@@ -132,9 +132,9 @@ def build_cleanup_patch(view: View, node: Node) -> JSON:
 def check_deletion_blocked(node: Node, machine: Machine, pods: Sequence[Pod] | None) -> str:
     """Return why a drained node must not be deleted, or "". ``pods`` is None if unreadable."""
     if not node.is_cordoned:
-        return f"somebody has uncordoned node {node.name}"
+        return f"node {node.name} was uncordoned"
     if annotation := do_not_disrupt.get_node_protection(node, machine):
         return f"node {node.name} is now protected by {annotation}"
     if pods is None or has_workload(pods):
-        return f"node {node.name} is not deleted: a pod came after the drain"
+        return f"node {node.name} was not deleted: a pod was scheduled to it after the drain"
     return ""

@@ -30,7 +30,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 
 TRANSIENT_TIMEOUT_S = 90.0
 """How long PDBs, conditions and nominations may take to catch up after a node is removed."""
-NEEDS_CONTROLLER = "it launches a replacement, which takes a running unmoor"
+NEEDS_CONTROLLER = "it launches a replacement, which requires a running controller"
 
 
 class ApplyMode(StrEnum):
@@ -138,7 +138,7 @@ def decide_next_action(
         reasons, planned_s = error.reasons, get_idle_s(plan, progress.command_index)
         if cordoned and not progress.has_acted:
             node_names = " ".join(node.name for node in cordoned)
-            reasons += (f"an earlier run has left its cordons: kubectl uncordon {node_names}",)
+            reasons += (f"an earlier run left nodes cordoned: kubectl uncordon {node_names}",)
         if error.is_transient and (planned_s or progress.has_acted):
             return WaitAction(reasons, planned_s + TRANSIENT_TIMEOUT_S)
         raise PreconditionError(*reasons) from None
@@ -157,7 +157,7 @@ def _find_blocking_operation(view: View, nodes: Sequence[Node], mode: ApplyMode)
         # Without the controller, the finalizer keeps a drained Node.
         is_busy = mode is ApplyMode.CONTROLLER or direct_mode.has_workload(view.pods_on(node.name))
         if node.is_deleting and is_busy:
-            return f"node {node.name} is not gone yet"
+            return f"node {node.name} is still terminating"
     return ""
 
 
@@ -184,7 +184,7 @@ def _check_workload_recovery(
     for disruption in disruptions:
         if disruption.status.message and workload_recovery.find_unrecovered(view, disruption.moved):
             return AwaitRecoveryAction(
-                disruption.moved, "to go on without waiting, make a new plan"
+                disruption.moved, "to continue without waiting, make a new plan"
             )
     for node in nodes:
         if workload_recovery.find_unrecovered(view, moved := direct_mode.read_moved_owners(node)):
@@ -196,7 +196,9 @@ def _start_via_controller(
     view: View, plan: PlanDocument, progress: ApplyProgress, nodes: Sequence[Node], moment: Moment
 ) -> ApplyAction:
     if not progress.is_managed:
-        raise PreconditionError("unmoor manages none of these nodes; --mode direct can delete them")
+        raise PreconditionError(
+            "unmoor does not manage these nodes; use --mode direct to delete them"
+        )
     command = preconditions.validate_command(view, plan, progress.command_index, nodes, moment)
     commit = record.commit(view, command, moment)
     return FollowAction(commit.ref.name, commit)
@@ -221,6 +223,6 @@ def _start_directly(
         )
         return CordonAction(tuple(nodes), stale)
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
-        raise PreconditionError(f"somebody has uncordoned {format_names(uncordoned)}")
+        raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")
     machine = view.all(MACHINES)["", first.machine]
     return RemoveAction(node, machine, workload_recovery.record_baseline(view, [first], moment))

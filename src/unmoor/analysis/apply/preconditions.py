@@ -83,8 +83,8 @@ def check_cluster(view: View, plan: PlanDocument) -> None:
     kept = (node for node in plan.nodes if node.removed_by is None and not node.is_new)
     if same_name_uids or not any(view.node(node.name) for node in kept):
         raise PreconditionError(
-            "no node of the plan is here by name and uid: it was made for another cluster, or "
-            "from an anonymised dump; check --context"
+            "no node in the plan matches this cluster by name and UID: the plan is for another "
+            "cluster, or from an anonymized dump; check --context"
         )
 
 
@@ -103,7 +103,7 @@ def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node
             nodes.append(node)
         elif ref.uid not in removed:  # address-based node names are reused
             raise PreconditionError(
-                f"node {ref.name} was recreated: its uid is {node.uid}, not {ref.uid}"
+                f"node {ref.name} was recreated: its UID is {node.uid}, not {ref.uid}"
             )
     return nodes
 
@@ -143,9 +143,7 @@ def _resolve_node_refs(
     }
     for ref in plan.commands[command_index].node_refs:
         if any(ref.name == new.name for arrival in plan.arrivals for new in arrival.launched):
-            raise PreconditionError(
-                f"{ref.name} was not a node yet when the plan was made; plan again"
-            )
+            raise PreconditionError(f"{ref.name} did not exist when the plan was made; plan again")
         if ref.name not in launched:
             yield ref
             continue
@@ -153,7 +151,9 @@ def _resolve_node_refs(
         disruption = find_matching_disruption(view, plan, earlier)
         name = disruption.spec.replacements[index].name if disruption else ""
         if disruption is None or not (uid := disruption.status.launched.get(name)):
-            raise PreconditionError(f"no Disruption tells which machine was launched as {ref.name}")
+            raise PreconditionError(
+                f"no Disruption records which machine was launched as {ref.name}"
+            )
         machine = view.machine(name)
         nodes = (
             view.nodes_by_provider_id(machine.provider_id) if machine and machine.uid == uid else ()
@@ -170,7 +170,7 @@ def validate_command(
     is_whole = len(nodes) == len(planned.nodes)
     if planned.replacements and not is_whole:
         raise PreconditionError(
-            f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace are left"
+            f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace still exist"
         )
     if open_breakers := circuit_breakers.list_open_breakers(view, -inf, moment):
         raise PreconditionError(*open_breakers)
@@ -188,7 +188,7 @@ def validate_command(
         raise PreconditionError(*unplanned)
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
     method_spec = get_method_spec(draft)
-    assert method_spec is not None, "judged_again refuses unknown methods"
+    assert method_spec is not None, "revalidate_node rejects unknown methods"
     command = Command(
         method=method_spec.method,
         reason=planned.reason,
@@ -217,7 +217,7 @@ def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment
     if current.uid != node.uid:
         return f"node {node.name} was recreated"
     if not current.is_cordoned:
-        return f"somebody has uncordoned node {node.name}"
+        return f"node {node.name} was uncordoned"
     if annotation := do_not_disrupt.get_node_protection(current, machine):
         return f"node {node.name} is now protected by {annotation}"
     timeouts = pods.StuckPodTimeouts(view.settings.cadence.stuck_terminating_s)
@@ -271,11 +271,11 @@ def _simulate_placement(
 ) -> Placement:
     if not planned and not any(candidate.pods for candidate in candidates):
         return Placement()
-    assert ctx.simulation is not None, "a survey knows the instance types"
+    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
     nodes = [candidate.node.name for candidate in candidates]
     outcome = ctx.simulation.simulate_removal(nodes)
     if not outcome.is_feasible:
-        raise PreconditionError(f"not all pods would find a place: {outcome.diagnosis}")
+        raise PreconditionError(f"not all pods would schedule: {outcome.diagnosis}")
     for alternative in (
         rolling_replacement.rank_outcomes(
             ctx, method_spec.method, method_spec.should_disrupt, nodes, outcome
@@ -293,27 +293,28 @@ def _match_planned_replacements(
 ) -> Placement:
     if len(outcome.machines) != len(planned):
         needs = pluralize(len(outcome.machines), "new machine")
-        raise PreconditionError(f"its pods now need {needs}, and the plan has {len(planned)}")
+        raise PreconditionError(f"its pods now need {needs}, but the plan has {len(planned)}")
     machines = []
     for replacement, needed in zip(planned, outcome.machines, strict=True):
         if replacement.provisioner != needed.provisioner:
             raise PreconditionError(
-                f"{replacement.name} would now be of provisioner {needed.provisioner}"
+                f"{replacement.name} would now be launched by provisioner {needed.provisioner}"
             )
         if unavailable := set(replacement.instance_types) - set(needed.instance_types):
             raise PreconditionError(
-                f"{replacement.name} may be of type {min(unavailable)}, which is no choice any more"
+                f"{replacement.name} allows instance type {min(unavailable)}, which is no longer "
+                "an option"
             )
         required = Requirements.from_api(replacement.requirements)
         if conflict := required.first_conflict(needed.requirements):
             raise PreconditionError(
-                f"{replacement.name} does not suit its provisioner or pods any more: {conflict}"
+                f"{replacement.name} no longer matches its provisioner or pods: {conflict}"
             )
         required = required.intersection(needed.requirements)
         types = simulation.get_instance_types(replacement.provisioner)
         if not filter_available((types[name] for name in replacement.instance_types), required):
             raise PreconditionError(
-                f"none of the instanceTypes of {replacement.name} is offered as it requires"
+                f"no offering of the instanceTypes of {replacement.name} meets its requirements"
             )
         machines.append(
             replace(

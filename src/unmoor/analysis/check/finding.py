@@ -26,33 +26,48 @@ class Severity(StrEnum):
     INFO = "info"
 
 
-_DRAIN_HANGS = "nodes with these pods are never removed, and a drain of them hangs"
+_DRAIN_HANGS = "nodes with these pods are never removed, and draining them hangs"
 RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-never-allows": (Severity.ERROR, _DRAIN_HANGS),
-    "pdb-single-replica": (Severity.ERROR, "the pod's node is never removed, and its drain hangs"),
+    "pdb-single-replica": (
+        Severity.ERROR,
+        "the pod's node is never removed, and draining it hangs",
+    ),
     "pdb-overlap": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-invalid": (Severity.ERROR, "it may block every eviction in its namespace"),
-    "pdb-selects-nothing": (Severity.WARNING, "the pods that it was meant for are unprotected"),
+    "pdb-selects-nothing": (Severity.WARNING, "the pods that it should protect are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
     "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
-    "grace-exceeds-deadline": (Severity.WARNING, "pods may be killed before they have shut down"),
-    "do-not-evict-everywhere": (Severity.WARNING, "these nodes are neither renewed nor merged"),
+    "grace-exceeds-deadline": (
+        Severity.WARNING,
+        "pods may be killed before they finish shutting down",
+    ),
+    "do-not-evict-everywhere": (Severity.WARNING, "these nodes are never replaced or consolidated"),
     "pod-immovable": (Severity.WARNING, "nodes with these pods cannot be removed or replaced"),
-    "one-pod-per-node": (Severity.INFO, "these nodes cannot be merged, however idle they are"),
+    "one-pod-per-node": (Severity.INFO, "these nodes cannot be consolidated, even when idle"),
     "daemonset-does-not-fit": (Severity.ERROR, "nodes run without it, or cannot be launched"),
     "provisioner-unusable": (Severity.ERROR, "it launches no nodes, not even replacements"),
-    "provisioner-annotation": (Severity.WARNING, "the setting does not do what was meant"),
-    "provisioner-overlap": (Severity.WARNING, "their names decide whose settings a new node gets"),
-    "provisioner-shadowed": (Severity.INFO, "it launches only for pods that ask for it by name"),
-    "limit-reached": (Severity.WARNING, "pending pods get no node from it"),
+    "provisioner-annotation": (Severity.WARNING, "the setting does not have the intended effect"),
+    "provisioner-overlap": (
+        Severity.WARNING,
+        "name order decides which provisioner launches a node",
+    ),
+    "provisioner-shadowed": (
+        Severity.INFO,
+        "it launches nodes only for pods that select it by name",
+    ),
+    "limit-reached": (Severity.WARNING, "it launches no nodes for pending pods"),
     "node-budget-never-allows": (Severity.WARNING, "no node is ever removed for these reasons"),
-    "expiry-too-short": (Severity.ERROR, "nodes are replaced without end; other methods starve"),
+    "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
     "shutdown-exceeds-limit": (
         Severity.ERROR,
-        "the machine goes down before its pods have stopped",
+        "the machine powers off before its pods have stopped",
     ),
-    "shutdown-agent-failed": (Severity.ERROR, "a shutdown is not delayed for the pods"),
-    "shutdown-cuts-off": (Severity.WARNING, "a reboot may kill pods before they have shut down"),
+    "shutdown-agent-failed": (Severity.ERROR, "shutdowns are not delayed for pods"),
+    "shutdown-cuts-off": (
+        Severity.WARNING,
+        "a reboot may kill pods before they finish shutting down",
+    ),
     "shutdown-csi-order": (
         Severity.WARNING,
         "volumes stay mounted, and pods wait for them elsewhere",
@@ -63,7 +78,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.ERROR,
         "volumes are detached while mounted, which can corrupt data",
     ),
-    "node-lost": (Severity.WARNING, "its pods may be down, and stateful ones are not replaced"),
+    "node-lost": (Severity.WARNING, "its pods may be down, and StatefulSet pods are not replaced"),
     "node-out-of-service": (Severity.WARNING, "it is down, and the cluster lacks its capacity"),
     "pods-stuck-on-lost-node": (
         Severity.ERROR,
@@ -117,7 +132,7 @@ class CheckContext:
         affected = list(filter(None, map(self.view.node, sorted(set(nodes)))))
         price = self._costs.get_total_price(affected) if affected else None
         if affected:
-            cost += f"; concerns {pluralize(len(affected), 'node')}, {format_cost(price)}"
+            cost += f"; affects {pluralize(len(affected), 'node')}, {format_cost(price)}"
         node_names = tuple(node.name for node in affected)
         return Finding(
             rule, severity, subject, message, cost, fix, node_names, price and round(price, 6)

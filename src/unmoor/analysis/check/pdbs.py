@@ -37,7 +37,7 @@ def check_pdbs(cluster: CheckContext) -> Iterator[Finding]:
     for (first, *others), pods in shared.items():
         message = (
             f"it shares {pluralize(len(pods), 'pod')} ({pods[0].name}) with "
-            f"{join_limited(others)}, and the Eviction API refuses a pod that has several budgets"
+            f"{join_limited(others)}, and the Eviction API rejects pods with multiple PDBs"
         )
         fix = "delete all but one, or narrow their selectors"
         yield cluster.make_finding(
@@ -59,14 +59,14 @@ def _check_pdb(
         if value is not None and not _AMOUNT.fullmatch(str(value)):
             message = f"spec.{field} is {truncate_text(str(value))!r}"
             yield cluster.make_finding(
-                "pdb-invalid", name, message, "write a count or a percentage", nodes
+                "pdb-invalid", name, message, "use a count or a percentage", nodes
             )
             return
     if problem := label_selector.check_selector(spec.selector):
         yield cluster.make_finding("pdb-invalid", name, problem, "correct spec.selector", nodes)
     elif not pods:
         message = f"spec.selector matches no running or pending pod in namespace {pdb.namespace}"
-        fix = "correct the selector, or delete the budget if its workload is gone"
+        fix = "correct the selector, or delete the PDB if its workload is gone"
         yield cluster.make_finding("pdb-selects-nothing", name, message, fix)
     elif nodes and pdb.status.disruptions_allowed <= 0:
         replicas = max(len(pods), _count_desired_replicas(cluster.view, pods))
@@ -88,9 +88,9 @@ def _explain_never_allows(
         return "it sets neither minAvailable nor maxUnavailable", fix
     if not isinstance(min_available, int) and all(pod.is_unmanaged for pod in pods):
         message = (
-            "maxUnavailable and percentages need a replica count, and its pods have no controller"
+            "maxUnavailable and percentages need a replica count, but its pods have no controller"
         )
-        return message, "set minAvailable to a whole number"
+        return message, "set minAvailable to an integer"
     if max_unavailable is not None:
         return (
             None

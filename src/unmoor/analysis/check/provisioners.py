@@ -104,10 +104,8 @@ def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
             continue
         name, other = f"provisioner/{second.provisioner}", f"provisioner {first.provisioner}"
         if first.weight == second.weight:
-            message = (
-                f"{other} has the same weight ({first.weight}) and taints, and allows the same "
-            )
-            message += "kind of node"
+            message = f"{other} has the same weight ({first.weight}) and taints, and allows "
+            message += "overlapping nodes"
             fix = "give them different weights, or separate them by taints or requirements"
             yield cluster.make_finding("provisioner-overlap", name, message, fix)
         elif (
@@ -116,8 +114,8 @@ def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
             and _defines_custom_labels(first_reqs, second_reqs)
         ):
             message = (
-                f"{other} excludes it: that has a higher weight ({first.weight} against "
-                f"{second.weight}), no limits, and allows every node that this one does"
+                f"{other} shadows it: it has a higher weight ({first.weight} vs. {second.weight}), "
+                "no limits, and allows every node that this one does"
             )
             fix = f"raise its weight, set limits on {other}, or delete it"
             yield cluster.make_finding("provisioner-shadowed", name, message, fix)
@@ -147,7 +145,9 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
     measured_s = median(durations) if durations else None
     basis = f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
     basis = (
-        f"by the median of {pluralize(len(durations), 'past replacement')}" if durations else basis
+        f"based on the median of {pluralize(len(durations), 'past replacement')}"
+        if durations
+        else basis
     )
     rolls = {
         name: [*_estimate_replacements(nodes, measured_s)]
@@ -171,7 +171,9 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
         )
         message += f"; budgets allow it {open_ratio:.0%} of the time" if open_ratio < 1 else ""
         message += (
-            f"; other expiries take {total_load - load:.0%} of the time" if len(loads) > 1 else ""
+            f"; other expirations take {total_load - load:.0%} of the time"
+            if len(loads) > 1
+            else ""
         )
         min_ttl_s = max(roll_s / open_ratio, ttl_s * total_load)
         fix = f"raise ttlSecondsUntilExpired well above {format_duration(round(min_ttl_s))}"

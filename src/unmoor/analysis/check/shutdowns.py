@@ -110,7 +110,7 @@ def check_outages(cluster: CheckContext) -> Iterator[Finding]:
             else:
                 yield cluster.make_finding("node-lost", subject, message, state.remedy)
         elif state.outcome == outage.OUT_OF_SERVICE.outcome:
-            fix = f"repair it, and start it when its pods and volumes are gone; {state.remedy}"
+            fix = f"repair it, and start it after its pods and volumes are gone; {state.remedy}"
             yield cluster.make_finding("node-out-of-service", subject, message, fix)
 
 
@@ -135,8 +135,6 @@ def check_leftover_pods(cluster: CheckContext) -> Iterator[Finding]:
     max_pods = max(MAX_LEFTOVER_PODS, cluster.view.settings.kept_shutdown_pods or 0)
     for name, pods in cluster.group_by_workload(filter(is_ended_by_shutdown, cluster.pods)).items():
         if len(pods) > max_pods:
-            message = (
-                f"{len(pods)} of its pods were ended or rejected by node shutdowns, and remain"
-            )
+            message = f"{len(pods)} pods that node shutdowns terminated or rejected still exist"
             fix = "set unmoor.keptShutdownPods, or delete them"
             yield cluster.make_finding("shutdown-pods-left", name, message, fix)

@@ -33,7 +33,7 @@ MAX_DIAGNOSED_PODS = 200_000
 def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:
     """Find pods without a controller."""
     for pod in (pod for pod in cluster.evictable if pod.is_unmanaged):
-        message = f"it runs on {pod.node_name}, and no controller would create it again"
+        message = f"it runs on {pod.node_name} and has no controller to recreate it"
         fix = "run it from a Deployment, StatefulSet or Job"
         yield cluster.make_finding("pod-without-owner", f"pod/{'/'.join(pod.key)}", message, fix)
 
@@ -44,7 +44,7 @@ def check_cordon_tolerations(cluster: CheckContext) -> Iterator[Finding]:
         filter(tolerates_cordon, cluster.evictable)
     ).items():
         message = f"a toleration matches {names.UNSCHEDULABLE} ({pluralize(len(pods), 'pod')})"
-        fix = "name the taints that it needs in its tolerations, or run it as a DaemonSet"
+        fix = "tolerate only the taints that it needs, or run it as a DaemonSet"
         yield cluster.make_finding("pod-tolerates-cordon", name, message, fix)
 
 
@@ -101,10 +101,10 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
                 causes.update(node_causes)
         if len(blocked) > 1 and len(blocked) >= WIDESPREAD_RATIO * len(nodes):
             message = (
-                f"{len(blocked)} of its {len(nodes)} nodes are held by "
+                f"{len(blocked)} of its {len(nodes)} nodes are blocked by "
                 f"{format_names((*sorted(causes),))}"
             )
-            fix = "use a PodDisruptionBudget instead, or give these workloads nodes of their own"
+            fix = "use a PodDisruptionBudget instead, or give these workloads dedicated nodes"
             yield cluster.make_finding(
                 "do-not-evict-everywhere", f"provisioner/{provisioner}", message, fix, blocked
             )
@@ -159,9 +159,7 @@ def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
     for name, pods in cluster.group_by_workload(anti_affine).items():
         nodes = {pod.node_name for pod in pods}
         if len(nodes) > 1 and len(nodes) >= WIDESPREAD_RATIO * total:
-            message = (
-                f"required anti-affinity keeps its pods apart on {len(nodes)} of {total} nodes"
-            )
+            message = f"required anti-affinity spreads its pods over {len(nodes)} of {total} nodes"
             fix = "use a topology spread constraint instead, or fewer and larger replicas"
             yield cluster.make_finding("one-pod-per-node", name, message, fix, nodes)
 
@@ -192,7 +190,7 @@ def check_daemon_sets(cluster: CheckContext) -> Iterator[Finding]:
         if nodes := shortfalls.get(daemon_set.uid):
             first, name = min(nodes), f"daemonset/{'/'.join(daemon_set.key)}"
             message = (
-                f"it has no room on {pluralize(len(nodes), 'node')}; on {first}: {nodes[first]}"
+                f"it does not fit on {pluralize(len(nodes), 'node')}; on {first}: {nodes[first]}"
             )
             fix = "lower its requests, give it a priority that preempts, or replace these nodes"
             yield cluster.make_finding("daemonset-does-not-fit", name, message, fix, nodes)

@@ -20,7 +20,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 
 _PHASES = {
-    DisruptionPhase.PENDING: "cordoning its nodes and checking the decision again",
+    DisruptionPhase.PENDING: "cordoning its nodes and validating the command",
     DisruptionPhase.LAUNCHING: "waiting for its replacements to become ready",
     DisruptionPhase.DELETING: "draining and deleting its nodes",
     DisruptionPhase.WORKLOAD_RECOVERY: "waiting for the moved pods to become ready",
@@ -49,7 +49,7 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
         f"{format_names(entry.nodes) or 'no node'}) {_describe_state(command)}.",
         because=tuple(gate for section in sections for gate in section.failures),
         facts={
-            "reason": command.spec.reason or "none given",
+            "reason": command.spec.reason or "not specified",
             "started": rfc3339(entry.started_at) if entry.started_at else "unknown",
             "predicted": "no saving was predicted" if predicted is None else format_cost(predicted),
             "saved": "not recorded" if actual is None else format_cost(actual),
@@ -62,7 +62,7 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
 
 def _describe_state(command: Disruption) -> str:
     if command.is_observed:
-        return "was only observed: nothing was touched"
+        return "was only observed: nothing was changed"
     if command.is_running:
         return f"is {_PHASES[command.phase]}"
     return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"
@@ -120,7 +120,7 @@ def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
                 str(exclusion.reason),
             )
         else:
-            state = "gone" if node is None or node.uid != ref.uid else "still there"
+            state = "gone" if node is None or node.uid != ref.uid else "still present"
             yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
     for replacement in command.spec.replacements:
         machine, state = view.machine(replacement.name), "does not exist"

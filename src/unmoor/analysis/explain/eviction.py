@@ -43,7 +43,7 @@ def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
 
 def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
     """Return what the drain of a deleted node is still waiting for."""
-    return GateSection(f"The drain of {node.name}", tuple(_drain_gates(ctx, node)))
+    return GateSection(f"Drain of {node.name}", tuple(_drain_gates(ctx, node)))
 
 
 def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:

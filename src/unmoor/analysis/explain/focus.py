@@ -39,7 +39,9 @@ class FocusedContext(DisruptionContext):
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
         """Name the pods only; their destinations are listed separately."""
-        return f"no place for {format_names(tuple('/'.join(key) for key in outcome.unschedulable))}"
+        return (
+            f"unschedulable: {format_names(tuple('/'.join(key) for key in outcome.unschedulable))}"
+        )
 
 
 class _ProjectedCache(CandidateCache):

@@ -13,7 +13,6 @@ from unmoor.analysis.explain import timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers
@@ -39,7 +38,7 @@ ELIGIBILITY = (
 )
 """The first failure among these ends the evaluation of a node."""
 PROTECTION = (
-    GateSpec("node annotation", "none protects it", (Reason.DO_NOT_DISRUPT,)),
+    GateSpec("node annotation", "no annotation protects it", (Reason.DO_NOT_DISRUPT,)),
     GateSpec("labels", "no required label is missing", (Reason.LABEL_MISSING,)),
     GateSpec("pause", "it is not paused", (Reason.PAUSED,)),
     GateSpec(
@@ -47,29 +46,29 @@ PROTECTION = (
         "its provisioner is valid",
         (Reason.PROVISIONER_MISSING, Reason.PROVISIONER_INVALID),
     ),
-    GateSpec("shutdown", "none holds it", (Reason.SHUTTING_DOWN,)),
-    GateSpec("nomination", "no pending pod is about to land on it", (Reason.NOMINATED,)),
+    GateSpec("shutdown", "it is not shutting down", (Reason.SHUTTING_DOWN,)),
+    GateSpec("nomination", "no pending pod is nominated to it", (Reason.NOMINATED,)),
     GateSpec(
         "cool-down",
-        "no recent command gave it up",
+        "no recent command excluded it",
         (Reason.MANUALLY_UNCORDONED, Reason.WRITE_REFUSED),
     ),
-    GateSpec("readable pods", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
+    GateSpec("readable pods", "all of its pods can be decoded", (Reason.UNREADABLE_POD,)),
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
-    GateSpec("pod annotations", "none forbids an eviction", (Reason.DO_NOT_EVICT,)),
+    GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
 )
 """All of these are evaluated, so that no failure hides another."""
 PER_METHOD = (
-    GateSpec("mode", "it acts, and does not only observe", (Reason.OBSERVED,)),
+    GateSpec("mode", "observe mode is off", (Reason.OBSERVED,)),
     GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.AT_LIMIT)),
     GateSpec(
         PLACEMENT,
-        "every pod has a place",
+        "every pod can be rescheduled",
         (Reason.PODS_UNSCHEDULABLE, Reason.TYPES_UNKNOWN, Reason.POOL_LIMIT),
     ),
     GateSpec(
         SAVING,
-        "it pays",
+        "it saves money",
         (
             Reason.NEEDS_MACHINES,
             Reason.PRICE_UNKNOWN,
@@ -86,26 +85,28 @@ PER_METHOD = (
 )
 """Evaluated in order for an unprotected node that a method should disrupt."""
 
-_FREE_CAPACITY_REMEDY = "free room on other nodes, or lower the requests of its pods"
+_FREE_CAPACITY_REMEDY = "free capacity on other nodes, or lower the requests of its pods"
 REMEDIES: Mapping[Reason, str] = {
     Reason.NO_MACHINE: "exactly one Machine must have the node's providerID",
     Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
     Reason.LABEL_MISSING: "add the label with kubectl label node",
-    Reason.PROVISIONER_MISSING: "create it again, or remove the node with kubectl delete node",
-    Reason.SHUTTING_DOWN: "wait until it is back; if it is, start its agent",
+    Reason.PROVISIONER_MISSING: (
+        "recreate the provisioner, or remove the node with kubectl delete node"
+    ),
+    Reason.SHUTTING_DOWN: "wait until it is back; if it already is, start its agent",
     Reason.NOMINATED: "wait until that pod is scheduled",
     Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
-    Reason.BUDGET_EXHAUSTED: f"raise the budget in {names.BUDGETS}; NotReady nodes use it up too",
-    Reason.AT_LIMIT: "raise that setting, or wait for the nodes that are going",
-    Reason.POOL_LIMIT: "relax that bound",
+    Reason.BUDGET_EXHAUSTED: f"raise the budget in {names.BUDGETS}; NotReady nodes also consume it",
+    Reason.AT_LIMIT: "raise that setting, or wait for the current disruptions to finish",
+    Reason.POOL_LIMIT: "relax that limit",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
-    Reason.PODS_UNSCHEDULABLE: "make room for these pods, or relax their constraints",
-    Reason.TYPES_UNKNOWN: "give instance types and prices with --prices",
-    Reason.PRICE_UNKNOWN: "give its price with --prices",
+    Reason.PODS_UNSCHEDULABLE: "add capacity for these pods, or relax their constraints",
+    Reason.TYPES_UNKNOWN: "provide instance types and prices with --prices",
+    Reason.PRICE_UNKNOWN: "provide its price with --prices",
     Reason.NEEDS_MACHINES: _FREE_CAPACITY_REMEDY,
     Reason.NOT_CHEAPER: f"allow cheaper instance types, {_FREE_CAPACITY_REMEDY}",
     Reason.SPOT_TO_SPOT: (
-        f"allow many instance types with unmoor.spotToSpot on, {_FREE_CAPACITY_REMEDY}"
+        f"enable unmoor.spotToSpot and allow many instance types, {_FREE_CAPACITY_REMEDY}"
     ),
     Reason.NOT_WORTH_IT: "relax that setting",
 }
@@ -153,14 +154,14 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
         GateCheck(
             "one at a time",
             GateResult.REFUSE,
-            f"disruption {disruption.name} is {disruption.phase}, and comes first",
+            f"disruption {disruption.name} is {disruption.phase} and must finish first",
             str(Reason.COMMAND_RUNNING),
-            f"wait; unmoor explain disruption/{disruption.name} says for what",
+            f"wait, or see unmoor explain disruption/{disruption.name}",
             since=disruption.metadata.creation_timestamp,
         )
         for disruption in ctx.view.sorted(DISRUPTIONS)
         if disruption.is_running
-    ] or [GateCheck("one at a time", GateResult.PASS, "no other removal is running")]
+    ] or [GateCheck("one at a time", GateResult.PASS, "no other disruption is running")]
     breakers = [
         GateCheck(
             "health",
@@ -171,10 +172,8 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
         )
         for message in circuit_breakers.list_open_breakers(ctx.view, -inf, ctx.moment)
         + circuit_breakers.check_apply_only(ctx.view)
-    ] or [
-        GateCheck("health", GateResult.PASS, "no hold for unready nodes, stranded pods or failures")
-    ]
-    return GateSection("The cluster", (*running, *breakers))
+    ] or [GateCheck("health", GateResult.PASS, "no circuit breaker is open")]
+    return GateSection("Cluster", (*running, *breakers))
 
 
 def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: str) -> GateCheck:
@@ -184,7 +183,7 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: 
     description = (
         budgets.get_allowed(provisioner, reason, nodes, now).message or "no budget applies now"
     )
-    message = f"{description}; {pluralize(disrupting, 'node')} going or not ready"
+    message = f"{description}; {disrupting} in use"
     until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)

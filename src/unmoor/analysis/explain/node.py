@@ -92,7 +92,7 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
     saving = command.saving_usd_per_h
     answer = f"Node {node.name} can be {'replaced' if command.replacements else 'removed'}"
     answer += f" by {command.method}" + (f", which saves {format_cost(saving)}" if saving else "")
-    answer += ", but has to wait." if cluster.failures else ". unmoor plan shows what goes first."
+    answer += ", but must wait." if cluster.failures else ". Run unmoor plan to see the order."
     passed = next(section.gates for section in sections if section.method == command.method)
     return replace(
         explanation,
@@ -112,7 +112,7 @@ def _evaluate_node(
 
 
 def _always_disrupt(candidate: Candidate, _: Moment) -> Verdict:
-    return accept_candidate(candidate, Method.LIFECYCLE, Reason.PLANNED, "the node is asked about")
+    return accept_candidate(candidate, Method.LIFECYCLE, Reason.PLANNED, "selected for explain")
 
 
 def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
@@ -130,7 +130,7 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     protections = gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=False, is_reached=is_eligible
     )
-    return GateSection("The node, for every method", (*eligibility, *protections))
+    return GateSection("Node (all methods)", (*eligibility, *protections))
 
 
 def _explain_ineligible(
@@ -223,7 +223,7 @@ def _describe_plan(plan: SchedulingResult) -> str:
         f"{pluralize(len(machine.pods), 'pod')} would need {placement.describe_machine(machine)}"
         for machine in plan.machines
     ]
-    return join_limited(parts) or "no pod needs a new place"
+    return join_limited(parts) or "no pod needs rescheduling"
 
 
 def _explain_blocked(
@@ -236,7 +236,7 @@ def _explain_blocked(
         for gate in section.failures
     ]
     if not triggered:
-        answer = f"Node {node.name} stays: no method has a reason to remove it now."
+        answer = f"Node {node.name} stays: no disruption method applies to it now."
         return replace(explanation, answer=answer, because=(*method_failures, *explanation.because))
     failed_gates = {gate.name for section in triggered for gate in section.failures}
     blockers = join_limited(sorted(failed_gates | {gate.name for gate in explanation.because}))
@@ -257,8 +257,8 @@ def _explain_blocked(
         for gate in section.gates
     ):
         answer = (
-            f"Node {node.name} stays, unless it can go together with other nodes "
-            "(unmoor plan searches for that)."
+            f"Node {node.name} stays, unless multi-node consolidation can remove it (unmoor plan "
+            "checks that)."
         )
         explanation = replace(explanation, outcome="stays-alone", answer=answer)
     if not failed_gates & _SIMULATED_GATES or ctx.simulation is None:
@@ -290,7 +290,7 @@ def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
         "cost": format_cost(NodePricer(ctx.view).get_price(node)),
         "pods": (
             f"{len(node_pods)}, of which {len(ctx.candidate_cache.get_counted_pods(node.name))} "
-            "would have to leave"
+            "would be evicted"
         ),
         "requested": join_limited(
             f"{name} {resources.humanize(name, used.get(name, 0))} of "

@@ -36,12 +36,12 @@ class OutageState(NamedTuple):
 SHUTTING_DOWN = OutageState("shutting-down", "is shutting down")
 NOT_READY = OutageState(
     "not-ready",
-    "is not Ready, but its kubelet is not known to be silent",
+    "is NotReady, but its kubelet may still be running",
     "see `kubectl describe node {node}`; do not taint a running machine out-of-service",
 )
 LOST = OutageState(
     "lost",
-    "is not Ready, and its kubelet is silent",
+    "is NotReady, and its kubelet has stopped reporting",
     "bring the machine back, or power it off and run `{rescue}`",
 )
 OUT_OF_SERVICE = OutageState(
@@ -119,7 +119,6 @@ def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tupl
     next_steps = list(describe_next_steps(status))
     if not status.effects and any(pod.deleted_at for pod in status.pods):
         next_steps.append(
-            "a deleted pod is not gone: it stays Terminating and keeps its volumes, "
-            "so waiting does not free it"
+            "a deleted pod stays Terminating and keeps its volumes, so waiting does not release it"
         )
     return (first, *(GateCheck("next", GateResult.INFO, step) for step in next_steps))

@@ -31,7 +31,7 @@ def explain_unschedulable(plan: SchedulingResult, key: Key) -> UnschedulablePod:
     from unmoor.engine.binpacking.scheduler import LazyFailures  # noqa: PLC0415 - imports numpy
 
     assert isinstance(plan.unschedulable, LazyFailures), (
-        "plans of the controller come from the fast engine"
+        "the controller's plans come from the bin packing solver"
     )
     nodes, offers = plan.unschedulable.destinations(key)
     closest = sorted(

@@ -27,13 +27,13 @@ from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.verdict import Reason
 
 _SUMMARIES = {
-    "movable": "can be evicted, and does not keep its node",
-    "blocking": "keeps its node from being removed",
-    "ignored": "does not keep its node, and would not be moved",
-    "placeable": "is pending, and there is a place for it",
-    "unplaceable": "is pending, and fits nowhere",
-    "not-provisioned": "has no node, and none is launched for it",
-    "stuck": "is held on a node that is down",
+    "movable": "can be evicted and does not block its node",
+    "blocking": "blocks the removal of its node",
+    "ignored": "does not block its node and would not be moved",
+    "placeable": "is pending and can be scheduled",
+    "unplaceable": "is pending and fits on no node",
+    "not-provisioned": "is pending, and no node is launched for it",
+    "stuck": "is stuck on a node that is down",
     "orphaned": "is bound to a node that is not in the input",
 }
 
@@ -64,7 +64,7 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
         elif ctx.simulation is not None:
             plan = ctx.simulation.simulate_removal([node.name]).plan
         if pod.is_unmanaged:
-            message = "it has no controller: once evicted, it is not created again"
+            message = "it has no controller, so it is not recreated after eviction"
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
         checks += _placement_gates(plan, pod)
     outcome = "movable" if drain_class.is_evicted else "ignored"
@@ -83,12 +83,12 @@ def _build_annotation_gate(
     blocking = [pod] if drain_class.may_block else []
     for protected in do_not_disrupt.find_protected_pods(ctx.view, candidate, blocking, ctx.moment):
         if protected.pod.key == pod.key:
-            message = f'it carries the annotation "{protected.annotation}"'
+            message = f'it has the annotation "{protected.annotation}"'
             reason = str(Reason.DO_NOT_EVICT)
             return GateCheck(
                 name, GateResult.REFUSE, message, reason, protected.remedy, until=protected.until
             )
-    return GateCheck(name, GateResult.PASS, "none forbids its eviction")
+    return GateCheck(name, GateResult.PASS, "no annotation forbids its eviction")
 
 
 def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:
@@ -105,21 +105,21 @@ def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
         gate = GateCheck(name, GateResult.REFUSE, message, str(Reason.NOT_PROVISIONABLE))
         return _build_explanation(pod, "not-provisioned", [gate])
     plan = _simulate_provisioning(view, moment)
-    first = GateCheck(name, GateResult.PASS, "the scheduler has found no place for it", since=since)
+    first = GateCheck(name, GateResult.PASS, "the scheduler marked it Unschedulable", since=since)
     outcome = "unplaceable" if pod.key not in plan.placements else "placeable"
     return _build_explanation(pod, outcome, [first, *_placement_gates(plan, pod)], plan)
 
 
 def _placement_gates(plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:
     if to := placement.describe_moves(plan).get("/".join(pod.key)):
-        yield GateCheck(gates.PLACEMENT, GateResult.PASS, f"it would go to {to}")
+        yield GateCheck(gates.PLACEMENT, GateResult.PASS, f"it would be scheduled to {to}")
         for preference in plan.relaxed.get(pod.key, ()):
-            yield GateCheck("preference", GateResult.INFO, f"given up: {preference}")
+            yield GateCheck("preference", GateResult.INFO, f"relaxed: {preference}")
     elif pod.key in set(plan.unschedulable):
         yield GateCheck(
             gates.PLACEMENT,
             GateResult.REFUSE,
-            f"no {'other ' if pod.node_name else ''}node would take it, existing or new",
+            f"it fits on no {'other ' if pod.node_name else ''}node, existing or new",
             str(Reason.PODS_UNSCHEDULABLE),
             "provide what one of its closest destinations lacks, or relax that constraint",
         )
@@ -129,7 +129,7 @@ def _build_explanation(
     pod: Pod, outcome: str, checks: list[GateCheck], plan: SchedulingResult = SchedulingResult()
 ) -> Explanation:
     name, owner = "/".join(pod.key), pod.metadata.controller
-    section = GateSection("The pod", tuple(checks))
+    section = GateSection("Pod", tuple(checks))
     used = sorted(PodUsageCache().for_pod(pod).used.items())
     requests = (
         f"{key} {resources.humanize(key, amount)}" for key, amount in used if key != resources.PODS

@@ -55,7 +55,7 @@ def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) ->
         f"Provisioner {provisioner.name} has {pluralize(len(nodes), 'node')} and "
         f"{'cannot' if launching.failures else 'can'} launch more. Candidates for removal: "
     )
-    answer += f"{eligible}; unmoor plan shows which of them can go." if eligible else "none."
+    answer += f"{eligible}; unmoor plan shows which can be removed." if eligible else "none."
     return Explanation(
         object=f"provisioner/{provisioner.name}",
         outcome="restricted" if because else "active",
@@ -86,7 +86,7 @@ def build_limits_gate(template: MachineTemplate) -> GateCheck:
         key=rank_limit_failures,
         default=(),
     ):
-        message = f"its limits leave no room for any allowed instance type: {used} in use"
+        message = f"no allowed instance type fits within its limits: {used} in use"
         return GateCheck("limits", GateResult.REFUSE, message, remedy="raise spec.limits.resources")
     return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
 

@@ -23,16 +23,18 @@ from unmoor.policy.shutdown.schedule import ShutdownSchedule
 _UNKNOWN = GateCheck(
     "configuration",
     GateResult.REFUSE,
-    f"no agent has written the annotation {names.SHUTDOWN_CONFIG}, and the kubelet's own settings "
-    "are not in the Node. By default the kubelet does not delay a shutdown",
-    remedy="give its KubeletConfiguration with --config FILE, try periods with "
-    "--shutdown-grace-period, or run `unmoor agent` on the node",
+    f"no agent has set the annotation {names.SHUTDOWN_CONFIG}, and the Node does not expose the "
+    "kubelet's settings. By default the kubelet does not delay a shutdown",
+    remedy=(
+        "pass its KubeletConfiguration with --config FILE, try periods with "
+        "--shutdown-grace-period, or run `unmoor agent` on the node"
+    ),
 )
 _INACTIVE = GateCheck(
     "configuration",
     GateResult.REFUSE,
     "no period is set, or the feature gate GracefulNodeShutdown is off",
-    remedy="set shutdownGracePeriod or shutdownGracePeriodByPodPriority, with the gate on",
+    remedy="set shutdownGracePeriod or shutdownGracePeriodByPodPriority, and enable the gate",
 )
 
 
@@ -66,12 +68,12 @@ def _explain_graceful(view: View, node: Node, overrides: ShutdownOverrides) -> S
         shutdown_preview.preview_shutdown(view, node, overrides),
     )
     if node_preview is None:
-        answer = f"The shutdown configuration of node {node.name} is not known."
+        answer = f"The shutdown configuration of node {node.name} is unknown."
         return ShutdownExplanation(subject, "unknown", answer, (_UNKNOWN,))
     plan, problems = node_preview.schedule, tuple(_find_problems(view, node, node_preview))
     facts = {"configured by": "the command line" if overrides.config else names.SHUTDOWN_CONFIG}
     if node_preview.error or not plan.phases:
-        answer = f"A shutdown of node {node.name} is not delayed: its pods go down with it."
+        answer = f"A shutdown of node {node.name} is not delayed: its pods get no grace period."
         return ShutdownExplanation(subject, "inactive", answer, problems or (_INACTIVE,), facts)
     facts["limit"] = shutdown_preview.describe_limit(plan)
     if node_preview.skipped_pods:

@@ -40,10 +40,10 @@ BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (
         0.0,
-        "lower it: it is the share of the price that a replacement must save",
+        "lower it: it is the fraction of the price that a replacement must save",
     ),
-    WORKLOAD_COOLDOWN: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
-    INSTANCE_TYPE_COOLDOWN: (0.0, "nothing: it lapses by itself"),
+    WORKLOAD_COOLDOWN: (0.0, "none needed: the cooldown expires; raise --wait to plan past it"),
+    INSTANCE_TYPE_COOLDOWN: (0.0, "none needed: the cooldown expires"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
     "unmoor.paused": ("", "remove it"),
@@ -206,16 +206,16 @@ def _pod_causes(projection: Projection, candidate: Candidate) -> Iterator[tuple[
     for pod in candidate.pods:
         for index, pdb in enumerate(drain.get_pdbs(projection, pod)):
             if index:
-                details = (Reason.MULTIPLE_PDBS, "let no other budget select the same pods")
+                details = (Reason.MULTIPLE_PDBS, "make sure that only one PDB selects these pods")
             elif drain.is_pdb_exhausted(pdb, pod) or pdb in deadlocked:
                 details = (
                     Reason.PDB_BLOCKED,
-                    "let it allow one eviction: loosen it, or add a ready replica",
+                    "allow one eviction: relax the PDB, or add a ready replica",
                 )
             elif pdb.key in too_strict:
                 details = (
                     Reason.PDB_BLOCKED,
-                    "widen it, or stop its pods from tolerating the cordon",
+                    "relax the PDB, or stop its pods from tolerating the cordon",
                 )
             else:
                 continue

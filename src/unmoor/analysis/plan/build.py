@@ -46,7 +46,7 @@ def build_plan(
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
     commands: list[schema.PlanCommand] = []
-    progress("looking for the first command")
+    progress("searching for the first command")
     for command in planner:
         commands.append(command)
         progress(
@@ -56,7 +56,7 @@ def build_plan(
     if unedited is not None and planner.is_complete:
         progress("planning without the what-if")
         baseline = _build_baseline(unedited, planner, commands)
-    progress("finding the lower bound")
+    progress("computing the lower bound")
     before = _build_totals(initial)
     return schema.PlanDocument(
         at=moment.wall,
@@ -121,7 +121,7 @@ def _build_bound(
         return None
     notes = [bound.fallback_reason] if bound.fallback_reason else []
     if not all(map(_is_cost_driven, commands)):
-        notes.append("it bounds consolidation alone: other methods may end below it")
+        notes.append("it covers only consolidation, so other methods may end below it")
     return schema.PlanLowerBound(
         round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), "; ".join(notes)
     )
@@ -136,7 +136,7 @@ def _describe_remaining_rollout(planner: Planner, commands: list[schema.PlanComm
         verdict.method == method and not verdict.is_refusal for verdict in planner.verdicts
     )
     each_s = mean(command.duration_seconds for command in commands if command.method == method)
-    message = f"{method} wants {pluralize(remaining, 'more node')}"
+    message = f"{method} would replace {pluralize(remaining, 'more node')}"
     minutes = ceil(remaining * each_s / 60)
     return f" ({message}, roughly {format_duration(minutes * 60)})" if remaining else ""
 
@@ -154,7 +154,7 @@ def _build_nodes(
             str(verdict.method), str(verdict.reason), translate_report(initial, verdict.message)
         )
         if not verdict.is_refusal:
-            message = "it is a candidate, but the plan ends before its turn"
+            message = "it is a candidate, but the plan ends before reaching it"
             skip_reason = replace(skip_reason, reason=str(Reason.NEXT_COMMAND), message=message)
         skip_reasons.setdefault(verdict.subject.name, []).append(skip_reason)
     arrivals = planner.scale_up.arrivals
@@ -204,13 +204,13 @@ def _build_node(
 def _build_warnings(initial: Projection, commands: list[schema.PlanCommand]) -> Iterator[str]:
     if deleting := tuple(node.name for node in initial.sorted(NODES) if node.is_deleting):
         yield (
-            f"going already, and counted both before and after: {format_names(deleting)}; "
-            "room is kept for the pods there"
+            f"already being deleted, but counted both before and after: {format_names(deleting)}; "
+            "capacity is reserved for their pods"
         )
     if pending := pending_pods.get_pending_pods(initial, initial.moment).unschedulable:
         yield (
-            f"pending: {pluralize(len(pending), 'pod')}; they get room before any moved pod, and "
-            "new nodes where a Provisioner can make them"
+            f"pending: {pluralize(len(pending), 'pod')}; they get capacity before moved pods, and "
+            "new nodes if a Provisioner can launch them"
         )
     for command in commands:
         exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)

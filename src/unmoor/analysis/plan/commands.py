@@ -128,8 +128,8 @@ def find_pending_risks(
     for move in command.moves:
         if parse_key(move.pod) in unschedulable:
             message = (
-                f"it fits on {move.to} if all pods move as listed, but kube-scheduler may "
-                "place the others so that no node takes it"
+                f"it fits on {move.to} if all pods move as listed, but kube-scheduler may place "
+                "the others so that it stays Pending"
             )
             yield PlanRisk(RiskKind.MAY_STAY_PENDING, move.pod, message)
 
@@ -205,19 +205,24 @@ def _find_risks(
 ) -> Iterator[tuple[RiskKind, str]]:
     owner = pod.metadata.controller
     if owner is None:
-        message = "it has no owner: it is evicted, and nobody makes another"
+        message = "it has no controller, so it is not recreated after eviction"
         yield (
             RiskKind.BARE_POD,
             "; ".join((message, *_describe_deadlocks(projection, command, pod))),
         )
     elif pod.key not in command.plan.placements:
-        yield RiskKind.UNSCHEDULABLE, "no node or machine takes it: its successor stays Pending"
+        yield (
+            RiskKind.UNSCHEDULABLE,
+            "it fits on no existing or new node, so its replacement stays Pending",
+        )
     elif not _has_ready_sibling(projection, pod, owner.uid):
-        message = f"the only ready pod of {owner.kind} {owner.name}: that is down while it moves"
+        message = (
+            f"the only ready pod of {owner.kind} {owner.name}, which is down while the pod moves"
+        )
         yield RiskKind.SINGLE_REPLICA, message
     if (grace_s := _get_effective_grace_s(projection, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
-        message = f"it asks for {requested} to stop; the drain deadline leaves {available}"
+        message = f"its grace period is {requested}, but the drain deadline leaves {available}"
         yield RiskKind.CUT_OFF, message
     elif grace_s >= LONG_GRACE_S:
         yield (
@@ -225,12 +230,12 @@ def _find_risks(
             f"it may take {format_duration(pod.grace_s)} to stop, and the drain waits",
         )
     if owner is not None and (claims := get_claim_names(pod)):
-        yield RiskKind.VOLUME_MOVES, f"it starts only when claim {', '.join(claims)} has followed"
+        yield RiskKind.VOLUME_MOVES, f"it starts only after claim {', '.join(claims)} is reattached"
     if pods.tolerates_cordon(pod):
-        message = "it tolerates the cordon: its successors may land here, and be evicted again"
+        message = "it tolerates the cordon, so its replacement may return here and be evicted again"
         yield RiskKind.MAY_RETURN, message
     for preference in command.plan.relaxed.get(pod.key, ()):
-        yield RiskKind.PREFERENCE_RELAXED, f"it gives up {preference}"
+        yield RiskKind.PREFERENCE_RELAXED, f"relaxed preference: {preference}"
 
 
 def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod) -> Iterator[str]:

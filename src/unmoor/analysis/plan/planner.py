@@ -116,7 +116,9 @@ class Planner:
                 self._predictor.evict_first,
             )
             yield replace(described, risks=risks, reserved=reserved, evict_first=evict_first)
-        self._stop(f"stopped after {pluralize(steps, 'command')}; more may pay: raise --steps")
+        self._stop(
+            f"stopped after {pluralize(steps, 'command')}; raise --steps to look for more savings"
+        )
 
     def _new_context(self) -> DisruptionContext:
         view, moment = self.projection.freeze(), self.projection.moment
@@ -131,7 +133,7 @@ class Planner:
         if open_breakers := circuit_breakers.list_open_breakers(
             self.projection, -inf, self.projection.moment
         ):
-            self._stop(f"no node is made to go now: {'; '.join(open_breakers)}")
+            self._stop(f"no node can be disrupted now: {'; '.join(open_breakers)}")
             return None
         idle_s = 0.0
         while True:
@@ -153,12 +155,12 @@ class Planner:
         self.is_complete, self.verdicts, self.end_reason = (
             True,
             proposal.verdicts,
-            "nothing more pays",
+            "no further savings",
         )
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
-            self.end_reason += f" for the next {minutes}; raise --wait to plan beyond that"
+            self.end_reason += f" for {minutes}; raise --wait to plan beyond that"
         return None
 
     def _stop(self, reason: str) -> None:
@@ -191,7 +193,7 @@ class Planner:
         self._nominations = _get_nominations(ctx)
         command = Command(
             method=Method.TERMINATION,
-            reason="deleted by a person",
+            reason="deleted manually",
             nodes=tuple(nodes),
             plan=simulation.simulate_removal(self.scope.deleted).plan
             if simulation

@@ -62,17 +62,15 @@ def require_choice(noun: str, value: str, choices: Collection[str]) -> str:
     hint = (
         f'did you mean "{matches[0]}"?'
         if matches
-        else f"there are: {join_limited(sorted(choices)) or 'none'}"
+        else f"available: {join_limited(sorted(choices)) or 'none'}"
     )
-    raise WhatIfError(f'there is no {noun} "{value}"; {hint}')
+    raise WhatIfError(f'unknown {noun} "{value}"; {hint}')
 
 
 def _find_object(projection: Projection, text: str, allowed: Collection[str]) -> Any:
     kind, _, name = text.partition("/")
     if kind.lower() not in allowed:
-        raise WhatIfError(
-            f'"{text}": write KIND/NAME, the kind being one of {join_limited(allowed)}'
-        )
+        raise WhatIfError(f'"{text}": use KIND/NAME, where KIND is one of {join_limited(allowed)}')
     objects = projection.all(KINDS[kind.lower()])
     by_name = {"/".join(filter(None, key)): obj for key, obj in objects.items()}
     return by_name[require_choice(kind, name, by_name)]
@@ -85,7 +83,7 @@ def delete_objects(projection: Projection, texts: Iterable[str]) -> tuple[str, .
         if not isinstance(obj, kinds.NODES.type):
             projection.drop(obj)
         elif obj.is_deleting:
-            raise WhatIfError(f"node {obj.name} is going already; leave it out")
+            raise WhatIfError(f"node {obj.name} is already being deleted; omit it")
         else:
             nodes[obj.name] = obj
     return tuple(nodes)
@@ -106,7 +104,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
         match = EDIT_PATTERN.fullmatch(text)
         if match is None or not match["path"].startswith(_EDITABLE):
             raise WhatIfError(
-                f'"{text}": write KIND/NAME.spec.FIELD=VALUE, KIND/NAME.metadata.labels.KEY=VALUE '
+                f'"{text}": use KIND/NAME.spec.FIELD=VALUE, KIND/NAME.metadata.labels.KEY=VALUE '
                 "(or annotations), or settings.KEY=VALUE"
             )
         old = _find_object(projection, match["object"], KINDS)
@@ -114,7 +112,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
             old, match["path"], match["value"], match["object"]
         )
         if isinstance(new, PodDisruptionBudget) and new.spec.selector != old.spec.selector:
-            raise WhatIfError(f'"{text}": a plan cannot recount a budget with another selector')
+            raise WhatIfError(f'"{text}": a plan cannot recompute a PDB whose selector changed')
         projection.put(new)
     for obj in edited.values():
         _validate(obj)
@@ -136,7 +134,10 @@ def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
             "--set the other one to null"
         )
     if not (amounts[0] >= 0 if isinstance(amounts[0], int) else _PERCENT.fullmatch(amounts[0])):
-        raise WhatIfError(f'{subject}: "{amounts[0]}" is no number of pods: write 2, or 50%')
+        raise WhatIfError(
+            f'{subject}: "{amounts[0]}" is not a pod count or percentage; use a value such as 2 or '
+            "50%"
+        )
     desired, allowed = compute_pdb_counts(spec, status.expected_pods, status.current_healthy)
     return replace(
         pdb, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
@@ -202,7 +203,7 @@ def _set_path(body: Any, type_info: inspect.Type, steps: list[str], value: Any) 
             items[index] = _set_path(items[index], type_info.item_type, remaining, value)
             return [item for item in items if item is not None]
         case _:
-            raise WhatIfError(f'there is no field "{step}": what stands before it is a plain value')
+            raise WhatIfError(f'unknown field "{step}": its parent is a scalar value')
     return {key: item for key, item in {**(body or {}), step: value}.items() if item is not None}
 
 
@@ -224,7 +225,7 @@ def set_image(projection: Projection, text: str) -> list[str]:
     """
     template, _, image = text.rpartition("=")
     if not image:
-        raise WhatIfError(f'"{text}": write IMAGE or TEMPLATE=IMAGE, as in default=ami-0abc')
+        raise WhatIfError(f'"{text}": use IMAGE or TEMPLATE=IMAGE, as in default=ami-0abc')
     template_names = {
         pool.name: get_template_name(pool) for pool in projection.sorted(kinds.PROVISIONERS)
     }
@@ -238,8 +239,8 @@ def set_image(projection: Projection, text: str) -> list[str]:
                 projection.set_conditions(machine, drifted)
             else:
                 exempt += 1
-    remedy = "--set settings.featureGates.driftEnabled=true shows their roll"
-    return [f"drift is off for {pluralize(exempt, 'machine')}; {remedy}"] if exempt else []
+    remedy = "use --set settings.featureGates.driftEnabled=true to plan their replacement"
+    return [f"drift is disabled for {pluralize(exempt, 'machine')}; {remedy}"] if exempt else []
 
 
 def advance_to(projection: Projection, text: str) -> None:
@@ -253,7 +254,9 @@ def advance_to(projection: Projection, text: str) -> None:
             at = datetime.fromisoformat(text)
             ahead_s = (to_utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()
     except ValueError:
-        raise WhatIfError(f'"{text}" is no time: write {rfc3339(now)}, +36h or +2d') from None
+        raise WhatIfError(
+            f'"{text}" is not a valid time; use {rfc3339(now)}, +36h or +2d'
+        ) from None
     if not 0 <= ahead_s <= MAX_AHEAD_S:
         raise WhatIfError(f'"{text}" is not within ten years after the input, {rfc3339(now)}')
     projection.advance_time(ahead_s)

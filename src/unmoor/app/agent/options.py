@@ -81,7 +81,7 @@ def _list_drop_ins(directory: Path, errors: list[str]) -> Iterator[Path]:
             elif path.name.endswith(".conf"):
                 yield path
     except OSError as error:
-        errors.append(f"--config-dir {directory}: {error.strerror}; give a readable directory")
+        errors.append(f"--config-dir {directory}: {error.strerror}; specify a readable directory")
 
 
 def _merge(document: dict[str, object], override: dict[str, object]) -> dict[str, object]:
@@ -108,12 +108,12 @@ def _read_document(flag: str, path: Path, errors: list[str]) -> dict[str, object
         reason = " ".join(str(error).split())
     else:
         if not isinstance(document, dict):
-            reason = "it is not a mapping"
+            reason = "not a mapping"
         elif document.get("kind", "KubeletConfiguration") != "KubeletConfiguration":
-            reason = f"its kind is {config.quote_value(document['kind'])}"
+            reason = f"unexpected kind {config.quote_value(document['kind'])}"
         else:
             return document
-    errors.append(f"{flag} {path}: {reason}; give a KubeletConfiguration in YAML or JSON")
+    errors.append(f"{flag} {path}: {reason}; expected a KubeletConfiguration in YAML or JSON")
     return {}
 
 

@@ -89,7 +89,7 @@ async def connect_logind(options: AgentOptions) -> AsyncIterator[DbusLogind]:
             await logind.connect()
             yield logind
     except TimeoutError:
-        raise LogindError(f"logind did not answer within {CALL_LIMIT_S:g} s") from None
+        raise LogindError(f"logind did not respond within {CALL_LIMIT_S:g} s") from None
     finally:
         logind.disconnect()
 
@@ -100,7 +100,7 @@ async def run(
     """Run until signalled. Raises Failure if the lock cannot or should not be taken."""
     log.info("starting", version=__version__, node=options.node_name)
     for warning in parsed.warnings:
-        log.warning("doubtful configuration", detail=warning)
+        log.warning("configuration warning", detail=warning)
     if parsed.config.is_active and KUBELET in await _list_lock_holders(options):
         await _withdraw(options)
         raise Failure(KUBELET_IS_ACTIVE)
@@ -157,7 +157,7 @@ async def uninstall(options: AgentOptions) -> list[str]:
             await logind.reload()
     async with connect(options.kubeconfig, options.context, clock) as api:
         await ApiNode(api, clock, options.node_name, log=AgentTelemetry().log).uninstall()
-    return [str(drop_ins.ours), str(state), f"the agent's marks on node/{options.node_name}"]
+    return [str(drop_ins.ours), str(state), f"the agent's changes to node/{options.node_name}"]
 
 
 async def _withdraw(options: AgentOptions) -> None:
@@ -173,7 +173,7 @@ async def _withdraw(options: AgentOptions) -> None:
         ):
             await ApiNode(api, clock, options.node_name, log=AgentTelemetry().log).withdraw()
     except (ConfigError, Failure, PortError, TimeoutError) as error:
-        reason = str(error) or "no answer in time"
+        reason = str(error) or "timed out"
         log.warning("Failed to update the node", detail=f"{reason}; run `unmoor agent --uninstall`")
 
 
@@ -236,4 +236,4 @@ def _not_ready_reason(driver: ShutdownDriver, node: ApiNode) -> str:
     if driver.state.is_starting or driver.state.logind.error:
         return driver.state.logind.error or "waiting for logind"
     is_synced = node.synced.is_set() and node.is_registered
-    return "" if is_synced else "waiting for the Node and the list of its pods"
+    return "" if is_synced else "waiting for the Node and its pods to sync"

@@ -31,8 +31,8 @@ from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
 LIMITATIONS = (
     "stop static pods: they run until the machine goes down",
-    "leave a Terminated pod to look at: pods are deleted, also those without an owner",
-    "reject pods at admission: one that names the node or tolerates every taint still starts",
+    "keep Terminated pods for inspection: all pods are deleted, including bare pods",
+    "reject pods at admission: a pod that sets nodeName or tolerates every taint still starts",
     "stop any pod while the API server is unreachable",
 )
 AUTH_ERRORS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
@@ -107,14 +107,14 @@ async def _list_pods(options: AgentOptions, report: ConfigCheckReport) -> list[P
             page = await api.list(PODS, Query(fields=f"spec.nodeName={node.name}"))
     except (ConfigError, Failure, PortError, TimeoutError) as error:
         if isinstance(error, ApiError) and error.is_not_found(node):
-            report.errors.append(f"{node} does not exist: give its name with --node-name")
+            report.errors.append(f"{node} not found: set the node name with --node-name")
         elif isinstance(error, ApiError) and error.code in AUTH_ERRORS:
             report.errors.append(f"{error}; {RBAC_REMEDY}")
         else:
-            report.warnings.append(f"pods were not checked: {str(error) or 'no answer in time'}")
+            report.warnings.append(f"pods were not checked: {str(error) or 'timed out'}")
         return []
     report.warnings += [
-        f"{broken.ref} cannot be read: {broken.problem}" for broken in page.undecodable
+        f"cannot decode {broken.ref}: {broken.problem}" for broken in page.undecodable
     ]
     pods, report.skipped_pods = [], []
     for pod in page.items:
@@ -138,7 +138,7 @@ def format_report(report: ConfigCheckReport) -> Iterator[str]:
     if report.schedule is not None:
         yield from _format_phases(report, report.schedule)
         yield from _format_limits(report, report.schedule)
-        yield "\nBeside a kubelet, the agent cannot"
+        yield "\nUnlike the kubelet, the agent cannot"
         yield from (f"  - {limitation}" for limitation in report.limitations)
         if report.warnings or report.errors:
             yield ""
@@ -165,7 +165,7 @@ def _format_phases(report: ConfigCheckReport, planned: ShutdownSchedule) -> Iter
     for pod in planned.pods:
         name = f"pod/{pod.namespace}/{pod.name}"
         if pod.is_shortened:
-            notes.append(f"{name} asks for {pod.own_grace_s}s and gets {pod.grace_s}s")
+            notes.append(f"{name} has a grace period of {pod.own_grace_s}s but gets {pod.grace_s}s")
         if pod.is_cut_off:
             notes.append(f"{name} may be cut off by logind's limit")
     notes += [f"pod/{name} is not stopped by the agent" for name in report.skipped_pods or ()]

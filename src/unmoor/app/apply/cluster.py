@@ -75,7 +75,7 @@ class TargetCluster:
         try:
             return msgspec.convert(await self.api.get(ref), resource.type)
         except msgspec.ValidationError as error:
-            raise PreconditionError(f"{ref} cannot be read: {error}") from None
+            raise PreconditionError(f"cannot decode {ref}: {error}") from None
         except ApiError as error:
             if error.is_not_found(ref):
                 return None
@@ -86,11 +86,13 @@ class TargetCluster:
         if namespaces := await self._find_active_leases(LEASE_NAME):
             if self._options.namespace in namespaces:
                 return ApplyMode.CONTROLLER
-            raise Failure(f"unmoor runs in another namespace: give --namespace {namespaces[0]}")
+            raise Failure(
+                f"unmoor is running in another namespace: use --namespace {namespaces[0]}"
+            )
         if await self._find_active_leases(OBSERVER_LEASE_NAME):
             raise Failure(
-                "unmoor runs with --observe and carries nothing out: restart it without, or give "
-                "--mode direct for deletions only"
+                "unmoor is running with --observe and does not execute commands: restart it "
+                "without that flag, or use --mode direct for deletions only"
             )
         return ApplyMode.DIRECT
 
@@ -98,7 +100,9 @@ class TargetCluster:
         """Raise Failure if unmoor has started or stopped since ``before`` was detected."""
         if await self.detect_mode() is not before:
             change = "started" if before is ApplyMode.DIRECT else "stopped"
-            raise Failure(f"unmoor has {change} meanwhile; nothing was changed: apply again")
+            raise Failure(
+                f"unmoor has {change} since the preview; nothing was changed: run apply again"
+            )
 
     async def _find_active_leases(self, name: str) -> list[str]:
         """Return the namespaces in which a Lease of this name is being renewed."""
@@ -106,7 +110,7 @@ class TargetCluster:
             page = await self.api.list(LEASES, Query(fields=f"metadata.name={name}"))
         except ApiError as error:
             raise Failure(
-                f"cannot tell whether unmoor runs ({error.message}): give --mode"
+                f"cannot determine whether unmoor is running ({error.message}): specify --mode"
             ) from None
         return [lease.namespace for lease in page.items if await self._is_being_renewed(lease)]
 

@@ -21,7 +21,7 @@ async def submit(target: TargetCluster, commit: Create, digest: str) -> None:
     except ApiError as error:
         if error.reason != "AlreadyExists":
             raise
-        target.report(f"{commit.ref} has just been created by somebody else")
+        target.report(f"{commit.ref} was just created by another client")
 
 
 async def _wait_until_finished(target: TargetCluster, name: str) -> Disruption:
@@ -31,7 +31,7 @@ async def _wait_until_finished(target: TargetCluster, name: str) -> Disruption:
         except (ApiError, Unreachable) as error:
             if isinstance(error, ApiError) and error.code < HTTPStatus.TOO_MANY_REQUESTS:
                 raise
-            target.report(f"disruption/{name} cannot be read, trying again: {error}")
+            target.report(f"cannot read disruption/{name}, retrying: {error}")
         else:
             if disruption is None or disruption.is_deleting:
                 raise Failure(f"disruption/{name} was deleted")
@@ -46,8 +46,10 @@ async def wait_for_disruption(target: TargetCluster, name: str) -> None:
     disruption = await _wait_until_finished(target, name)
     reasons = [disruption.status.message] if disruption.status.message else []
     reasons += [
-        f"node {node} stays: {exclusion.message}"
+        f"node {node} was not removed: {exclusion.message}"
         for node, exclusion in disruption.status.excluded.items()
     ]
     if reasons or disruption.phase is not DisruptionPhase.SUCCEEDED:
-        raise Failure(f"disruption/{name} did not go as planned ({disruption.phase})", reasons)
+        raise Failure(
+            f"disruption/{name} did not complete as planned ({disruption.phase})", reasons
+        )

@@ -59,7 +59,7 @@ class NodeRemover:
                 current, effects.cordon(current, claim=direct_mode.CORDON_OWNER).body
             ),
         )
-        self._target.report(f"node {node.name} is cordoned")
+        self._target.report(f"cordoned node {node.name}")
 
     async def uncordon(self, nodes: Sequence[Node]) -> None:
         """Uncordon the remaining nodes that this run cordoned; failures become notes."""
@@ -69,7 +69,7 @@ class NodeRemover:
                 body = effects.build_uncordon_body(current)
                 await self._patch(current, body)
                 still_cordoned = "stays cordoned because it is shutting down"
-                outcome = "is uncordoned again" if "spec" in body else still_cordoned
+                outcome = "was uncordoned" if "spec" in body else still_cordoned
                 self._add_note(f"node {current.name} {outcome}")
 
         async def uncordon_with_retry(node: Node) -> None:
@@ -86,7 +86,7 @@ class NodeRemover:
             finally:
                 if reason:
                     self._add_note(
-                        f"it may be cordoned still ({reason}): kubectl uncordon {node.name}"
+                        f"the node may still be cordoned ({reason}): kubectl uncordon {node.name}"
                     )
 
         await asyncio.gather(*map(uncordon_with_retry, nodes))
@@ -101,7 +101,7 @@ class NodeRemover:
                 ),
             )
         except (PortError, Failure) as error:
-            self._add_note(f"node {node.name} keeps the annotations of an earlier run: {error}")
+            self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
 
     async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
         """Drain and delete a node. ``moved`` is recorded first, so that a later run can resume."""
@@ -113,7 +113,7 @@ class NodeRemover:
         ):
             await self._record_moved_owners(node, ())
             raise PreconditionError(
-                f"another `unmoor apply` has begun to drain node {other_node.name}: let it finish",
+                f"another `unmoor apply` is draining node {other_node.name}: wait for it to finish",
                 direct_mode.describe_skip_remedy(other_node),
             )
         await self._drain(node, machine)
@@ -143,10 +143,11 @@ class NodeRemover:
             recorder_task.cancel()
         if result.abandoned:
             raise Failure(
-                f"node {node.name} is not deleted: {format_names(result.abandoned)} did not leave"
+                f"node {node.name} was not deleted: {format_names(result.abandoned)} could not be "
+                "evicted"
             )
         if not result.is_drained:
-            raise Failure(f"node {node.name} is not drained", result.blockers)
+            raise Failure(f"failed to drain node {node.name}", result.blockers)
 
     async def _delete(self, node: Node, machine: Machine) -> None:
         """Delete a drained node, unless it is uncordoned, protected or has pods again."""
@@ -162,7 +163,7 @@ class NodeRemover:
             preconditions = DeleteOptions(
                 uid=current.uid, resource_version=current.metadata.resource_version
             )
-            prefix = f"if `kubectl get node {current.name}` shows that its deletion went through: "
+            prefix = f"if `kubectl get node {current.name}` shows that the deletion succeeded: "
             note = prefix + describe_instance_fate(current)
             try:
                 await self._target.api.delete(object_ref(current), preconditions)
@@ -188,7 +189,10 @@ class NodeRemover:
             if not (unrecovered := workload_recovery.find_unrecovered(view, moved)):
                 return
             if waited_s >= view.settings.cadence.moved_pods_limit_s:
-                raise Failure("moved pods are not ready again", [*map(str, unrecovered), remedy])
+                raise Failure(
+                    "timed out waiting for moved pods to become ready",
+                    [*map(str, unrecovered), remedy],
+                )
             self._target.report(f"waiting: {unrecovered[0]}")
 
     def _report_drain_event(self, event: DrainEvent) -> None:
@@ -218,4 +222,4 @@ class NodeRemover:
                     raise
             else:
                 return
-        raise Failure(f"node {node.name} changed {MAX_CONFLICTS} times while it was written to")
+        raise Failure(f"failed to update node {node.name} after {MAX_CONFLICTS} conflicts")

@@ -11,7 +11,7 @@ from unmoor.app.errors import Failure
 from unmoor.model import resources
 from unmoor.model.requirement import Requirements
 
-REMEDY = "make a new one with `unmoor plan -o json`"
+REMEDY = "create a new one with `unmoor plan -o json`"
 
 
 def read_plan(text: bytes, name: str) -> PlanDocument:
@@ -30,11 +30,14 @@ def _validate(plan: PlanDocument) -> str:
     if (plan.api_version, plan.kind) != (API_VERSION, "Plan"):
         return f"is a {plan.kind!r} of {plan.api_version!r}, not a Plan of {API_VERSION}"
     if plan.digest != with_digest(plan).digest:
-        return "does not match its digest: it was edited, or made by another version of unmoor"
+        return "does not match its digest: it was edited, or created by another version of unmoor"
     if plan.what_if:
-        return f"is a what-if plan ({', '.join(plan.what_if)}), not one of the cluster as it is"
+        return (
+            f"is a what-if plan ({', '.join(plan.what_if)}) and does not describe the actual "
+            "cluster"
+        )
     if not plan.is_safe:
-        return "was made from incomplete input (isSafe is false)"
+        return "was created from incomplete input (isSafe is false)"
     for index, command in enumerate(plan.commands):
         if not command.nodes or sorted(set(command.nodes)) != sorted(
             ref.name for ref in command.node_refs

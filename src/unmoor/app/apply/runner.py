@@ -90,11 +90,11 @@ class PlanRunner:
                         result.state = ApplyState.ALREADY_DONE
                         continue
                     case WaitAction(reasons):
-                        result.notes.append(f"it waits: {'; '.join(reasons)}")
+                        result.notes.append(f"will wait: {'; '.join(reasons)}")
                     case AwaitRecoveryAction():
-                        result.notes.append("it waits for the pods that an earlier run moved")
+                        result.notes.append("will wait for the pods that an earlier run moved")
                     case FollowAction(name, None):
-                        result.notes.append(f"it waits for disruption/{name}")
+                        result.notes.append(f"will wait for disruption/{name}")
                     case _:
                         result.state = ApplyState.READY
                 return
@@ -106,8 +106,8 @@ class PlanRunner:
         if self.mode is ApplyMode.CONTROLLER:
             if not snapshot.store.settings.apply_only:
                 self.warnings.append(
-                    "unmoor also starts commands by itself and may overtake this plan; the "
-                    "setting unmoor.applyOnly prevents that"
+                    "unmoor also starts its own commands, which may invalidate this plan; set "
+                    "unmoor.applyOnly to prevent that"
                 )
             return
         for planned, result in zip(self._plan.commands, self.results, strict=True):
@@ -140,7 +140,7 @@ class PlanRunner:
             except PortError as error:
                 result.state, result.reasons = ApplyState.FAILED, (str(error),)
             except TimeoutError:
-                timeout_message = f"not done after {format_duration(timeout_s)} (--timeout)"
+                timeout_message = f"timed out after {format_duration(timeout_s)} (--timeout)"
                 result.state, result.reasons = (
                     ApplyState.FAILED,
                     (timeout_message, self._target.last_message),
@@ -186,8 +186,8 @@ class PlanRunner:
     async def _run_via_controller(self, action: FollowAction, result: ApplyResult) -> None:
         result.disruption = action.disruption
         result.notes.append(
-            f"unless it has ended, unmoor goes on with disruption/{result.disruption}; deleting "
-            "that object spares the nodes that are not being drained yet"
+            f"unmoor continues disruption/{result.disruption} unless it has finished; delete that "
+            "object to keep the nodes that are not draining yet"
         )
         if action.commit:
             try:

@@ -17,20 +17,20 @@ from unmoor.app.cli.options import EXIT_CODES, handle_expected_errors
 __all__ = ["main"]
 
 COMMANDS = {
-    "plan": "Say which nodes would go, what that saves, and why not more.",
+    "plan": "Show which nodes can be removed, the savings and the blockers.",
     "run": "Run the controller against a cluster.",
-    "dump": "Save a cluster to a small file, optionally anonymised.",
-    "explain": "Say why a node stays or goes, or why a pod has no place.",
-    "check": "Find what will block or harm the removal of nodes.",
-    "history": "List past commands, with predicted and real saving.",
-    "drain": "Drain nodes of any cluster, under their disruption budgets.",
-    "rescue": "Free the pods and volumes of a node that is powered off.",
-    "apply": "Carry out a saved plan, checking each command first.",
-    "agent": "On a node: stop its pods in order before it shuts down.",
-    "sim": "Play nodes and machines that do not exist.",
-    "demo": "Watch nodes being taken out of service, in about a minute.",
-    "swarm": "Rehearse random clusters and faults in virtual time.",
-    "crds": "Print the custom resource definitions that unmoor needs.",
+    "dump": "Save a cluster to a small file, optionally anonymized.",
+    "explain": "Explain why a node is kept or removed, or a pod is pending.",
+    "check": "Find configuration that blocks or harms node disruption.",
+    "history": "List past commands with predicted and actual savings.",
+    "drain": "Drain nodes of any cluster, respecting PDBs.",
+    "rescue": "Free the pods and volumes of a powered-off node.",
+    "apply": "Execute a saved plan, validating each command first.",
+    "agent": "Run the graceful node shutdown agent on a node.",
+    "sim": "Simulate clusters, nodes and instances.",
+    "demo": "Watch unmoor disrupt nodes in a simulated cluster (1 minute).",
+    "swarm": "Check invariants in random clusters with random faults.",
+    "crds": "Print the CustomResourceDefinitions that unmoor needs.",
     "infra": "Print the cloud resources that the controller needs.",
     "version": "Print the version.",
 }
@@ -90,9 +90,9 @@ class _LazyGroup(click.Group):
 )
 @click.version_option(__version__, message="unmoor %(version)s")
 def main() -> None:
-    """Take Kubernetes nodes out of service safely, and only when it is worth it.
+    """Remove and replace Kubernetes nodes safely, and only when it is worthwhile.
 
-    `unmoor COMMAND --help` explains a command and shows an example.
+    Run `unmoor COMMAND --help` for details and examples.
     """
     # numpy would start a busy-waiting thread per core, and unmoor multiplies no matrices.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

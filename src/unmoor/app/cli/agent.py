@@ -22,7 +22,7 @@ from unmoor.app.render.json_output import print_json
 
 def _validate_pod_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
     if value and [bool(part) for part in value.split("/")] != [True, True]:
-        raise click.BadParameter(f"{value!r} names no pod: write NAMESPACE/NAME")
+        raise click.BadParameter(f"invalid pod name {value!r}: expected NAMESPACE/NAME")
     return value
 
 
@@ -38,13 +38,15 @@ def _validate_pod_name(_context: click.Context, _option: click.Parameter, value:
 @click.option(
     "--check-config",
     is_flag=True,
-    help="Show the phases, logind's limit and the pods that get less time than they ask for; "
-    "change nothing.",
+    help=(
+        "Show the phases, logind's limit and the pods whose grace period is shortened, without "
+        "changing anything."
+    ),
 )
 @click.option(
     "--uninstall",
     is_flag=True,
-    help="Remove the logind drop-in, the state file and the agent's marks on the Node.",
+    help="Remove the logind drop-in, the state file and the agent's changes to the Node.",
 )
 @click.option(
     "--node-name",
@@ -52,7 +54,7 @@ def _validate_pod_name(_context: click.Context, _option: click.Parameter, value:
     default=lambda: socket.gethostname().lower(),
     callback=validate_object_name,
     metavar="NAME",
-    help="This machine's Node; by default $NODE_NAME, then the host name.",
+    help="The name of this Node. Defaults to $NODE_NAME, then the host name.",
 )
 @click.option(
     "--own-pod",
@@ -66,24 +68,24 @@ def _validate_pod_name(_context: click.Context, _option: click.Parameter, value:
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     default="/",
     show_default=True,
-    help="Where the node's file system is, for logind's configuration and /var/lib/unmoor.",
+    help="The node's root file system, for logind's configuration and /var/lib/unmoor.",
 )
 @cluster_options
-@click.option("--address", default="127.0.0.1", show_default=True, help="Where to listen.")
+@click.option("--address", default="127.0.0.1", show_default=True, help="Address to listen on.")
 @click.option(
     "--metrics-port",
     type=PORT,
     default=8002,
     show_default=True,
-    help="Serves /metrics, /healthz and /readyz. 0: free ports, which are printed.",
+    help="Port for /metrics, /healthz and /readyz. 0 picks free ports and prints them.",
 )
 @log_options
 @output_option
 def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) -> None:
     """Delay this node's shutdown and stop its pods first, lowest priority first.
 
-    Runs on the node, beside a kubelet whose own graceful shutdown is off, until SIGTERM or SIGINT.
-    A shutdown that is under way is finished first.
+    Runs on the node until SIGTERM or SIGINT, alongside a kubelet whose own graceful shutdown is
+    disabled. A shutdown in progress is completed before exiting.
     """
     with _without_rich():
         from unmoor.app.agent import options, process, report  # noqa: PLC0415 - heavy
@@ -91,7 +93,7 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) ->
         from unmoor.app.operator import probes  # noqa: PLC0415 - heavy
 
     if check_config and uninstall:
-        raise click.UsageError("give either --check-config or --uninstall")
+        raise click.UsageError("--check-config and --uninstall are mutually exclusive")
     configure_logging(level=kwargs.pop("log_level"), log_format=kwargs.pop("log_format"))
     agent_options = options.AgentOptions(**kwargs)
     parsed = options.load_config(agent_options)

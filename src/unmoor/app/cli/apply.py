@@ -26,9 +26,9 @@ from unmoor.model.formatting import pluralize
 from unmoor.runtime.clock import SystemClock
 
 HEADINGS = {
-    ApplyMode.CONTROLLER: "Commands are submitted to the running unmoor.",
+    ApplyMode.CONTROLLER: "Commands are submitted to the running unmoor controller.",
     ApplyMode.DIRECT: (
-        "Nodes are cordoned, drained and deleted from here, without a running unmoor."
+        "Nodes are cordoned, drained and deleted directly, without an unmoor controller."
     ),
 }
 
@@ -38,12 +38,14 @@ HEADINGS = {
     examples=("unmoor apply plan.json --dry-run", "unmoor apply plan.json --context prod --yes"),
 )
 @click.argument("file", type=click.File("rb"))
-@click.option("--dry-run", is_flag=True, help="Check the next command, and change nothing.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
+@click.option(
+    "--dry-run", is_flag=True, help="Validate the next command without changing anything."
+)
+@click.option("-y", "--yes", is_flag=True, help="Skip the prompt; required without a terminal.")
 @click.option(
     "--mode",
     type=click.Choice([command.value for command in ApplyMode]),
-    help="Submit to the controller, or drain from here. By default unmoor's Lease decides.",
+    help="Submit to the controller, or drain directly. Detected from unmoor's Lease by default.",
 )
 @click.option(
     "--timeout",
@@ -51,20 +53,21 @@ HEADINGS = {
     type=DURATION,
     default="1h",
     show_default=True,
-    help="For each command.",
+    help="Timeout per command.",
 )
 @live_options
 @output_option
 def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
-    """Carry out the commands in FILE, written by `unmoor plan -o json`, one after the other.
+    """Execute the commands in FILE, written by `unmoor plan -o json`, in order.
 
-    Each is checked on fresh state first; the first refusal or failure ends the run. A running
-    unmoor gets them as Disruption objects. Without one only deletions are carried out, and no
-    machine is terminated. Run it again to go on after an interruption.
+    Each command is validated against the current cluster first; the first rejection or failure
+    stops the run. If unmoor is running, commands are submitted as Disruption objects. Otherwise
+    only deletions are executed, and no instance is terminated. Run it again to resume after an
+    interruption.
     """
     plan = plan_file.read_plan(file.read(), getattr(file, "name", "standard input"))
     if not (dry_run or yes or sys.stdin.isatty()):
-        raise click.UsageError("there is no terminal to ask on: give --yes or --dry-run")
+        raise click.UsageError("cannot prompt without a terminal: use --yes or --dry-run")
     session = _ApplySession(plan, **kwargs)
     runner = session.run(is_preview=True)
     has_work = any(result.state is not ApplyState.ALREADY_DONE for result in runner.results)
@@ -89,8 +92,8 @@ def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: A
     for number, result in enumerate(runner.results, 1):
         if result.has_stopped:
             raise Failure(
-                f"stopped at command {number} ({result.state}): apply the file again to go on, or "
-                "make a new plan"
+                f"stopped at command {number} ({result.state}): apply the file again to resume, or "
+                "create a new plan"
             )
 
 

@@ -31,13 +31,13 @@ _LEVELS = ("never", "error", "warning", "info")
     type=click.Choice(_LEVELS),
     default="error",
     show_default=True,
-    help="Exit with 1 on a finding of this severity or a graver one.",
+    help="Exit with 1 on a finding of this severity or higher.",
 )
 @click.option(
     "--ignore",
     multiple=True,
     metavar="RULE[:OBJECT]",
-    help="Leave out a rule, or its findings for some objects (* matches). May be repeated.",
+    help="Skip a rule, or its findings for matching objects (* is a wildcard). May be repeated.",
 )
 @click.option("--all", "shows_all", is_flag=True, help="Print every finding, not five per rule.")
 @source_options
@@ -52,13 +52,13 @@ def check(
     overrides: ShutdownOverrides,
     output: str,
 ) -> None:
-    """Find budgets, pods and provisioners that will block or harm the removal of nodes.
+    """Find PDBs, pods and provisioners that block or harm node disruption.
 
-    Each finding names the object, why it is a problem, what it costs and how to fix it. An input
-    that is incomplete fails like an error. Changes nothing.
+    Each finding names the object, why it is a problem, what it costs and how to fix it. Incomplete
+    input fails like an error. Read-only.
 
-    Shutdowns are checked by what each node's agent reports, or on all nodes by --config and the
-    shutdown flags.
+    Shutdown checks use the configuration that each node's agent reports, or --config and the
+    shutdown flags for all nodes.
     """
     from unmoor.analysis.check import finding  # noqa: PLC0415
     from unmoor.analysis.check.runner import run_checks  # noqa: PLC0415
@@ -68,7 +68,9 @@ def check(
 
     for rule in (pattern.partition(":")[0] for pattern in ignore):
         if rule not in finding.RULES:
-            raise click.UsageError(f"--ignore: no rule {rule!r}; use {', '.join(finding.RULES)}")
+            raise click.UsageError(
+                f"--ignore: unknown rule {rule!r}; use {', '.join(finding.RULES)}"
+            )
     with without_gc(), status_line() as progress:
         snapshot = read_snapshot(source)
         all_findings = run_checks(snapshot.store, snapshot.moment, ignore, progress, overrides)

@@ -22,15 +22,19 @@ _OPTIONS = (
         type=int,
         default=12_500,
         show_default=True,
-        help="As in kube-controller-manager: how many terminated pods are kept. "
-        "0 or less keeps all.",
+        help=(
+            "As in kube-controller-manager: the number of terminated pods to keep. 0 or less keeps "
+            "all."
+        ),
     ),
     click.option(
         "--feature-gates",
         default="",
         metavar="NAME=BOOL",
-        help="NodeOutOfServiceVolumeDetach=false: the out-of-service taint forces no pod deletion "
-        "and no detach.",
+        help=(
+            "With NodeOutOfServiceVolumeDetach=false, the out-of-service taint neither "
+            "force-deletes pods nor detaches volumes."
+        ),
     ),
 )
 
@@ -51,7 +55,8 @@ def pop_controller_manager_options(kwargs: dict[str, Any]) -> ControllerManagerO
         name, _, value = (part.strip() for part in pair.partition("="))
         if name != gate or value.lower() not in {"true", "false"}:
             raise click.BadParameter(
-                f"{pair!r}: write {gate}=true or {gate}=false", param_hint="--feature-gates"
+                f"invalid value {pair!r}: expected {gate}=true or {gate}=false",
+                param_hint="--feature-gates",
             )
         is_enabled = value.lower() == "true"
     return controller_manager.ControllerManagerOptions(

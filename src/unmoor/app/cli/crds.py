@@ -13,9 +13,9 @@ from unmoor.app.render.json_output import print_json
 )
 @output_option
 def crds(output: str) -> None:
-    """Print the custom resource definitions that unmoor needs, ready to be applied.
+    """Print the CustomResourceDefinitions that unmoor needs, ready to apply.
 
-    As text they are YAML documents, as JSON one List.
+    Text output is YAML documents; JSON output is one List.
     """
     from unmoor.model.crds.definitions import all_crds  # noqa: PLC0415  # keeps --help fast
 

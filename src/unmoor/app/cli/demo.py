@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 DEFAULT_PACE = 25.0
 """Simulated seconds per real second, on a terminal."""
 
-BASELINE_LABEL = "before any node went"
+BASELINE_LABEL = "before any node was removed"
 """Describes the point in time that the final cost is compared with."""
 
 
@@ -39,18 +39,20 @@ BASELINE_LABEL = "before any node went"
     ),
 )
 @click.argument("folder", required=False, type=click.Path(path_type=Path))
-@click.option("--seed", default=1, show_default=True, help="Draws the delays of the simulation.")
+@click.option("--seed", default=1, show_default=True, help="Seed for the simulated delays.")
 @click.option(
     "--pace",
     type=FiniteRange(min=0),
     default=None,
-    help="Simulated seconds in a second, 0 for as fast as it goes.  "
-    f"[default: {DEFAULT_PACE:g} at a terminal, else 0]",
+    help=(
+        f"Simulated seconds per real second; 0 for full speed.  [default: {DEFAULT_PACE:g} on a "
+        "terminal, else 0]"
+    ),
 )
 @click.option(
     "--only",
     type=click.Choice(["deprovisioning", "shutdown"]),
-    help="Play one part: the nodes that are removed, or the reboot and the power cut.",
+    help="Run one part only: node removal, or the reboot and power loss.",
 )
 @price_options
 @output_option
@@ -62,24 +64,28 @@ def demo(
     output: str,
     **price_args: Any,
 ) -> None:
-    """Bring a folder's manifests up in a simulated cluster and take nodes out of it.
+    """Apply manifests to a simulated cluster and watch unmoor remove nodes.
 
-    FOLDER holds Provisioners, workloads and budgets, and perhaps Machines, as YAML; without it, a
-    small shop is played. Machines are ordered for the pods that wait. Kinds that a simulated
-    cluster does not serve are left out, which is said. A node is deleted and drained while its
-    budgets hold, and empty nodes go when their time is up. Deployments with the annotation
-    sim.unmoor.dev/evening-replicas shrink to that, and consolidation makes the bill fall.
-    Where a node template has sim.unmoor.dev/evening-image, that image comes last and the fleet is
-    rolled. A Deployment with sim.unmoor.dev/evening-spot-interruption is then scaled to that, and
-    its spot node is interrupted. Then comes what was saved and what it cost. Without FOLDER, a
-    second cluster shows a graceful reboot and a power cut. The exit code is 1 if anything did not
-    hold.
+    FOLDER contains Provisioners, workloads, PDBs and optionally Machines, as YAML. The default is a
+    small example shop. Kinds that the simulated cluster does not serve are skipped with a warning.
+
+    Machines are launched for pending pods. Then one node is deleted and drained within its PDBs,
+    and empty nodes are removed after their TTL. Deployments annotated with
+    sim.unmoor.dev/evening-replicas are scaled to that value, and consolidation reduces the cost. If
+    a node template has sim.unmoor.dev/evening-image, that image is published and the drifted nodes
+    are replaced. A Deployment with sim.unmoor.dev/evening-spot-interruption is scaled to that
+    value, and its spot node is interrupted. A summary of savings and cost follows.
+
+    Without FOLDER, a second cluster shows a graceful reboot and a power loss. The exit code is 1 if
+    any check fails.
     """
     from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
     from rich.console import Console  # noqa: PLC0415
 
     if only == "shutdown" and (folder or any(price_args.values())):
-        raise click.UsageError("--only shutdown has its own cluster: leave out FOLDER and prices")
+        raise click.UsageError(
+            "--only shutdown uses its own cluster: omit FOLDER and the price options"
+        )
     console = Console(highlight=False, quiet=output == "json")
     if pace is None:
         pace = DEFAULT_PACE if console.is_terminal else 0.0
@@ -98,7 +104,7 @@ def demo(
         cost = body.pop("cost", {})
         print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not failed})
     if failed:
-        raise Failure(f"this did not hold: {failed}")
+        raise Failure(f"failed checks: {failed}")
 
 
 def _run_deprovisioning_demo(
@@ -171,11 +177,11 @@ def _print_summary(console: Console, result: DemoResult) -> None:
         + (f": {', '.join(removed)}" if removed else "")
     )
     echo(
-        f"{pluralize(result.evictions, 'eviction')} admitted, {result.blocked_evictions} refused "
-        "by a budget and retried"
+        f"{pluralize(result.evictions, 'eviction')} succeeded, {result.blocked_evictions} blocked "
+        "by a PDB and retried"
     )
     for line in result.cost.format_lines(
-        BASELINE_LABEL, f"these {minutes:.0f} min {seconds:.0f} s cost"
+        BASELINE_LABEL, f"spent in {minutes:.0f} min {seconds:.0f} s:"
     ):
         echo(line)
     if result.consolidation.commands:
@@ -183,7 +189,7 @@ def _print_summary(console: Console, result: DemoResult) -> None:
     for summary in result.other_methods:
         echo(str(summary))
     if result.unused_machines:
-        echo(f"no pod ever came to {', '.join(result.unused_machines)}")
+        echo(f"unused machines: {', '.join(result.unused_machines)}")
     _print_checks(console, result.checks)
 
 
@@ -191,5 +197,5 @@ def _print_checks(console: Console, checks: list[DemoCheck]) -> None:
     echo = partial(console.print, soft_wrap=True)
     echo()
     for check in checks:
-        status = "[green]held[/green]  " if check.passed else "[red]broken[/red]"
+        status = "[green]PASS[/green]" if check.passed else "[red]FAIL[/red]"
         echo(f"{status}  {check.description}" + (f" ({check.detail})" if check.detail else ""))

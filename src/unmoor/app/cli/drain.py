@@ -51,14 +51,14 @@ def _validate_timeout(
     if timeout_s is None:
         return None
     if timeout_s == 0:
-        raise click.BadParameter("0 leaves no time: leave --timeout out to wait for ever")
+        raise click.BadParameter("must be greater than 0; omit --timeout to wait indefinitely")
     from unmoor.model.config.timing import Timing  # noqa: PLC0415  # keeps --help fast
 
     min_s = Timing().cordon_quiet_s
     if timeout_s <= min_s:
         raise click.BadParameter(
-            f"{timeout_s:g} s are too few: no node is drained before its cordon is {min_s:g} s "
-            "old, because pods that were bound just before it may still appear; give more"
+            f"{timeout_s:g} s is too short: a drain waits at least {min_s:g} s after the cordon, "
+            "because pods bound just before it may still appear; use a longer timeout"
         )
     return timeout_s
 
@@ -78,8 +78,11 @@ def _validate_timeout(
     "deadline_s",
     type=DURATION,
     metavar="DURATION",
-    help="When it is over, a node's pods go past their budgets. Grace shrinks to what is left of "
-    "it: a pod that its budget held until then gets 1 s. By default budgets hold for ever.",
+    help=(
+        "Delete remaining pods after this long, ignoring PDBs. Grace periods are shortened to the "
+        "time left; a pod that was blocked until the deadline gets 1 s. By default PDBs are always "
+        "respected."
+    ),
 )
 @click.option(
     "--timeout",
@@ -87,32 +90,35 @@ def _validate_timeout(
     type=DURATION,
     callback=_validate_timeout,
     metavar="DURATION",
-    help="Give up on a node after this long, which must be more than 5 s; by default never. It "
-    "stays cordoned.",
+    help=(
+        "Give up on a node after this long and leave it cordoned. Must be more than 5 s. No "
+        "timeout by default."
+    ),
 )
 @click.option(
-    "--dry-run", is_flag=True, help="Say pod by pod what would happen. Nothing is written."
+    "--dry-run", is_flag=True, help="Show what would happen to each pod, without changing anything."
 )
 @cluster_options
 @output_option
 def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
-    """Cordon and empty nodes of any cluster, one after another, under their disruption budgets.
+    """Cordon and drain nodes of any cluster, one at a time, respecting PDBs.
 
-    Workloads go first, then system-cluster-critical and system-node-critical pods. DaemonSet and
-    static pods stay. Pods go by eviction; past a --deadline, those that are left are deleted.
+    Regular pods are evicted first, then system-cluster-critical and system-node-critical pods.
+    DaemonSet and static pods stay. PDBs are always respected, unless a --deadline passes; the
+    remaining pods are then deleted.
 
-    Pods that `kubectl drain` refuses without --force or --delete-emptydir-data are evicted, too:
-    those that nobody makes again, and those whose emptyDir data are then lost. So are pods that
-    are annotated karpenter.sh/do-not-evict. Such pods are named before the first eviction. Budgets
-    are always held, unless a --deadline passes.
+    Unlike `kubectl drain`, it needs no --force or --delete-emptydir-data: bare pods and pods with
+    emptyDir volumes are evicted too, as are pods annotated karpenter.sh/do-not-evict. Such pods are
+    listed before the first eviction.
 
-    A node that is not drained stays cordoned, and the nodes after it are not begun: run the same
-    command again to go on, or `kubectl uncordon` to give the node back. So it is after Ctrl-C.
+    If a drain fails or is interrupted with Ctrl-C, the node stays cordoned and later nodes are not
+    started. Run the same command again to resume, or `kubectl uncordon` to make the node
+    schedulable again.
 
-    A DURATION is written with units, as in 1h30m, 90s or 300ms; a whole number alone is seconds.
+    A DURATION has units, as in 1h30m, 90s or 300ms; a bare integer means seconds.
 
-    With --dry-run the server itself is asked, by dry-run evictions; exit code 1 means that a pod
-    would be held as things stand.
+    --dry-run sends dry-run evictions to the API server; exit code 1 means that an eviction is
+    currently blocked.
     """
     options = DrainCliOptions(
         nodes=tuple(dict.fromkeys(parse_node_name(node) for node in nodes)), **kwargs
@@ -209,7 +215,7 @@ class _DrainSession:
         return Failure(
             f"node/{last.node} is not drained and {self._describe_cordon(last)}",
             (
-                *(last.blockers[:MAX_BLOCKERS_SHOWN] or ("nothing is known to hold it",)),
+                *(last.blockers[:MAX_BLOCKERS_SHOWN] or ("no blocker was found",)),
                 *((f"and {omitted} more",) if omitted > 0 else ()),
                 *self._next_steps(last),
             ),
@@ -225,7 +231,9 @@ class _DrainSession:
                 f"interrupted: node/{last.node} is drained", self._describe_other_nodes()
             )
         remaining = (
-            "" if last.remaining is None else f" with {pluralize(len(last.remaining), 'pod')} to go"
+            ""
+            if last.remaining is None
+            else f" with {pluralize(len(last.remaining), 'pod')} remaining"
         )
         message = f"interrupted: node/{last.node} {self._describe_cordon(last)}{remaining}"
         return Failure(message, self._next_steps(last))
@@ -244,9 +252,7 @@ class _DrainSession:
         is_own_cordon = (
             last.is_cordoned or self._may_have_written
         )  # otherwise a user may own the cordon
-        advice = (
-            f"goes on, `kubectl uncordon {name}` gives it back" if is_own_cordon else "tries again"
-        )
+        advice = f"resumes, `kubectl uncordon {name}` uncordons it" if is_own_cordon else "retries"
         return (f"`unmoor drain {name}` {advice}", *self._describe_other_nodes())
 
     def _describe_other_nodes(self) -> tuple[str, ...]:
@@ -255,7 +261,7 @@ class _DrainSession:
         after = ", ".join(self._options.nodes[len(self._results) :])
         return (
             *((f"drained: {before}",) if before else ()),
-            *((f"not begun: {after}",) if after else ()),
+            *((f"not started: {after}",) if after else ()),
         )
 
 
@@ -282,15 +288,15 @@ async def _dry_run(options: DrainCliOptions) -> None:
             _print_dry_run(result)
     blocked = [result.node for result in results if not result.is_drainable]
     if blocked:
-        raise Failure(f"pods would be held on {', '.join(blocked)}; nothing was written")
+        raise Failure(f"evictions would be blocked on {', '.join(blocked)}; nothing was changed")
 
 
 def _print_dry_run(result: NodeDryRun) -> None:
-    cordon_state = "is cordoned already" if result.is_cordoned else "would be cordoned"
+    cordon_state = "is already cordoned" if result.is_cordoned else "would be cordoned"
     click.echo(f"node/{result.node} {cordon_state}")
     width = max((len(pod.pod) for pod in result.pods), default=0)
     for pod in result.pods:
         click.echo(f"  {pod.action:<8} {pod.pod:<{width}}  {pod.reason}")
     for note in result.notes:
         click.echo(f"  note: {note}")
-    click.echo("  nothing was written")
+    click.echo("  nothing was changed")

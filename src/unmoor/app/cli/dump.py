@@ -35,8 +35,10 @@ STDOUT = "-"
     "--anonymize",
     "anonymise",
     is_flag=True,
-    help="Replace names, namespaces, labels, images and addresses by pseudonyms, and check that "
-    "the plan is the same before and after.",
+    help=(
+        "Replace names, namespaces, labels, images and addresses with pseudonyms, and verify that "
+        "the plan is unchanged."
+    ),
 )
 @click.option(
     "--verify-steps",
@@ -60,7 +62,7 @@ def dump(
     from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415
 
     if file == STDOUT and sys.stdout.isatty():
-        raise click.UsageError("name a FILE, as in cluster.json.gz, or redirect the output")
+        raise click.UsageError("specify a FILE, such as cluster.json.gz, or redirect the output")
     prices = instance_types.PriceSource(
         source.prices, keep_rest=source.keep_rest, cloud=source.cloud
     )

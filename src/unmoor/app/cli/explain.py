@@ -51,32 +51,36 @@ def explain(
     overrides: ShutdownOverrides,
     output: str,
 ) -> None:
-    """Say why a node stays or goes, or why a pod has no place. Changes nothing.
+    """Explain why a node is kept or removed, or why a pod is unschedulable. Read-only.
 
     OBJECT is node/NAME, pod/[NAMESPACE/]NAME, provisioner/NAME (or nodepool/NAME), or
-    disruption/NAME. The answer comes first, then every check in the controller's order, with what
-    would lift a refusal and when it lapses.
+    disruption/NAME. The conclusion comes first, then every check in the controller's order, with
+    the fix and the expiry time of each blocker.
 
     "shutdown node/NAME" shows the phases of the node's graceful shutdown and the pods that may be
-    cut off, by what its agent reports or by --config and the shutdown flags. For a node that is
-    down, it says what happens next to its pods and volumes.
+    cut off, using the configuration that its agent reports or --config and the shutdown flags. For
+    a node that is down, it shows what happens next to its pods and volumes.
     """
     from unmoor.analysis.v1_terms import translate_report  # noqa: PLC0415
     from unmoor.app.render import reports  # noqa: PLC0415 - heavy
     from unmoor.app.snapshot.loader import without_gc  # noqa: PLC0415
 
     if target == ("shutdown",):
-        raise click.UsageError("write shutdown node/NAME; `unmoor check` finds nodes that are down")
+        raise click.UsageError(
+            "expected shutdown node/NAME; `unmoor check` lists nodes that are down"
+        )
     kind_arg, *parts = "/".join(target).split("/")
     if is_shutdown := kind_arg == "shutdown":
         kind_arg, *parts = parts if len(parts) > 1 else ["node", *parts]
     elif overrides.config is not None or overrides.limit_s is not None:
-        raise click.UsageError("the shutdown options are for: unmoor explain shutdown node/NAME")
+        raise click.UsageError(
+            "the shutdown options apply only to: unmoor explain shutdown node/NAME"
+        )
     kind = _KIND_ALIASES.get(kind_arg.lower().removesuffix("s"))
     is_named = all(parts) and 1 <= len(parts) <= 1 + (kind == "pod")
     if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
-            f"cannot explain {' '.join(target)!r}: write node/NAME, pod/NAMESPACE/NAME, "
+            f"cannot explain {' '.join(target)!r}: expected node/NAME, pod/NAMESPACE/NAME, "
             "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
     topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
@@ -107,7 +111,7 @@ def _resolve_object(
         namespaces = sorted({key[0] for key in keys if key[1] == name})
         if len(namespaces) > 1:
             choices = tuple(f"pod/{candidate}/{name}" for candidate in namespaces)
-            raise Failure(f"several pods are called {name}; write one of {format_names(choices)}")
+            raise Failure(f"several pods are named {name}; use one of {format_names(choices)}")
         namespace = next(iter(namespaces), "")
     # A NodePool with the same name as a Provisioner is stored as NAME.nodepool.
     if kind_arg.lower().startswith("nodepool") and (pool := view.provisioner(f"{name}.nodepool")):
@@ -115,14 +119,15 @@ def _resolve_object(
     if (obj := view.get(resource, name, namespace)) is not None:
         return obj
     if problem := view.decode_errors(resource).get((namespace, name)):
-        raise Failure(f"{kind_arg}/{full_name} cannot be read: {problem}")
+        raise Failure(f"cannot decode {kind_arg}/{full_name}: {problem}")
     all_names = sorted("/".join(filter(None, key)) for key in view.all(resource))
     suggestions = [candidate for candidate in all_names if name in candidate] or get_close_matches(
         full_name, all_names[:MAX_SUGGESTION_CANDIDATES]
     )
+    available = format_names((*all_names,)) or "none"
     hint = (
         f"did you mean {format_names((*suggestions,))}?"
         if suggestions
-        else f"found: {format_names((*all_names,)) or 'none'}"
+        else f"available: {available}"
     )
-    raise Failure(f"there is no {kind_arg}/{full_name}; {hint}", warnings)
+    raise Failure(f"{kind_arg}/{full_name} not found; {hint}", warnings)

@@ -12,14 +12,20 @@ from unmoor.app.cli.source_options import SourceOptions, read_snapshot, source_o
     cls=CliCommand,
     examples=("unmoor history --since 24h", "unmoor history --from cluster.json.gz -o json"),
 )
-@click.option("--since", type=DURATION, help="Leave out what finished longer ago, as in 24h.")
-@click.option("--node", default="", metavar="NAME", help="Only commands that name this node.")
+@click.option(
+    "--since",
+    type=DURATION,
+    help="Omit commands that finished more than this long ago, such as 24h.",
+)
+@click.option(
+    "--node", default="", metavar="NAME", help="Show only commands that include this node."
+)
 @source_options
 @output_option
 def history(since: float | None, node: str, source: SourceOptions, output: str) -> None:
-    """List what unmoor has done: predicted and real saving, time taken, pods moved.
+    """List past commands with predicted and actual savings, duration and pods moved.
 
-    It reads the Disruption objects that the controller keeps, and changes nothing.
+    Reads the Disruption objects that the controller keeps. Read-only.
     """
     from unmoor.analysis.history import list_entries, sum_entries  # noqa: PLC0415
     from unmoor.app.render import reports  # noqa: PLC0415 - heavy

@@ -18,7 +18,7 @@ import click
 
 from unmoor.app.errors import Failure
 
-EXIT_CODES = "Exit codes: 0 it held; 1 it did not hold or failed; 2 the call itself was wrong."
+EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error."
 
 DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 """Errors from writing the output to a full or broken disk."""
@@ -40,7 +40,7 @@ class CliCommand(click.Command):
             return super().parse_args(ctx, args)
         ctx.allow_extra_args = True
         if (stray := super().parse_args(ctx, args)) and not ctx.resilient_parsing:
-            ctx.fail(f"unexpected argument {stray[0]!r}; to read a dump, write --from {stray[0]}")
+            ctx.fail(f"unexpected argument {stray[0]!r}; to read a dump, use --from {stray[0]}")
         return stray
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
@@ -61,7 +61,7 @@ def output_option(function: F) -> F:
         type=click.Choice(["text", "json"]),
         default="text",
         show_default=True,
-        help="How to print the result.",
+        help="Output format.",
     )(function)
 
 
@@ -70,29 +70,36 @@ def price_options(function: F) -> F:
     function = click.option(
         "--keep-rest",
         is_flag=True,
-        help="With a file of prices: what it does not name has the catalogue's price.",
+        help="Use catalog prices for offerings that the price file omits.",
     )(function)
     return click.option(
         "--prices",
         default="",
         metavar="FILE|PERCENT",
-        help="What machines cost, in place of the catalogue's prices: those by a percentage dearer "
-        'or cheaper, as in +10%, or a file. A file in JSON holds {type: {zone or "*": {capacity '
-        "type: USD per hour}}}; in CSV, the columns type, zone, capacity type and USD per hour. "
-        "What it does not name has no known price: it is launched last, and in no sum.",
+        help=(
+            "Override the catalog prices with a percentage, such as +10%, or a file. JSON format: "
+            '{type: {zone or "*": {capacity type: USD per hour}}}. CSV columns: type, zone, '
+            "capacity type, USD per hour. Offerings that the file omits have no price: they are "
+            "launched last and excluded from totals."
+        ),
     )(function)
 
 
 def cluster_options(function: F) -> F:
     """Add ``--kubeconfig`` and ``--context``."""
     function = click.option(
-        "--context", default="", metavar="NAME", help="A context of it; the current one by default."
+        "--context",
+        default="",
+        metavar="NAME",
+        help="The kubeconfig context. Defaults to the current one.",
     )(function)
     return click.option(
         "--kubeconfig",
         default="",
         metavar="FILE",
-        help="The kubeconfig; by default $KUBECONFIG, then this pod's own, then ~/.kube/config.",
+        help=(
+            "The kubeconfig. Defaults to $KUBECONFIG, then in-cluster config, then ~/.kube/config."
+        ),
     )(function)
 
 
@@ -111,9 +118,11 @@ def fencing_option(function: F) -> F:
         "--fencing",
         metavar="PLUGIN",
         callback=_load_fencing,
-        help="A plug-in that reports whether a machine is powered off: an entry point of the group "
-        "unmoor.fencing, module:factory, or exec:PROGRAM (it gets node name and provider id, and "
-        "prints off, on or unknown).",
+        help=(
+            "A plug-in that reports whether a machine is powered off: an entry point in the group "
+            "unmoor.fencing, module:factory, or exec:PROGRAM (called with the node name and "
+            "provider ID; prints off, on or unknown)."
+        ),
     )(function)
 
 
@@ -132,9 +141,9 @@ def parse_node_name(value: str) -> str:
     """Return NAME of ``node/NAME`` or ``NAME``. Raises UsageError."""
     kind, slash, name = value.rpartition("/")
     if slash and kind not in {"node", "nodes", "no"}:
-        raise click.UsageError(f"{value!r} is no node: write node/NAME, or just NAME")
+        raise click.UsageError(f"{value!r} is not a node: expected node/NAME or NAME")
     if not name:
-        raise click.UsageError(f"{value!r} has no name: write node/NAME, or just NAME")
+        raise click.UsageError(f"{value!r} has no name: expected node/NAME or NAME")
     return name
 
 
@@ -170,7 +179,7 @@ class DurationParam(click.ParamType[float]):
             is_bare_number = value.isascii() and value.isdecimal()
             seconds = duration.parse(f"{value}s" if is_bare_number else value)
         except duration.DurationError as error:
-            self.fail(f"{error}; a whole number alone is seconds", param, ctx)
+            self.fail(f"{error}; a bare integer means seconds", param, ctx)
         if seconds < 0:
             self.fail(f"{value!r} is negative: use zero or more", param, ctx)
         return seconds
@@ -188,7 +197,7 @@ class FiniteRange(click.FloatRange):
         """Parse a finite number."""
         number = float(super().convert(value, param, ctx))
         if not isfinite(number):
-            self.fail(f"{value!r} is no finite number", param, ctx)
+            self.fail(f"{value!r} is not a finite number", param, ctx)
         return number
 
 
@@ -214,7 +223,7 @@ def handle_expected_errors() -> Iterator[None]:
 
 def _to_failure(error: Exception) -> Failure:
     if isinstance(error, OSError):
-        return Failure(f"the output cannot be written: {error.strerror}")
+        return Failure(f"cannot write the output: {error.strerror}")
     return Failure(str(error))
 
 

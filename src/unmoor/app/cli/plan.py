@@ -68,7 +68,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     "--steps",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Stop after N commands. By default 50,000 divided by the nodes, and at least 10.",
+    help="Stop after N commands. Defaults to 50,000 divided by the node count, at least 10.",
 )
 @click.option(
     "--method",
@@ -87,21 +87,23 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     type=DURATION,
     default=format_duration(DEFAULT_WAIT_S),
     show_default=True,
-    help="Plan on through idle times up to this: an empty node's TTL, consolidateAfter, or the "
-    "half hour in which moved workloads are left alone.",
+    help=(
+        "Continue the plan through idle periods up to this long, such as an empty node's TTL, "
+        "consolidateAfter, or the 30-minute cooldown of moved workloads."
+    ),
 )
 @click.option(
     "--all-blockers",
     is_flag=True,
-    help="Plan again without each blocker, for the exact saving that its what-if shows. Slower.",
+    help="Replan without each blocker to compute its exact saving. Slower.",
 )
 @set_option
 @_repeatable_option(
-    "--delete", "deletions", "KIND/NAME", "What if node/X, pod/NS/X or pdb/NS/X were deleted?"
+    "--delete", "deletions", "KIND/NAME", "Simulate deleting node/X, pod/NS/X or pdb/NS/X."
 )
-@_repeatable_option("--image", "images", "[TEMPLATE=]IMAGE", "What would roll for this new image?")
+@_repeatable_option("--image", "images", "[TEMPLATE=]IMAGE", "Simulate the rollout of a new image.")
 @click.option(
-    "--at", default="", metavar="TIME", help="What if it were later? RFC 3339, +36h or +2d."
+    "--at", default="", metavar="TIME", help="Plan at a later time: RFC 3339, +36h or +2d."
 )
 @click.option("-v", "--verbose", is_flag=True, help="List every command, move, risk and node.")
 @click.option(
@@ -110,13 +112,14 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     type=click.Choice(["text", "json", "html"]),
     default="text",
     show_default=True,
-    help="How to print the plan; html is one page that needs no network.",
+    help="Output format; html is a self-contained page.",
 )
 def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) -> None:
-    """Say which nodes would go, what that saves, and why not more.
+    """Show which nodes would be removed, the savings, and what blocks further savings.
 
-    It reads a live cluster or a dump and changes nothing. The first command is what `unmoor run`
-    would do now. Later ones are estimates, since the cluster's scheduler places the moved pods.
+    Reads a live cluster or a dump, and changes nothing. The first command is what `unmoor run`
+    would do now. Later commands are estimates, since the cluster's scheduler places the evicted
+    pods.
     """
     with without_gc():
         snapshot = read_snapshot(source)

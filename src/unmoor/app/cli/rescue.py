@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from unmoor.runtime.ports import Fencing
 
 _FINAL_MESSAGES = {
-    "tainting": "node/{0} would be tainted; nothing was written",
-    "moving": "node/{0} is tainted, and its pods have not all moved; nothing was written",
+    "tainting": "node/{0} would be tainted; nothing was changed",
+    "moving": "node/{0} is tainted, and not all of its pods have moved; nothing was changed",
     "moved": "the pods have moved; when the node is back: unmoor rescue node/{0} --remove-taint",
-    "recovered": "the taint may be removed: unmoor rescue node/{0} --remove-taint",
-    "untainting": "the taint of node/{0} would be removed; nothing was written",
+    "recovered": "the taint can be removed: unmoor rescue node/{0} --remove-taint",
+    "untainting": "the taint on node/{0} would be removed; nothing was changed",
     "untainted": "node/{0} is not out of service",
 }
 
@@ -65,7 +65,7 @@ class RescueOptions(msgspec.Struct, frozen=True, kw_only=True):
     type=click.Choice(["none", "simulated"]),
     default="none",
     show_default=True,
-    help="The cloud that is asked whether the machine is powered off.",
+    help="The cloud provider to query for the machine's power state.",
 )
 @fencing_option
 @click.option(
@@ -73,7 +73,7 @@ class RescueOptions(msgspec.Struct, frozen=True, kw_only=True):
     type=click.Choice(["NoExecute", "NoSchedule"]),
     default="NoExecute",
     show_default=True,
-    help="The taint's effect. NoSchedule deletes no pod: it frees those that are terminating.",
+    help="The taint's effect. NoSchedule evicts no pods; it only frees terminating ones.",
 )
 @click.option(
     "--remove-taint",
@@ -87,23 +87,25 @@ class RescueOptions(msgspec.Struct, frozen=True, kw_only=True):
     default="10m",
     show_default=True,
     metavar="DURATION",
-    help="Stop waiting after this long; 0: never. The taint stays.",
+    help="Stop waiting after this long, leaving the taint in place; 0 waits indefinitely.",
 )
-@click.option("--dry-run", is_flag=True, help="Make the checks. Nothing is written.")
+@click.option("--dry-run", is_flag=True, help="Run the checks without changing anything.")
 @cluster_options
 @output_option
 def rescue(node: str, **kwargs: Any) -> None:
-    """Free the pods and volumes of a node that is powered off, with the out-of-service taint.
+    """Free the pods and volumes of a powered-off node with the out-of-service taint.
 
-    Checks that the node is not Ready, that its kubelet is silent, and that the cloud or a fencing
-    plug-in reports its machine as powered off. Refuses while the machine is running, restarting or
-    unknown: the taint could then corrupt data. Otherwise it sets the taint, and waits until the
-    pods are gone, the volumes detached and the workloads ready.
+    Checks that the node is not Ready, that its kubelet has stopped sending heartbeats, and that the
+    cloud or a fencing plug-in reports the machine as powered off. Refuses while the machine is
+    running, restarting or in an unknown state, since the taint could then corrupt data. Otherwise
+    it sets the taint and waits until the pods are gone, the volumes are detached and the workloads
+    are ready.
 
-    There is no --force. If you have no source of proof but have seen that the machine is off, run
-    `kubectl taint node NAME node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`.
+    There is no --force. If no provider can confirm the power state but you have verified it
+    yourself, run `kubectl taint node NAME
+    node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`.
 
-    Run it again at any time to go on. Once the node has recovered, it offers to remove the taint.
+    Run it again at any time to resume. Once the node has recovered, it offers to remove the taint.
     """
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
 
@@ -119,7 +121,7 @@ def _run_once(options: RescueOptions) -> str:
 
     runner = asyncio.run(signals.run_until_signal(_run(options)))
     if runner is None:
-        raise Failure("interrupted: a taint that was set stays; run the same command to go on")
+        raise Failure("interrupted: any taint that was set remains; run the same command to resume")
     if runner.state == "refused":
         reason = next(check.detail for check in runner.checks.values() if check.result == "failed")
         raise Failure(f"node/{options.node}: refused: {reason}")
@@ -160,7 +162,7 @@ async def _run(options: RescueOptions) -> RescueRunner:
             ]
             raise Failure(
                 f"node/{options.node}: still {runner.state} after {options.timeout_s:g} s",
-                (*waits, *runner.notes, "run the same command to go on"),
+                (*waits, *runner.notes, "run the same command to resume"),
             ) from None
         finally:
             if options.output == "json" and runner.checks:

@@ -39,15 +39,15 @@ OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
 def validate_object_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
     """Reject an invalid object name early; the controller would wait for it forever."""
     if not OBJECT_NAME.fullmatch(value):
-        raise click.BadParameter(f"{value!r} is no name: use a-z, 0-9, '-' and '.'")
+        raise click.BadParameter(f"invalid name {value!r}: use a-z, 0-9, '-' and '.'")
     return value
 
 
 def _validate_cluster_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
     if value == CLUSTER_NAME_PLACEHOLDER:
         raise click.BadParameter(
-            f"{value} stands for the name of your cluster: put the name there that your Machines "
-            f"are annotated with ({MANAGED_BY})"
+            f"{value} is a placeholder: replace it with the cluster name that your Machines are "
+            f"annotated with ({MANAGED_BY})"
         )
     return value
 
@@ -69,8 +69,10 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     default="none",
     show_default=True,
     metavar="[aws|simulated|none|PLUGIN]",
-    help="The cloud provider that launches and terminates instances. Machines of any other "
-    "provider are left alone.",
+    help=(
+        "The cloud provider that launches and terminates instances. Machines of any other provider "
+        "are ignored."
+    ),
 )
 @fencing_option
 @price_options
@@ -79,15 +81,17 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     default="",
     callback=_validate_cluster_name,
     metavar="NAME",
-    help="Whose machines are ours: those annotated unmoor.dev/managed-by with this name. By "
-    "default aws.clusterName of the settings.",
+    help=(
+        "Manage the Machines annotated unmoor.dev/managed-by with this name. Defaults to "
+        "aws.clusterName in the settings."
+    ),
 )
 @click.option(
     "--namespace",
     default=NAMESPACE,
     callback=validate_object_name,
     show_default=True,
-    help="Where the settings and the lease are.",
+    help="The namespace of the settings and the leader lease.",
 )
 @click.option(
     "--settings-name",
@@ -95,51 +99,54 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     callback=validate_object_name,
     show_default=True,
     metavar="NAME",
-    help="The ConfigMap with the settings.",
+    help="The name of the settings ConfigMap.",
 )
 @click.option(
     "--observe",
     is_flag=True,
-    help="Decide and record what would be done (kubectl get disruptions), and touch no node, pod "
-    "or machine.",
+    help=(
+        "Record what would be done (kubectl get disruptions) without modifying any node, pod or "
+        "machine."
+    ),
 )
 @click.option(
     "--address",
     default="0.0.0.0",  # noqa: S104  # probes and scrapes come from outside the pod
     show_default=True,
-    help="Where to listen; :: for IPv6.",
+    help="Address to listen on; :: for IPv6.",
 )
 @click.option(
     "--metrics-port",
     type=PORT,
     default=8000,
     show_default=True,
-    help="Serves /metrics. 0: a free port, which is printed.",
+    help="Port for /metrics. 0 picks a free port and prints it.",
 )
 @click.option(
     "--health-port",
     type=PORT,
     default=8081,
     show_default=True,
-    help="Serves /healthz and /readyz. 0: a free port, which is printed.",
+    help="Port for /healthz and /readyz. 0 picks a free port and prints it.",
 )
 @log_options
 @click.option(
     "--no-leader-election",
     is_flag=True,
-    help="Act without holding the lease. Only while nobody else does.",
+    help="Run without leader election. Safe only if no other replica is running.",
 )
 @click.option(
     "--identity",
     default="",
     metavar="NAME",
-    help="Our name in the lease, different for each instance; by default host name and process.",
+    help="The unique leader election identity. Defaults to the host name and process ID.",
 )
 @output_option
 def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
-    """Run the controller until SIGTERM or SIGINT; one more, a second later, ends it at once.
+    """Run the controller until SIGTERM or SIGINT.
 
-    Prints the served ports on stdout and logs to stderr.
+    Prints the bound ports to stdout and logs to stderr. A second signal, at least one second later,
+    exits immediately.
     """
     from unmoor.app import signals  # noqa: PLC0415 - heavy
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
@@ -192,8 +199,8 @@ def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[Price
         return None, ""
     if cloud == "none":
         raise click.UsageError(
-            "--prices and --keep-rest are about a cloud, and there is none: add --cloud simulated, "
-            "or leave them out"
+            "--prices and --keep-rest require a cloud provider: add --cloud simulated, or remove "
+            "them"
         )
     return pricing.load_price_book(
         prices, keep_rest=keep_rest, base=identity_book(f"{cloud} prices")

@@ -32,21 +32,21 @@ _OPTIONS = (
         "period",
         default="",
         metavar="DURATION",
-        help="How long to delay a shutdown in all. Without any period it is not delayed.",
+        help="The total time to delay a shutdown. Without any period, it is not delayed.",
     ),
     click.option(
         "--shutdown-grace-period-critical-pods",
         "critical_period",
         default="",
         metavar="DURATION",
-        help="The part of it that is reserved for critical pods.",
+        help="The part of the grace period that is reserved for critical pods.",
     ),
     click.option(
         "--shutdown-grace-period-by-pod-priority",
         "by_priority",
         default="",
         metavar="PRIORITY=SECONDS,...",
-        help="One phase for each priority, in place of the two periods.",
+        help="One phase per priority, instead of the two periods.",
     ),
     click.option(
         "--feature-gates",
@@ -60,7 +60,7 @@ _LIMIT_OPTION = click.option(
     "limit_s",
     type=DURATION,
     metavar="DURATION",
-    help="logind's InhibitDelayMaxSec, in place of what the node's agent reports.",
+    help="Override logind's InhibitDelayMaxSec as reported by the node's agent.",
 )
 
 

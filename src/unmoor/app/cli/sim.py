@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @click.group(epilog=EXIT_CODES)
 def sim() -> None:
-    """Play clusters, nodes and machines that do not exist.
+    """Simulate clusters, nodes and instances.
 
     Example: unmoor sim up
     """
@@ -38,7 +38,7 @@ sim.add_command(replay)
 
 @sim.command(
     cls=CliCommand,
-    short_help="Hollow kubelets, and the machines of the simulated cloud.",
+    short_help="Run hollow kubelets and simulated cloud instances.",
     examples=(
         "unmoor sim nodes --kubeconfig ~/.kube/config",
         "unmoor sim nodes --context kind --speed 10",
@@ -50,16 +50,16 @@ sim.add_command(replay)
     type=FiniteRange(min=0, min_open=True),
     default=1.0,
     show_default=True,
-    help="10: machines boot and pods start in a tenth of the time.",
+    help="Speed-up factor: at 10, machines boot and pods start in a tenth of the time.",
 )
-@click.option("--seed", type=int, default=0, show_default=True, help="Of all delays.")
+@click.option("--seed", type=int, default=0, show_default=True, help="Seed for all delays.")
 @output_option
 def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -> None:
-    """Play hollow kubelets and the machines of the simulated cloud, until SIGTERM or SIGINT.
+    """Run hollow kubelets and simulated cloud instances until SIGTERM or SIGINT.
 
-    Machines are the objects that `unmoor run --cloud simulated` creates; each becomes a node whose
-    pods start, run and stop, without containers. Nodes labelled sim.unmoor.dev/hollow=true are
-    played as well. Any scheduler and controllers are the cluster's own.
+    Each Instance that `unmoor run --cloud simulated` creates becomes a node whose pods start, run
+    and stop without containers. Nodes labelled sim.unmoor.dev/hollow=true also get a hollow
+    kubelet. The cluster's own scheduler and controllers are used.
     """
     from unmoor.app import signals  # noqa: PLC0415 - heavy
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy

@@ -26,7 +26,7 @@ MAX_PODS = 100_000
 
 @click.command(
     cls=CliCommand,
-    short_help="A made-up cluster, as manifests.",
+    short_help="Generate a synthetic cluster as manifests.",
     examples=(
         "unmoor sim cluster --nodes 100 --seed 7 -o json > cluster.json",
         "unmoor sim cluster --nodes 20 | unmoor sim up --load -",
@@ -37,31 +37,33 @@ MAX_PODS = 100_000
     "--nodes",
     type=click.IntRange(0, MAX_NODES),
     default=0,
-    help="So many nodes. Machines on their way come on top, and may become nodes when it is "
-    "loaded. 0: as many as the pods need, or 100.",
+    help=(
+        "Number of nodes, not counting in-flight Machines, which may become nodes after loading. "
+        "0: as many as the pods need, or 100."
+    ),
 )
 @click.option(
     "--pods",
     type=click.IntRange(0, MAX_PODS),
     default=0,
-    help="So many pods, those of DaemonSets aside. 0: as many as fill the nodes to a half.",
+    help="Number of pods, excluding DaemonSet pods. 0: enough to fill half of the capacity.",
 )
-@click.option("--seed", type=int, default=0, show_default=True, help="Draws everything.")
+@click.option("--seed", type=int, default=0, show_default=True, help="Random seed.")
 @click.option(
-    "--hard", is_flag=True, help="Small, and full of constraints that get in each other's way."
+    "--hard", is_flag=True, help="Generate a small cluster with many conflicting constraints."
 )
 @click.option(
     "--only",
     metavar="LIST",
-    help=f"Only these kinds of constraints, separated by commas. `--only {HELP}` lists all.",
+    help=f"Use only these comma-separated kinds of constraints. `--only {HELP}` lists them.",
 )
 @output_option
 def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, output: str) -> None:
-    """Make up a cluster and print it: nodes, Machines, workloads, pods that run or wait.
+    """Generate a cluster and print it: nodes, Machines, workloads, running and pending pods.
 
-    As text they are YAML documents, as JSON one List. The same seed gives the same bytes. `unmoor
-    sim up --load` takes it as it is. `kubectl apply -f` takes it too; but another server gives new
-    uids, so the workloads there make their pods anew.
+    Text output is YAML documents; JSON output is one List. The same seed gives identical output.
+    `unmoor sim up --load` loads it unchanged. `kubectl apply -f` also works, but the API server
+    assigns new UIDs, so the workloads recreate their pods.
     """
     from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415 - heavy
     from unmoor.sim.clusters import generator  # noqa: PLC0415
@@ -89,12 +91,12 @@ def _summarize(objects: Sequence[Manifest]) -> str:
         ref.kind == "Machine" and not (body.get("status") or {}).get("nodeName")
         for ref, body in objects
     )
-    summary = f"{pluralize(kinds['Node'], 'node')} and {pluralize(kinds['Pod'], 'pod')} made up"
+    summary = f"generated {pluralize(kinds['Node'], 'node')} and {pluralize(kinds['Pod'], 'pod')}"
     if not in_flight:
         return summary
     return (
-        f"{summary}; {pluralize(in_flight, 'Machine')} besides, that may become nodes when it is "
-        "loaded"
+        f"{summary}, plus {pluralize(in_flight, 'in-flight Machine')} that may register after "
+        "loading"
     )
 
 
@@ -128,9 +130,9 @@ def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
             selected.append(ClusterFeature(name))
         except ValueError:
             suggestion = names.closest_match(name, tuple(ClusterFeature))
-            hint = f"write {suggestion}, or see" if suggestion else "see"
+            hint = f"did you mean {suggestion}? See" if suggestion else "see"
             raise click.UsageError(
-                f"--only: {name!r} is no kind: {hint} `unmoor sim cluster --only {HELP}`"
+                f"--only: unknown kind {name!r}: {hint} `unmoor sim cluster --only {HELP}`"
             ) from None
     return tuple(selected)
 
@@ -138,7 +140,7 @@ def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
 def _print_kinds() -> None:
     from unmoor.sim.clusters.profile import NODE_FEATURES, ClusterFeature  # noqa: PLC0415
 
-    for is_node_kind, title in ((False, "Of workloads"), (True, "Of nodes")):
+    for is_node_kind, title in ((False, "Workloads"), (True, "Nodes")):
         names = ", ".join(
             kind for kind in ClusterFeature if (kind in NODE_FEATURES) == is_node_kind
         )

@@ -60,7 +60,9 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
     show_default=True,
     help="The share of ReplicaSet pods that is added or removed per hour.",
 )
-@click.option("--seed", type=int, default=1, show_default=True, help="Of churn and all delays.")
+@click.option(
+    "--seed", type=int, default=1, show_default=True, help="Seed for churn and all delays."
+)
 @click.option(
     "--setting",
     "settings",
@@ -77,7 +79,7 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
 def replay(
     source: SourceOptions, edits: tuple[str, ...], expect: str, output: str, **scenario: Any
 ) -> None:
-    """Bring a cluster up in memory, let unmoor run it, and report cost, moves and violated wishes.
+    """Run unmoor on an in-memory copy of a cluster; report cost, evictions and violations.
 
     The same dump, options and seed give the same report. A live cluster is only read.
     """
@@ -96,9 +98,9 @@ def replay(
     else:
         click.echo("\n".join(_format_report(report, snapshot.prices)))
     if report.crashes:
-        raise Failure("this is a bug of unmoor, please report it:", report.crashes[0].splitlines())
+        raise Failure("internal error, please report this bug:", report.crashes[0].splitlines())
     if unmet:
-        raise Failure(f"{pluralize(len(unmet), 'expectation')} of {expect} failed:", unmet)
+        raise Failure(f"{pluralize(len(unmet), 'expectation')} in {expect} failed:", unmet)
 
 
 def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
@@ -120,9 +122,9 @@ def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
     yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
     yield f"  price         {before} -> {after}"
     yield f"  spent         {spent} (prices: {prices})"
-    yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} of one pod"
+    yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} per pod"
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
-    yield f"\nViolated wishes: {len(report.violations) or 'none'}"
+    yield f"\nViolations: {len(report.violations) or 'none'}"
     for kind in report.violation_counts:
         if violations := [violation for violation in report.violations if violation.kind is kind]:
             yield f"  {kind}: {len(violations):,}"

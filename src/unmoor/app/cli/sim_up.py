@@ -54,7 +54,7 @@ EXAMPLES = (
 
 @click.command(
     cls=CliCommand,
-    short_help="A simulated cluster for kubectl, with unmoor in it.",
+    short_help="Serve a simulated cluster for kubectl, running unmoor.",
     examples=EXAMPLES,
 )
 @click.option(
@@ -62,7 +62,7 @@ EXAMPLES = (
     type=click.IntRange(0, 65535),
     default=DEFAULT_PORT,
     show_default=True,
-    help="Where the API server listens. 0: a free port.",
+    help="Port of the API server. 0 picks a free port.",
 )
 @click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
 @click.option(
@@ -71,44 +71,48 @@ EXAMPLES = (
     default=DEFAULT_KUBECONFIG,
     show_default=True,
     metavar="FILE",
-    help="The kubeconfig to write. It is removed at the end; a file of somebody else's is left "
-    "alone.",
+    help="The kubeconfig to write. It is removed on exit; an unrelated file is never overwritten.",
 )
 @click.option(
     "--load",
     type=click.Path(path_type=Path, allow_dash=True),
     multiple=True,
     metavar="PATH",
-    help="Begin with these objects in place of the four nodes: manifests in a file or folder, what "
-    "`kubectl get -o json` printed, or - for standard input. May be repeated.",
+    help=(
+        "Start with these objects instead of the four default nodes: a file or folder of "
+        "manifests, the output of `kubectl get -o json`, or - for standard input. May be repeated."
+    ),
 )
-@click.option("--empty", is_flag=True, help="Begin without nodes.")
+@click.option("--empty", is_flag=True, help="Start without nodes.")
 @click.option(
     "--no-controller",
     is_flag=True,
-    help="Leave unmoor out: Machines get no nodes until you run `unmoor run --cloud simulated` "
-    "beside it.",
+    help=(
+        "Do not run unmoor: Machines get no nodes until you start `unmoor run --cloud simulated` "
+        "separately."
+    ),
 )
 @click.option(
     "--speed",
     type=FiniteRange(min=0, max=MAX_SPEED, min_open=True),
     default=1.0,
     show_default=True,
-    help="Simulated seconds in a second, for everything inside. At other speeds than 1 the "
-    "cluster's clock leaves yours, and ages that a client reckons by itself (kubectl describe) "
-    "are wrong.",
+    help=(
+        "Simulated seconds per real second. At any speed other than 1 the cluster's clock diverges "
+        "from yours, so ages computed by a client (kubectl describe) are wrong."
+    ),
 )
 @click.option(
     "--faults",
     metavar="LIST",
-    help=f"What goes wrong now and then, separated by commas. `--faults {HELP}` lists all.",
+    help=f"Comma-separated faults to inject at random. `--faults {HELP}` lists them.",
 )
 @click.option(
-    "--seed", type=int, default=1, show_default=True, help="Draws names, delays and faults."
+    "--seed", type=int, default=1, show_default=True, help="Seed for names, delays and faults."
 )
 @controller_manager_options.controller_manager_options
 @price_options
-@click.option("-q", "--quiet", is_flag=True, help="Print nothing but errors.")
+@click.option("-q", "--quiet", is_flag=True, help="Print only errors.")
 @output_option
 def up(
     load: tuple[Path, ...], faults: str | None, output: str, *, quiet: bool, **kwargs: Any
@@ -116,18 +120,18 @@ def up(
     """Serve a simulated Kubernetes cluster until SIGTERM or Ctrl-C.
 
     It has four nodes in three zones, a scheduler, controllers, hollow kubelets, a simulated cloud
-    and, by default, unmoor. Any client can use it with the kubeconfig that is written when the
-    nodes are ready. Containers do not run: a pod is ready after some seconds, and stops within its
-    grace. Nothing is kept: what was in it is gone when it ends.
+    and, by default, unmoor. Any client can use the kubeconfig that is written once the nodes are
+    ready. No containers run: a pod becomes ready after a few seconds and stops within its grace
+    period. All state is lost on exit.
 
-    Loaded nodes are played by hollow kubelets. Services, Secrets, Roles and their like are taken,
-    but nobody acts on them; docs/reference/kinds.md says which. Kinds that the cluster does not
-    serve are left out, which is said; a CustomResourceDefinition among the objects serves its kind.
+    Loaded nodes get hollow kubelets. Services, Secrets, Roles and similar kinds are stored, but no
+    controller acts on them; see docs/reference/kinds.md. Kinds that the cluster does not serve are
+    skipped with a warning, unless their CustomResourceDefinition is among the objects.
 
-    A dump must hold the owners of what is in it. Machines and Provisioners exist only where unmoor
-    or Karpenter (v1alpha5) runs: leave them out of `kubectl get` elsewhere. A loaded Machine gets a
-    simulated instance in place of that of its cloud, so it can go like any other; one that lacks
-    the annotation unmoor.dev/managed-by is not unmoor's.
+    A dump must include the owners of its objects. Machines and Provisioners exist only where unmoor
+    or Karpenter (v1alpha5) runs; elsewhere, omit them from `kubectl get`. A loaded Machine's cloud
+    instance is replaced by a simulated one, so it can be disrupted like any other. unmoor ignores
+    Machines without the annotation unmoor.dev/managed-by.
     """
     if faults == HELP:
         _print_faults()
@@ -186,7 +190,7 @@ def _read_objects(
     from unmoor.app.manifests.reader import find_example, read_manifests  # noqa: PLC0415
 
     if load and is_empty:
-        raise click.UsageError("--empty and --load exclude each other: leave one of them out")
+        raise click.UsageError("--empty and --load are mutually exclusive")
     if not load:
         return [] if is_empty else read_manifests(find_example(DEFAULT_EXAMPLE))
     objects = read_manifests(*load, report=manifest_report)
@@ -206,14 +210,17 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
     all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
     for cloud, count in sorted(replaced.items()):
         machines = pluralize(count, "machine")
-        verb = "gets a simulated instance" if count == 1 else "get simulated instances"
-        click.echo(f"unmoor: {machines} {verb} in place of those of {cloud}", err=True)
+        verb = "uses a simulated instance" if count == 1 else "use simulated instances"
+        click.echo(f"unmoor: {machines} {verb} instead of {cloud}", err=True)
     annotations = [
         body["metadata"].get("annotations") or {} for ref, body in objects if ref.kind == "Machine"
     ]
     if annotations and not any(names.MANAGED_BY in keys for keys in annotations):
         adopt_command = f"kubectl annotate machines --all {names.MANAGED_BY}={cluster}"
-        click.echo(f"unmoor: no Machine is handed to unmoor: `{adopt_command}` does it", err=True)
+        click.echo(
+            f"unmoor: no Machine is managed by unmoor; to adopt them, run `{adopt_command}`",
+            err=True,
+        )
     return all_objects
 
 
@@ -226,8 +233,8 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
     requested = [name.strip() for name in value.split(",") if name.strip()]
     if not requested:
         raise click.UsageError(
-            f"--faults: {value!r} names no fault: see `unmoor sim up --faults {HELP}`, or leave "
-            "it out"
+            f"--faults: {value!r} contains no fault name: see `unmoor sim up --faults {HELP}`, or "
+            "omit the option"
         )
     try:
         faults = fault_catalog.resolve_faults(requested)
@@ -237,16 +244,16 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
         suggestion = (
             names.closest_match(unknown, valid_names) if len(unknown) >= MIN_HINT_CHARS else ""
         )
-        hint = f"write {suggestion}, or see" if suggestion else "see"
+        hint = f"did you mean {suggestion}? See" if suggestion else "see"
         raise click.UsageError(
-            f"--faults: {unknown!r} is no fault: {hint} `unmoor sim up --faults {HELP}`"
+            f"--faults: unknown fault {unknown!r}: {hint} `unmoor sim up --faults {HELP}`"
         ) from None
     if not has_controller and (
         controller_faults := [name for name in faults if fault_catalog.targets_controller(name)]
     ):
         raise click.UsageError(
-            f"--faults: {controller_faults[0]} befalls unmoor, which --no-controller leaves out: "
-            "drop one of the two"
+            f"--faults: {controller_faults[0]} targets the controller, which --no-controller "
+            "disables: remove one of the two"
         )
     return faults
 
@@ -259,7 +266,7 @@ def _print_faults() -> None:
         click.echo(f"  {name:<{width}}  {description}")
     groups = ", ".join(fault_catalog.GROUPS)
     click.echo(
-        f"\nA first word stands for all that begin with it: {groups}; {fault_catalog.ALL}: all."
+        f"\nA prefix selects its whole group: {groups}. Use {fault_catalog.ALL} for every fault."
     )
 
 
@@ -340,15 +347,15 @@ class _TextPrinter:
         path = shlex.quote(str(info.kubeconfig))
         echo(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
         if info.has_controller:
-            echo(f"unmoor looks after {pluralize(info.machines, 'machine')}.")
+            echo(f"unmoor manages {pluralize(info.machines, 'machine')}.")
         else:
             echo(
-                "unmoor is not in it. To run it beside, in another terminal:\n\n"
-                f"  unmoor run --cloud simulated --kubeconfig {path}{self._prices}\n",
+                "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
+                f"--cloud simulated --kubeconfig {path}{self._prices}\n",
             )
-        echo(f"Prices of machines: {info.prices}.")
-        echo("Node templates are not needed: any providerRef will do.")
-        echo("Ctrl-C ends everything. What happens, with a minus before now:\n")
+        echo(f"Prices: {info.prices}.")
+        echo("Node templates are optional: any providerRef is accepted.")
+        echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
         """Print one timeline entry."""
@@ -362,22 +369,24 @@ class _TextPrinter:
         echo = partial(self._console.print, soft_wrap=True)
         minutes, seconds = divmod(round(summary.duration_s), 60)
         uptime = f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
-        echo(f"\nThe cluster was up for {uptime}; what was in it is gone.")
+        echo(f"\nThe cluster ran for {uptime}; its state has been discarded.")
         removed = summary.nodes_removed
         if removed:
-            latest = "" if len(removed) == summary.removed_count else "the latest are "
+            latest = "" if len(removed) == summary.removed_count else "most recently "
             echo(
                 f"{pluralize(summary.removed_count, 'node')} removed: {latest}{', '.join(removed)}"
             )
         if summary.evictions or summary.blocked_evictions:
             admitted = pluralize(summary.evictions, "eviction")
-            echo(f"{admitted} admitted, {summary.blocked_evictions} refused and retried")
-        for line in summary.cost.format_lines("when it came up", "it spent"):
+            echo(f"{admitted} succeeded, {summary.blocked_evictions} blocked and retried")
+        for line in summary.cost.format_lines("at startup", "spent:"):
             echo(line)
         if summary.unused_machines:
-            echo(f"no pod ever came to {', '.join(summary.unused_machines)}")
+            echo(f"unused machines: {', '.join(summary.unused_machines)}")
         if summary.crashes:
-            echo(f"[red]{pluralize(summary.crashes, 'step')} of unmoor crashed: a bug[/red]")
+            echo(
+                f"[red]{pluralize(summary.crashes, 'controller step')} crashed: this is a bug[/red]"
+            )
         if summary.faults:
             counts = ", ".join(f"{name} {count}" for name, count in summary.faults.items())
             echo(f"faults: {counts}")

@@ -44,32 +44,38 @@ _OPTIONS: tuple[Callable[[Any], Any], ...] = (
         "paths",
         multiple=True,
         metavar="PATH",
-        help="Read a dump, not a live cluster: JSON or YAML, a directory, .gz, .tar.gz, or - for "
-        "standard input. May be repeated.",
+        help=(
+            "Read a dump instead of a live cluster: JSON or YAML, a directory, .gz, .tar.gz, or - "
+            "for standard input. May be repeated."
+        ),
     ),
     cluster_options,
     click.option(
         "--prices",
         default="",
         metavar="FILE|PERCENT",
-        help="In place of the catalogue's prices: a percentage or price book as for `unmoor run`, "
-        "or a JSON list of instance types with their offerings.",
+        help=(
+            "Override the catalog prices: a percentage or price book as for `unmoor run`, or a "
+            "JSON list of instance types with their offerings."
+        ),
     ),
     click.option(
-        "--keep-rest", is_flag=True, help="Use the catalogue for what the price file does not name."
+        "--keep-rest", is_flag=True, help="Use the catalog for offerings that the price file omits."
     ),
     click.option(
         "--cloud",
         default="",
         metavar="NAME",
-        help="In place of the catalogue: read the instance types and prices of the cluster's "
-        "region from this cloud provider, such as aws, with your credentials. Changes nothing.",
+        help=(
+            "Read the instance types and prices of the cluster's region from this cloud provider, "
+            "such as aws, instead of the catalog. Uses your credentials; read-only."
+        ),
     ),
     click.option(
         "--cluster-name",
         default="",
         metavar="NAME",
-        help="As given to `unmoor run`; by default from the settings, then from the Machines.",
+        help="As for `unmoor run`. Defaults to the name in the settings, then on the Machines.",
     ),
     click.option(
         "--namespace", default=NAMESPACE, show_default=True, help="The namespace of the settings."
@@ -89,8 +95,10 @@ set_option = click.option(
     "edits",
     multiple=True,
     metavar="KIND/NAME.PATH=VALUE",
-    help="What if this field had this value (JSON or text; null removes it)? Also "
-    "settings.KEY=VALUE. May be repeated.",
+    help=(
+        "Simulate setting a field (JSON or text; null removes it). Also accepts "
+        "settings.KEY=VALUE. May be repeated."
+    ),
 )
 
 
@@ -101,7 +109,7 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
     def command(*args: Any, **kwargs: Any) -> Any:
         source = SourceOptions(*(kwargs.pop(name) for name in SourceOptions._fields))
         if source.paths and (source.kubeconfig or source.context):
-            raise click.UsageError("give either --from or --kubeconfig and --context, not both")
+            raise click.UsageError("--from cannot be combined with --kubeconfig or --context")
         return function(*args, source=source, **kwargs)
 
     for option in reversed(_OPTIONS):

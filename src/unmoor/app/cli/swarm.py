@@ -48,12 +48,17 @@ class SeedRangeParam(click.ParamType[range]):
             return value
         match = re.fullmatch(r"([0-9]{1,12})(?:-([0-9]{1,12}))?", value)
         if match is None:
-            self.fail(f"{value!r} is no range of seeds: write it as 1-200, or 48", param, ctx)
+            self.fail(
+                f"invalid seed range {value!r}: expected a range such as 1-200, or one seed such "
+                "as 48",
+                param,
+                ctx,
+            )
         first, last = int(match[1]), int(match[2] or match[1])
         if last < first:
-            self.fail(f"{value!r} is empty: write the smaller seed first", param, ctx)
+            self.fail(f"{value!r} is empty: put the smaller seed first", param, ctx)
         if last - first >= MAX_SEEDS:
-            self.fail(f"{value!r} has more than {MAX_SEEDS} seeds: take fewer", param, ctx)
+            self.fail(f"{value!r} has more than {MAX_SEEDS} seeds: use a smaller range", param, ctx)
         return range(first, last + 1)
 
 
@@ -72,14 +77,14 @@ class SeedRangeParam(click.ParamType[range]):
     default="1-20",
     show_default=True,
     metavar="A-B",
-    help="Which worlds.",
+    help="Seeds to run.",
 )
 @click.option(
     "--hours",
     type=FiniteRange(min=0, min_open=True),
     default=2.0,
     show_default=True,
-    help="Simulated hours of each world.",
+    help="Simulated hours per seed.",
 )
 @click.option(
     "-j",
@@ -87,25 +92,25 @@ class SeedRangeParam(click.ParamType[range]):
     type=click.IntRange(min=1),
     default=None,
     metavar="N",
-    help="Processes; as many as there are processors by default.",
+    help="Number of processes. Defaults to the number of CPUs.",
 )
 @click.option(
     "--coverage",
     is_flag=True,
-    help="Say how often each method, phase and fault was met, and fail if one never was.",
+    help="Report how often each method, phase and fault occurred, and fail if one never did.",
 )
 @click.option(
     "--shutdowns",
     is_flag=True,
-    help="Play the worlds of node shutdown: power cuts, partitions, reboots and attached volumes.",
+    help="Simulate node shutdowns: power loss, partitions, reboots and attached volumes.",
 )
 @output_option
 def swarm(
     *, seeds: range, hours: float, jobs: int | None, coverage: bool, shutdowns: bool, output: str
 ) -> None:
-    """Rehearse random clusters and faults in virtual time, and check every rule all the while.
+    """Simulate random clusters and faults in virtual time, checking every invariant.
 
-    A seed that breaks a rule prints its story and the command that replays it.
+    A seed that violates an invariant prints its trace and the command that replays it.
     """
     digest = hashlib.sha256()
     failed: list[int] = []
@@ -132,7 +137,8 @@ def swarm(
     if failed:
         seed_list = ", ".join(str(seed) for seed in failed)
         raise Failure(
-            f"seeds that broke a rule: {seed_list}; each story above ends with its replay"
+            f"seeds that violated an invariant: {seed_list}; each trace above ends with its replay "
+            "command"
         )
     if coverage:
         _require_full_coverage(covered, shutdowns=shutdowns)
@@ -148,13 +154,9 @@ def _require_full_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> No
     from unmoor.sim.swarm import coverage  # noqa: PLC0415  # keeps --help fast
 
     if missing := coverage.uncovered_points(covered, shutdowns=shutdowns):
-        source_files = (
-            "sim/swarm/shutdown/scenario.py"
-            if shutdowns
-            else "sim/swarm/scenario.py, sim/swarm/scenario.py"
-        )
-        remedy = f"play more seeds, or draw it more often ({source_files})"
-        raise Failure(f"no world has met {', '.join(missing)}: {remedy}")
+        source_files = "sim/swarm/shutdown/scenario.py" if shutdowns else "sim/swarm/scenario.py"
+        remedy = f"run more seeds, or raise the probability in {source_files}"
+        raise Failure(f"no seed covered {', '.join(missing)}: {remedy}")
 
 
 def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Iterator[SeedResult]:
@@ -212,9 +214,7 @@ def _process_pool(processes: int) -> Iterator[Executor]:
     try:
         yield pool
     except BrokenProcessPool:
-        raise Failure(
-            "a process that rehearsed a seed was killed, perhaps for want of memory: try -j 1"
-        ) from None
+        raise Failure("a worker process was killed, possibly out of memory: try -j 1") from None
     finally:
         pool.shutdown(cancel_futures=True)
 

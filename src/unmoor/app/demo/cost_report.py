@@ -30,7 +30,7 @@ class CostSum(msgspec.Struct, frozen=True):
         """Format the total, with the number of unpriced machines."""
         if not self.unpriced:
             return f"{format_usd(self.usd)} {unit}"
-        amount = f"at least {format_usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} sum"
+        amount = f"at least {format_usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} amount"
         return f"{amount} ({pluralize(self.unpriced, 'machine')} without a price)"
 
 
@@ -55,10 +55,7 @@ class CostReport(msgspec.Struct, frozen=True, kw_only=True):
         before = CostSum(self.usd_per_h_before or 0.0, self.unpriced_before).describe("USD/h")
         after = CostSum(self.usd_per_h_after or 0.0, self.unpriced_after).describe("USD/h")
         spent = CostSum(self.spent_usd or 0.0, self.unpriced_spent).describe("USD")
-        text = (
-            f"the fleet costs {after}, and {baseline_label} it cost {before}; {spent_label} "
-            f"{spent} "
-        )
+        text = f"cost now: {after}; {baseline_label}: {before}; {spent_label} {spent} "
         text += f"(prices: {self.prices})"
         return (text, f"without a price: {self._unpriced_names}") if self.unpriced else (text,)
 

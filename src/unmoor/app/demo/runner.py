@@ -53,8 +53,8 @@ QUIET_S = 20.0
 SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
 """Deployment annotation: the replicas for the last stage, whose spot node is interrupted."""
 NO_MACHINES = (
-    "there is neither a Provisioner nor a Machine among the manifests, so no node that could be "
-    "taken out of service: add one, as examples/shop/1-provisioners.yaml does"
+    "the manifests contain no Provisioner or Machine, so there are no nodes to disrupt: add one, "
+    "as in examples/shop/1-provisioners.yaml"
 )
 WATCHED = (
     kinds.NODES,
@@ -146,8 +146,8 @@ class Demo:
 
     async def _run_stages(self) -> DemoResult:
         timeline, costs = self._timeline, self._timeline.costs
-        self._on_stage("The cluster comes up")
-        timeline.add("cluster", f"prices of machines: {self._prices}")
+        self._on_stage("Cluster startup")
+        timeline.add("cluster", f"prices: {self._prices}")
         await self._create_namespaces()
         machines = await self._apply(is_workload=False)
         await self._wait_until(lambda: self._are_initialized(machines), STARTUP_TIMEOUT_S)
@@ -196,7 +196,7 @@ class Demo:
             await self._env.api.create(ref, body)
         except ApiError as error:
             raise Failure(
-                f"{self._manifest_report.describe(ref)} cannot be created: {error.message}"
+                f"cannot create {self._manifest_report.describe(ref)}: {error.message}"
             ) from None
         self._timeline.add("you", f"kubectl apply: {ref}")
 
@@ -218,7 +218,7 @@ class Demo:
         )
         if pending := format_names(tuple("/".join(pod.key) for pod in self._pending_pods())):
             quiet = f"nothing has changed for {self._timeline.at_s - self._changed_at:.0f} s"
-            text = f"{quiet}; without a place: {pending}"
+            text = f"{quiet}; still pending: {pending}"
             self._timeline.add("cluster", text, is_warning=True)
 
     def _is_stuck(self) -> bool:
@@ -231,8 +231,8 @@ class Demo:
         machines = self._store.sorted(kinds.MACHINES)
         missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
         return [
-            DemoCheck("every machine has a node that is ready for pods", not missing, missing),
-            DemoCheck("every pod has a place", not pending, pending),
+            DemoCheck("every Machine is initialized", not missing, missing),
+            DemoCheck("every pod is scheduled", not pending, pending),
         ]
 
     def _is_fully_scheduled(self) -> bool:
@@ -243,13 +243,13 @@ class Demo:
     # Stage 2: node deletion.
 
     async def _delete_busiest_node(self) -> list[DemoCheck]:
-        self._on_stage("A node is deleted")
+        self._on_stage("Node deletion")
         if not self._store.sorted(kinds.PODS):
             self._timeline.add("cluster", "there are no pods, so there is nothing to drain")
             return []
         busiest = stages.find_busiest_node(self._store)
         if busiest is None:
-            return [DemoCheck("a node of ours carries pods that can move", passed=False)]
+            return [DemoCheck("a managed node has evictable pods", passed=False)]
         before = stages.count_ready_by_owner(self._store)
         self._timeline.add("you", f"kubectl delete node {busiest.name}")
         await self._env.api.delete(kinds.NODES.ref(busiest.name))
@@ -261,17 +261,19 @@ class Demo:
         )
         missing = ", ".join(stages.describe_unrecovered(self._store, before))
         return [
-            DemoCheck(f"node {busiest.name} was drained, ended and released", is_gone),
+            DemoCheck(f"node {busiest.name} was drained, terminated and removed", is_gone),
             DemoCheck("every workload has as many ready pods as before", is_recovered, missing),
         ]
 
     # Stage 3: emptiness.
 
     async def _remove_empty_nodes(self) -> list[DemoCheck]:
-        self._on_stage("Nodes that fall empty")
+        self._on_stage("Empty nodes")
         ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.PROVISIONERS)}
         if not any(ttl is not None for ttl in ttls.values()):
-            self._timeline.add("unmoor", "no Provisioner sets ttlSecondsAfterEmpty: all stay")
+            self._timeline.add(
+                "unmoor", "no Provisioner sets ttlSecondsAfterEmpty, so empty nodes are kept"
+            )
             return []
         is_done = await self._wait_until(self._is_emptiness_done, EMPTINESS_TIMEOUT_S)
         await self._wait_until_quiet()
@@ -285,8 +287,8 @@ class Demo:
         ]
         emptied = sorted(timeline.empty_since)
         return [
-            DemoCheck("every node that fell empty is gone", is_done, ", ".join(emptied)),
-            DemoCheck("none of them went before its time", not early, "; ".join(early)),
+            DemoCheck("every empty node was removed", is_done, ", ".join(emptied)),
+            DemoCheck("no empty node was removed before its TTL", not early, "; ".join(early)),
         ]
 
     def _is_emptiness_done(self) -> bool:
@@ -313,24 +315,22 @@ class Demo:
         # Scale just after a disruption pass, so that the next pass sees the surplus pods gone.
         poll_s, clock = self._store.settings.cadence.deprovisioning_poll_s, self._env.clock
         await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
-        self._on_stage("The bill falls")
+        self._on_stage("Consolidation")
         timeline, before = self._timeline, stages.summarize_consolidation(self._store)
         cost_before = timeline.costs.hourly_cost()
-        timeline.add("cluster", f"the machines cost {cost_before.describe('USD/h')}")
+        timeline.add("cluster", f"cluster cost: {cost_before.describe('USD/h')}")
         for ref, replicas in scale_targets:
             timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
-        timeline.add(
-            "cluster", f"the machines cost {timeline.costs.hourly_cost().describe('USD/h')}"
-        )
+        timeline.add("cluster", f"cluster cost: {timeline.costs.hourly_cost().describe('USD/h')}")
         summary = stages.summarize_consolidation(self._store)
         has_fallen = timeline.costs.hourly_cost().usd < cost_before.usd
         return [
-            DemoCheck("no command is half done", is_done),
+            DemoCheck("every command has finished", is_done),
             DemoCheck(
-                "the bill has fallen",
+                "consolidation reduced the cost",
                 summary.commands > before.commands and has_fallen,
                 str(summary),
             ),
@@ -341,7 +341,7 @@ class Demo:
     async def _roll_image(self) -> list[DemoCheck]:
         if not (images := stages.find_new_images(self._objects)):
             return []
-        self._on_stage("A newer image")
+        self._on_stage("Image drift")
         ready = stages.count_ready_by_owner(self._store)
         self._timeline.add("you", stages.describe_new_images(images))
         ref, body = stages.build_image_config_map(images)
@@ -356,8 +356,8 @@ class Demo:
         outdated = stages.find_outdated_instances(self._store, images)
         missing = ", ".join(stages.describe_unrecovered(self._store, ready))
         return [
-            DemoCheck("every machine has the newer image", is_done, ", ".join(outdated)),
-            DemoCheck("every workload is as ready as before it came", not missing, missing),
+            DemoCheck("every machine runs the new image", is_done, ", ".join(outdated)),
+            DemoCheck("every workload recovered after the rollout", not missing, missing),
         ]
 
     # Stage 6: spot interruption.
@@ -366,7 +366,7 @@ class Demo:
         scaled = stages.find_scale_targets(self._objects, SPOT_INTERRUPTION)
         if not scaled:
             return []
-        self._on_stage("A spot interruption")
+        self._on_stage("Spot interruption")
         timeline, store = self._timeline, self._store
         await self._enable_interruptions()
         for ref, replicas in scaled:
@@ -380,7 +380,11 @@ class Demo:
             return [DemoCheck("there is a spot node to interrupt", passed=False)]
         machine = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
         ready, name = stages.count_ready_by_owner(store), machine.node_name
-        timeline.add("cluster", f"spot warning: {name} is reclaimed in 2 minutes", is_warning=True)
+        timeline.add(
+            "cluster",
+            f"spot interruption warning: {name} will be reclaimed in 2 minutes",
+            is_warning=True,
+        )
         await self._env.machines.send_notice(instance_id(machine.provider_id), SPOT_WARNING)
         is_in_time = await self._wait_until(
             lambda: store.node(name) is None and not stages.describe_unrecovered(store, ready),
@@ -403,7 +407,7 @@ class Demo:
     # Stage 7: final checks.
 
     def _run_final_checks(self) -> list[DemoCheck]:
-        self._on_stage("What came of it")
+        self._on_stage("Summary")
         store = self._store
         annotated_nodes = [
             n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
@@ -420,13 +424,13 @@ class Demo:
         crashes = self._timeline.counts["crashes"]
         violations = "; ".join(self._pdb_tracker.violations)
         return [
-            DemoCheck("no disruption budget was overrun", not violations, violations),
-            DemoCheck("no cordon of ours is left", not cordoned, ", ".join(cordoned)),
-            DemoCheck("no machine runs without a node", not leaked, ", ".join(leaked)),
+            DemoCheck("no PDB was violated", not violations, violations),
+            DemoCheck("no node was left cordoned", not cordoned, ", ".join(cordoned)),
+            DemoCheck("no instance was leaked", not leaked, ", ".join(leaked)),
             DemoCheck(
-                "no step of unmoor crashed",
+                "no controller step crashed",
                 crashes == 0,
-                f"{pluralize(crashes, 'step')} did" * bool(crashes),
+                f"{pluralize(crashes, 'step')} crashed" * bool(crashes),
             ),
         ]
 

@@ -80,7 +80,7 @@ class ShutdownDemo:
             try:
                 if not await self._wait_until(self._is_healthy):
                     return ShutdownDemoResult(
-                        [], [DemoCheck("examples/shutdown came up", passed=False)]
+                        [], [DemoCheck("examples/shutdown became healthy", passed=False)]
                     )
                 self._view.subscribe(self._on_change)
                 checks = await self._reboot()
@@ -96,8 +96,8 @@ class ShutdownDemo:
         await self._env.clock.sleep(POLL_INTERVAL_S)  # until the kubelet has its inhibitor lock
         running = sorted(map(get_priority, self._view.pods_on(host.name)))
         regular, critical = (bucket.period_s for bucket in CONFIG.buckets)
-        self._begin_stage("A node reboots")
-        self._add_entry("cluster", "another cluster: two nodes, and a StatefulSet with a volume")
+        self._begin_stage("Graceful reboot")
+        self._add_entry("cluster", "new cluster: two nodes, and a StatefulSet with a volume")
         self._add_entry(
             "you", f"give regular pods {regular} s to stop, then critical ones {critical} s"
         )
@@ -115,12 +115,12 @@ class ShutdownDemo:
     async def _power_cut(self) -> list[DemoCheck]:
         name = self._database_node()
         instance = kinds.INSTANCES.ref(name)
-        self._begin_stage("A node loses power")
-        self._add_entry("fault", f"the power of {name} is cut, under {DATABASE}")
+        self._begin_stage("Power loss")
+        self._add_entry("fault", f"{name} loses power while running {DATABASE}")
         await self._env.api.patch(instance, {"spec": {"poweredOff": True}})
         has_moved = await self._wait_until(lambda: self._database_node() not in {"", name})
-        elapsed = f"{self._now_s() - self._stage_started_s:.0f} s after the power cut"
-        self._add_entry("you", f"power {name} on")
+        elapsed = f"{self._now_s() - self._stage_started_s:.0f} s after the power loss"
+        self._add_entry("you", f"power on {name}")
         await self._env.api.patch(instance, {"spec": {"poweredOff": False}})
         is_back = await self._wait_until(self._is_healthy)
         return [
@@ -163,7 +163,7 @@ class ShutdownDemo:
             and get_out_of_service_taints(new)
             and not get_out_of_service_taints(old)
         ):
-            self._add_entry("unmoor", f"has proof: {record.proof}")
+            self._add_entry("unmoor", f"confirmed power-off: {record.proof}")
             self._add_entry("unmoor", f"tainted {new.name} out-of-service")
         elif get_out_of_service_taints(old) and not get_out_of_service_taints(new):
             self._add_entry("unmoor", f"removed the taint from {new.name}")

@@ -127,7 +127,7 @@ class MethodSummary(msgspec.Struct, frozen=True, kw_only=True):
     def __str__(self) -> str:
         """Format the summary as one line."""
         nodes, pods = pluralize(self.nodes, "node"), pluralize(self.moved_pods, "pod")
-        effect = f"took {nodes} out of service and moved {pods}"
+        effect = f"removed {nodes} and moved {pods}"
         return f"{self.method}: {pluralize(self.commands, 'command')} {effect}"
 
 
@@ -145,7 +145,7 @@ def describe_new_images(images: dict[str, str]) -> str:
     """Announce the new images, and the polling interval that delays the reaction."""
     interval_s = Settings().cadence.node_template_refresh_s
     newer = ", ".join(sorted(images.values()))
-    return f"a newer image is published: {newer}; unmoor looks for one every {interval_s:g} seconds"
+    return f"publish a new image: {newer}; unmoor checks for images every {interval_s:g} seconds"
 
 
 def build_image_config_map(images: dict[str, str]) -> tuple[Ref, JSON]:

@@ -150,8 +150,10 @@ class Timeline:
         if new.is_empty and (old is None or not old.is_empty):
             self.empty_since[new.node_name] = self.at_s
             self.provisioner_by_node[new.node_name] = new.provisioner_name
-            detail = "" if self.machine_usage.is_used(new.node_name) else " (no pod has come)"
-            self.add("unmoor", f"node {new.node_name} is empty{detail}; its time begins to run")
+            detail = "" if self.machine_usage.is_used(new.node_name) else " (never used)"
+            self.add(
+                "unmoor", f"node {new.node_name} is empty{detail}; ttlSecondsAfterEmpty starts now"
+            )
         if old is not None and old.is_empty and not new.is_empty:
             self.empty_since.pop(new.node_name, None)
 
@@ -163,7 +165,7 @@ class Timeline:
         if condition is None or condition.reason != STARTUP_TAINTS_EXIST:
             return
         if self._is_due((machine.name, condition.reason), condition.message):
-            text = f"{machine.name} takes no pods yet: {condition.message}"
+            text = f"{machine.name} is not initialized yet: {condition.message}"
             self.add("unmoor", text, is_warning=True)
 
     def _on_node_change(self, old: Node | None, new: Node | None) -> None:
@@ -171,13 +173,13 @@ class Timeline:
             if old is not None:
                 self._record_removal(old.name)
                 self.machine_usage.node_deleted(old.name)
-                self.add("cluster", f"node {old.name} is gone")
+                self.add("cluster", f"node {old.name} was removed")
             return
         if new.is_initialized and (old is None or not old.is_initialized):
             zone = new.metadata.labels.get(names.ZONE, "?")
-            self.add("cluster", f"node {new.name} in {zone} is ready for pods")
+            self.add("cluster", f"node {new.name} in {zone} is initialized")
         elif old is not None and old.is_initialized and old.is_ready != new.is_ready:
-            state = "is ready again" if new.is_ready else "is not ready: nothing is heard from it"
+            state = "is ready again" if new.is_ready else "is not ready: no heartbeat"
             self.add("cluster", f"node {new.name} {state}", is_warning=not new.is_ready)
         if old is not None:
             self._report_out_of_service(old, new)
@@ -186,7 +188,7 @@ class Timeline:
         if new.is_cordoned and old is not None and not old.is_cordoned:
             is_own_cordon = names.CORDONED in new.metadata.annotations
             text = f"cordoned {new.name}" if is_own_cordon else f"node {new.name} is cordoned"
-            self.add("unmoor" if is_own_cordon else "cluster", f"{text}: no new pods go there")
+            self.add("unmoor" if is_own_cordon else "cluster", text)
 
     def _report_out_of_service(self, old: Node, new: Node) -> None:
         if get_out_of_service_taints(old) and not get_out_of_service_taints(new):
@@ -218,7 +220,8 @@ class Timeline:
             return
         name = f"{pod.namespace}/{pod.name}"
         if new is None:
-            self.add("cluster", f"pod {name} is gone from {pod.node_name or 'the queue'}")
+            origin = f"from {pod.node_name}" if pod.node_name else "while pending"
+            self.add("cluster", f"pod {name} was deleted {origin}")
         elif new.is_ready and (old is None or not old.is_ready):
             self.add("cluster", f"pod {name} is ready on {new.node_name}")
         elif new.is_terminal and not new.is_deleting and (old is None or not old.is_terminal):
@@ -236,12 +239,12 @@ class Timeline:
         """Report that a pod is unschedulable, and why."""
         message = unschedulable_message(pod)
         self._is_new_reason(pod, message)
-        self.add("cluster", f"pod {pod.namespace}/{pod.name} finds no place: {message}")
+        self.add("cluster", f"pod {pod.namespace}/{pod.name} is unschedulable: {message}")
 
     def _report_new_reason(self, pod: Pod, message: str) -> None:
         """Report a changed reason, once per workload."""
         if self._is_new_reason(pod, message):
-            self.add("cluster", f"pod {pod.namespace}/{pod.name} still finds no place: {message}")
+            self.add("cluster", f"pod {pod.namespace}/{pod.name} is still unschedulable: {message}")
 
     def _is_new_reason(self, pod: Pod, message: str) -> bool:
         """Return True if the message has a reason not yet seen for this workload.
@@ -262,8 +265,8 @@ class Timeline:
         for machine in (
             usage.pod_deleted(pod.key) if is_gone else usage.pod_bound(pod.key, pod.node_name)
         ):
-            detail = "the pods that it was ordered for are elsewhere, or gone"
-            self.add("unmoor", f"nobody waits for {machine}: {detail}")
+            detail = "its pods were scheduled elsewhere or deleted"
+            self.add("unmoor", f"{machine} is no longer needed: {detail}")
 
     def _on_disruption_change(self, old: Disruption | None, new: Disruption | None) -> None:
         if new is None or (old is not None and old.phase == new.phase):
@@ -276,9 +279,7 @@ class Timeline:
             detail = f": {pluralize(new.spec.moved_pods, 'pod')} moved"
         self.add("unmoor", f"disruption {new.name} ({nodes}) is {new.phase}{detail}")
         if stages.is_cost_saving(new) and new.phase is DisruptionPhase.SUCCEEDED:
-            self.add(
-                "cluster", f"the machines cost {self.costs.hourly_cost().describe('USD/h')} now"
-            )
+            self.add("cluster", f"cluster cost: {self.costs.hourly_cost().describe('USD/h')}")
 
     def _on_instance_change(self, old: Instance | None, new: Instance | None) -> None:
         """Stop billing an instance that is terminating, has died or was deleted."""
@@ -287,10 +288,10 @@ class Timeline:
             return
         if new is not None and new.spec.is_terminating:
             self.costs.stop(new.provider_id, self.at_s)
-            self.add("unmoor", f"told the cloud to end {new.provider_id}")
+            self.add("unmoor", f"terminating instance {new.name}")
         elif new is None or new.status.phase == "Terminated":
             self.costs.stop(instance.provider_id, self.at_s)
-            self.add("cluster", f"machine {instance.provider_id} has died")
+            self.add("cluster", f"instance {instance.name} terminated unexpectedly")
 
     def _look_up_price(self, machine: Machine) -> tuple[float | None, str]:
         """Return the hourly price, if known, and the name of its price book."""
@@ -311,7 +312,7 @@ class Timeline:
             self.counts["crashes"] += 1
             if record.crash not in self._crashes:
                 self._crashes.add(record.crash)
-                text = f"a step of {record.reconciler} crashed: {record.crash}"
+                text = f"a {record.reconciler} step crashed: {record.crash}"
                 self.add("unmoor", text, is_warning=True)
         groups: dict[str, list[Verdict]] = {}
         for verdict in record.step.verdicts:
@@ -319,7 +320,7 @@ class Timeline:
                 groups.setdefault(_grouping_key(verdict), []).append(verdict)
         for first, *others in groups.values():
             suffix = (
-                f"; so it is with {format_names(tuple(map(_subject_name, others)))}"
+                f"; also affects {format_names(tuple(map(_subject_name, others)))}"
                 if others
                 else ""
             )
@@ -344,7 +345,7 @@ class Timeline:
         effect = outcome.effect
         if isinstance(effect, Create) and effect.ref.kind == "Machine" and not outcome.problem:
             self.machine_usage.machine_created(effect.ref.name)
-            self._add_provisioning(f"ordered {effect.ref.name} {effect.cause}")
+            self._add_provisioning(f"created machine {effect.ref.name} {effect.cause}")
         if isinstance(effect, Nominate):
             self.machine_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):
@@ -356,11 +357,11 @@ class Timeline:
         if problem is None:
             self.counts["evictions"] += 1
             self._blocked_pods.discard(pod)
-            self.add(actor, f"asked {pod} to go: the server admits it")
+            self.add(actor, f"evicted {pod}")
         elif _is_blocked_by_pdb(problem):
             self.counts["refusals"] += 1
             if pod not in self._blocked_pods:
-                self.add(actor, f"asked {pod} to go: its budget says not yet")
+                self.add(actor, f"eviction of {pod} blocked by a PDB; retrying")
             self._blocked_pods.add(pod)
 
 
@@ -371,7 +372,7 @@ def _describe_command(command: Disruption) -> str:
     saves = (
         f", {'saves' if saving > 0 else 'adds'} {format_usd_per_h(abs(saving))}" if saving else ""
     )
-    replacements = f"; first comes {spec.replacement_summary}" if spec.replacements else ""
+    replacements = f"; replacement: {spec.replacement_summary}" if spec.replacements else ""
     return f"{spec.reason}{saves}{replacements}"
 
 

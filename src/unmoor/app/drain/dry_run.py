@@ -94,7 +94,7 @@ async def get_node(api: Api, name: str) -> Node:
     except ApiError as error:
         if not error.is_not_found(ref):
             raise
-        raise Failure(f"node/{name}: no such node; `kubectl get nodes` lists them") from None
+        raise Failure(f"node/{name} not found; see `kubectl get nodes`") from None
     return msgspec.convert(body, Node, strict=False)
 
 
@@ -129,7 +129,7 @@ async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDry
     if pdbs and (len(pdbs) > 1 or problem.code == TOO_MANY_REQUESTS):
         reason = drain.describe_pdb_block(pod, pdbs)
     else:
-        reason = f"the server refuses: {problem.message}"
+        reason = f"rejected by the API server: {problem.message}"
     return PodDryRun(pod=name, action="held", reason="; ".join((reason, *_describe_warnings(pod))))
 
 
@@ -155,11 +155,11 @@ async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
 
 
 def _describe_eviction(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
-    parts = [f"grace {pod.grace_s} s"]
+    parts = [f"grace period {pod.grace_s} s"]
     if tier := drain.TIERS[drain.get_tier(pod)]:
         parts.append(f"after the others ({tier})")
     parts += _describe_warnings(pod)
-    parts += [f"budget {pdb.namespace}/{pdb.name}" for pdb in pdbs]
+    parts += [f"PDB {pdb.namespace}/{pdb.name}" for pdb in pdbs]
     return ", ".join(parts)
 
 
@@ -174,8 +174,8 @@ def _describe_limiting_pdbs(view: View, on_node: Iterable[Pod], moment: Moment) 
             pod_counts[pdb.key] = pod_counts.get(pdb.key, 0) + 1
             allowed[pdb.key] = pdb.status.disruptions_allowed
     return tuple(
-        f"budget {namespace}/{name} lets {pluralize(allowed[namespace, name], 'pod')} go at once, "
-        f"and this node has {count} under it"
+        f"PDB {namespace}/{name} allows {pluralize(allowed[namespace, name], 'disruption')} at a "
+        f"time, and covers {pluralize(count, 'pod')} on this node"
         for (namespace, name), count in sorted(pod_counts.items())
         if count > allowed[namespace, name]
     )

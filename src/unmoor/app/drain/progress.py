@@ -155,7 +155,7 @@ def format_event(event: DrainEvent) -> str:
     if event.state == "note":
         return f"{event.at:%H:%M:%S} {subject}: {event.message}"
     # The line already names the pod and its state.
-    message = event.message.removeprefix(f"pod {event.pod} ").removeprefix("is held ")
+    message = event.message.removeprefix(f"pod {event.pod} ").removeprefix("is blocked ")
     suffix = f": {message}" if message else ""
     return f"{event.at:%H:%M:%S} {subject} {event.state}{suffix}"
 
@@ -168,7 +168,9 @@ def format_result(result: DrainResult) -> str:
             f"{result.duration_s:g} s"
         )
         abandoned = result.abandoned
-        suffix = f", but for {pluralize(len(abandoned), 'pod')} given up: {', '.join(abandoned)}"
+        suffix = f"; stopped waiting for {pluralize(len(abandoned), 'pod')}: {', '.join(abandoned)}"
         return summary + (suffix if abandoned else "")
-    remaining = "not known" if result.remaining is None else ", ".join(result.remaining) or "none"
-    return f"node/{result.node} not drained after {result.duration_s:g} s; pods left: {remaining}"
+    remaining = "unknown" if result.remaining is None else ", ".join(result.remaining) or "none"
+    return (
+        f"node/{result.node} not drained after {result.duration_s:g} s; remaining pods: {remaining}"
+    )

@@ -196,18 +196,18 @@ class NodeDrainer:
         if (
             problem != self._monitored_api.last_error
         ):  # an unreachable server is reported once, not per kind
-            self._emit_note_once(resource.kind, f"{resource.plural} cannot be followed: {problem}")
+            self._emit_note_once(resource.kind, f"cannot watch {resource.plural}: {problem}")
 
     # Progress reporting.
 
     def _on_step(self, record: StepRecord) -> None:
         if record.crash:
-            self._fail(f"this is a bug of unmoor, please report it:\n{self._format_trace(record)}")
+            self._fail(f"internal error, please report this bug:\n{self._format_trace(record)}")
             return
         node = self._store.node(self.node)
         if node is None:
-            self._emit("gone", "somebody deleted the node while it was being drained")
-            self._finish(is_drained=False, reason="the node does not exist any more")
+            self._emit("gone", "the node was deleted during the drain")
+            self._finish(is_drained=False, reason="the node no longer exists")
             return
         self._report_cordon(record, is_cordoned=node.is_cordoned)
         self._update_pod_states(record)
@@ -234,11 +234,11 @@ class NodeDrainer:
             if isinstance(outcome.effect, Patch) and outcome.problem is not None:
                 problem = outcome.problem
                 if problem.kind in PERMANENT_ERRORS:
-                    self._fail(f"node/{self.node} cannot be cordoned: {problem.message}")
+                    self._fail(f"cannot cordon node/{self.node}: {problem.message}")
         was_cordoned, self.is_cordoned = self.is_cordoned, is_cordoned
         if is_cordoned and not was_cordoned:
             was_patched = any(isinstance(outcome.effect, Patch) for outcome in record.outcomes)
-            self._emit("cordoned", "" if was_patched else "it was cordoned before")
+            self._emit("cordoned", "" if was_patched else "already cordoned")
 
     def _update_pod_states(self, record: StepRecord) -> None:
         blocked = {
@@ -283,7 +283,7 @@ class NodeDrainer:
         finalizers = ", ".join(stored.metadata.finalizers)
         if not stored.is_deleting:
             return "finished", ""
-        return ("finished", f"its finalizers keep it: {finalizers}") if finalizers else ("gone", "")
+        return ("finished", f"waiting for finalizers: {finalizers}") if finalizers else ("gone", "")
 
     def _handle_verdict(self, verdict: Verdict) -> None:
         is_about_node = verdict.subject.kind == NODES.kind
@@ -318,7 +318,7 @@ class NodeDrainer:
     def _list_blockers(self) -> tuple[str, ...]:
         reasons = [*self._blocking_reasons]
         if self.is_cordoned is None:
-            reasons.append("nobody had looked yet which pods are on it")
+            reasons.append("the node's pods had not been listed yet")
         if self._monitored_api.problem:
             reasons.append(self._monitored_api.problem)
         terminating = [pod for pod, state in sorted(self.states.items()) if state == "terminating"]

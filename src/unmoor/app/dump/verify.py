@@ -32,9 +32,9 @@ class VerificationResult(NamedTuple):
     def __str__(self) -> str:
         """Describe what was compared."""
         if not self.commands:
-            return "no node can go, so only the numbers of objects were compared"
+            return "no node can be removed, so only object counts were compared"
         compared = pluralize(self.commands, "command")
-        return f"{self.plan} is the same under pseudonyms ({compared} compared)"
+        return f"{self.plan} is unchanged by anonymization ({compared} compared)"
 
 
 def load_dump(
@@ -61,7 +61,7 @@ def compare_plans(
     if _count_objects(original) != _count_objects(anonymized):
         raise _mismatch_error("the number of objects")
     if original.types != anonymized.types:
-        raise _mismatch_error("what is known of the instance types")
+        raise _mismatch_error("the instance type data")
     count = 0
     for variant, edit in _PLAN_VARIANTS.items():
         pairs = zip_longest(
@@ -106,7 +106,7 @@ _PLAN_VARIANTS: dict[str, Callable[[Projection], None]] = {
 
 def _mismatch_error(subject: str) -> Failure:
     return Failure(
-        f"{subject} differs under pseudonyms, so nothing was written: please report this; "
+        f"{subject} differs after anonymization, so nothing was written: please report this; "
         "--verify-steps 0 writes the dump anyway"
     )
 

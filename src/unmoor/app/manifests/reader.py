@@ -59,7 +59,7 @@ def find_example(name: str) -> Path:
     for examples in (package / "examples", package.parents[1] / "examples"):
         if (examples / name).is_dir():
             return examples / name
-    raise Failure("the shipped example is missing: name a folder with manifests")
+    raise Failure("the bundled example is missing: specify a folder with manifests")
 
 
 def infer_cluster_name(objects: ManifestList, default: str) -> str:
@@ -85,7 +85,7 @@ class ManifestReport(msgspec.Struct):
         if not self.skipped:
             return ""
         kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(self.skipped.items()))
-        return f"left out, as the cluster does not serve them: {kinds}"
+        return f"skipped kinds that the cluster does not serve: {kinds}"
 
     def describe(self, ref: Ref) -> str:
         """Format an object reference with its source file."""
@@ -137,32 +137,32 @@ def _read_objects(path: Path) -> Iterator[tuple[str, Any]]:
             with file.open("rb") as stream:
                 text = stream.read(MAX_BYTES + 1)
         except OSError as error:
-            raise Failure(f"{file}: {error.strerror}: check the path and its mode") from None
+            raise Failure(f"{file}: {error.strerror}: check the path and its permissions") from None
         yield from _parse(text, str(file))
 
 
 def _empty_input_message(folder: Path) -> str:
     if str(folder) == STDIN:
-        return "standard input holds no objects: pipe manifests in, or `kubectl get -A -o json`"
+        return "standard input contains no objects: pipe in manifests or `kubectl get -A -o json`"
     if folder.is_dir():
-        return f"{folder} holds no manifests: put files ending in .yaml or .json there"
-    return f"{folder} holds no manifests: every object has an apiVersion, a kind and a name"
+        return f"{folder} contains no manifests: add .yaml or .json files"
+    return f"{folder} contains no manifests: each object needs an apiVersion, a kind and a name"
 
 
 def _list_files(folder: Path) -> list[Path]:
     if not folder.exists():
-        raise Failure(f"{folder} does not exist: name a folder or file with manifests")
+        raise Failure(f"{folder} does not exist: specify a folder or file with manifests")
     try:
         if not folder.is_dir():
             return [folder]
         return sorted(file for file in folder.iterdir() if file.suffix in SUFFIXES)
     except OSError as error:
-        raise Failure(f"{folder}: {error.strerror}: check the path and its mode") from None
+        raise Failure(f"{folder}: {error.strerror}: check the path and its permissions") from None
 
 
 def _parse(text: bytes, file: str) -> Iterator[tuple[str, Any]]:
     if len(text) > MAX_BYTES:
-        raise Failure(f"{file} has over {MAX_BYTES:,} bytes: split it")
+        raise Failure(f"{file} exceeds {MAX_BYTES:,} bytes: split it")
     try:
         documents = _try_json(text) or list(yaml.load_all(text.decode(), Loader=_Loader))
     except (yaml.YAMLError, ValueError, RecursionError) as error:
@@ -213,7 +213,7 @@ def _check_json_compatible(
         for key, inner in value.items():
             if not isinstance(key, str):
                 raise Failure(
-                    f"{location}: the key {truncate_text(repr(key))} is no text: put it in quotes"
+                    f"{location}: key {truncate_text(repr(key))} is not a string: quote it"
                 )
             _check_json_compatible(inner, location, counter, depth + 1)
     elif isinstance(value, list):
@@ -221,10 +221,10 @@ def _check_json_compatible(
             _check_json_compatible(inner, location, counter, depth + 1)
     elif not (value is None or isinstance(value, str | int | float)) or value in INFINITIES:
         raise Failure(
-            f"{location}: {truncate_text(repr(value))} cannot be said in JSON: put it in quotes"
+            f"{location}: {truncate_text(repr(value))} is not a valid JSON value: quote it"
         )
     elif value != value:  # noqa: PLR0124 - not a number
-        raise Failure(f"{location}: nan is no number in JSON: put it in quotes")
+        raise Failure(f"{location}: nan is not a valid JSON number: quote it")
 
 
 def _expand_list(document: Any, location: str) -> list[Any]:
@@ -238,7 +238,7 @@ def _expand_list(document: Any, location: str) -> list[Any]:
     items = document.get("items")
     if not isinstance(items, list):
         raise Failure(
-            f"{location}: items of a {kind} is {truncate_text(repr(items))}: write a list"
+            f"{location}: items of a {kind} is {truncate_text(repr(items))}: expected a list"
         )
     if kind == LIST:
         return items
@@ -285,24 +285,22 @@ def _suggest_kind(kind: str, version: str) -> str:
 
 def _resolve_resource(body: Any, location: str, served: dict[str, Resource[Any]]) -> Resource[Any]:
     if not isinstance(body, dict):
-        raise Failure(
-            f"{location} is {type(body).__name__}, not an object: every object has a kind"
-        )
+        raise Failure(f"{location} is {type(body).__name__}: expected an object with a kind")
     kind = body.get("kind")
     if not kind:
-        raise Failure(
-            f"{location} is no Kubernetes object: it has no kind; give it one, or remove it"
-        )
+        raise Failure(f"{location} is not a Kubernetes object: add a kind, or remove it")
     if not isinstance(kind, str):
         raise Failure(
-            f"{location}: kind {truncate_text(repr(kind))} is no text: write one, as in Pod"
+            f"{location}: kind {truncate_text(repr(kind))} is not a string: expected a name such "
+            "as Pod"
         )
     resource = served.get(kind)
     if resource is None:
         version = str(body.get("apiVersion"))
         suggestion = _suggest_kind(kind, version)
         raise Failure(
-            f"{location}: kind {truncate_text(repr(kind))} is none of {version}: write {suggestion}"
+            f"{location}: unknown kind {truncate_text(repr(kind))} in {version}: did you mean "
+            f"{suggestion}?"
         )
     return resource
 
@@ -314,13 +312,13 @@ def _validate_object(
     kind = resource.kind
     if body.get("apiVersion") != resource.api_version:
         raise Failure(
-            f"{location}: apiVersion {truncate_text(repr(body.get('apiVersion')))} of {kind}: "
-            f"write {resource.api_version}"
+            f"{location}: invalid apiVersion {truncate_text(repr(body.get('apiVersion')))} for "
+            f"{kind}: expected {resource.api_version}"
         )
     metadata = body.get("metadata")
     name = metadata.get("name") if isinstance(metadata, dict) else None
     if not isinstance(metadata, dict) or not isinstance(name, str) or not name:
-        raise Failure(f"{location}: {kind} without metadata.name: give it one")
+        raise Failure(f"{location}: {kind} has no metadata.name: add one")
     namespace = metadata.get("namespace") or ("default" if resource.is_namespaced else "")
     if resource.is_namespaced:
         body = {**body, "metadata": {**metadata, "namespace": namespace}}
@@ -338,7 +336,7 @@ def _validate_object(
     for field in POD_COUNT_FIELDS:
         if (count := (body.get("spec") or {}).get(field) or 0) > MAX_PODS_PER_OBJECT:
             raise Failure(
-                f"{location}: {kind} {truncate_text(name)}: spec.{field} is {count}: a rehearsal "
-                f"plays at most {MAX_PODS_PER_OBJECT}"
+                f"{location}: {kind} {truncate_text(name)}: spec.{field} is {count}: the simulator "
+                f"supports at most {MAX_PODS_PER_OBJECT}"
             )
     return resource.ref(name, str(namespace)), without_nulls(body)

@@ -81,7 +81,7 @@ def _store_object(server: ApiServer, ref: Ref, body: JSON, report: reader.Manife
     except ApiError as error:
         already_exists = error.code == CONFLICT and ref.kind in {"Namespace", DEFINITIONS}
         if not already_exists:
-            raise Failure(f"{report.describe(ref)} cannot be loaded: {error.message}") from None
+            raise Failure(f"cannot load {report.describe(ref)}: {error.message}") from None
 
 
 def _label_hollow(body: JSON) -> JSON:
@@ -99,7 +99,7 @@ def _check_owners_present(objects: ManifestList) -> None:
         for owner in owners if body["metadata"].get("uid") else ():
             kind = owner.get("kind")
             if kind in SERVED_KINDS and owner.get("uid") not in uids:
-                missing.setdefault(kind, f"{ref} belongs to {kind.lower()}/{owner.get('name')}")
+                missing.setdefault(kind, f"{ref} is owned by {kind.lower()}/{owner.get('name')}")
     if missing:
         # A missing owner cannot name its own owner, so suggest the usual kind.
         needed_kinds = dict.fromkeys(
@@ -110,6 +110,6 @@ def _check_owners_present(objects: ManifestList) -> None:
         )
         plurals = ",".join(SERVED_KINDS[kind].plural for kind in needed_kinds)
         raise Failure(
-            f"{', '.join(missing.values())}, which {'is' if len(missing) == 1 else 'are'} not "
-            f"loaded: dump all of these kinds too, with `kubectl get {plurals} -A -o json`"
+            f"{', '.join(missing.values())}, which {'is' if len(missing) == 1 else 'are'} not in "
+            f"the input: include these kinds with `kubectl get {plurals} -A -o json`"
         )

@@ -90,9 +90,9 @@ def _check(schema: JSON, value: Any, path: str) -> Iterator[str]:
     allowed_types = [option["type"] for key in ("oneOf", "anyOf") for option in schema.get(key, ())]
     allowed_types = allowed_types or ([schema["type"]] if "type" in schema else [])
     if allowed_types and not any(_has_type(type_name, value) for type_name in allowed_types):
-        yield f"{path} is {_format_value(value)}: write {_describe_types(allowed_types)}"
+        yield f"{path} is {_format_value(value)}: expected {_describe_types(allowed_types)}"
     elif name == QUANTITY and not quantity.is_quantity(value):
-        yield f"{path} is {_format_value(value)}: write a quantity, as in 500m or 2Gi"
+        yield f"{path} is {_format_value(value)}: expected a quantity such as 500m or 2Gi"
     elif schema.get(PRESERVE_UNKNOWN_FIELDS):
         return
     elif isinstance(value, dict):
@@ -103,7 +103,7 @@ def _check(schema: JSON, value: Any, path: str) -> Iterator[str]:
     elif isinstance(value, int | float) and abs(value) > (
         limit := MAX_BY_FORMAT.get(schema.get("format", ""), inf)
     ):
-        yield f"{path} is {_format_value(value)}: write a number from -{limit} to {limit}"
+        yield f"{path} is {_format_value(value)}: expected a number from -{limit} to {limit}"
 
 
 def _check_object(schema: JSON, value: JSON, parent: str) -> Iterator[str]:
@@ -112,7 +112,7 @@ def _check_object(schema: JSON, value: JSON, parent: str) -> Iterator[str]:
     for field in schema.get("required", ()):
         if value.get(field) is None:
             yield (
-                f"{parent}.{field} is missing: write "
+                f"{parent}.{field} is required: expected "
                 f"{_describe_field_type(properties or {}, field)}"
             )
     if properties is None and additional is None:
@@ -149,8 +149,8 @@ def _describe_types(allowed_types: Iterable[str]) -> str:
 
 def _unknown_field_error(path: str, field: str, properties: Iterable[str]) -> str:
     suggestion = names.closest_match(field, properties) if len(field) >= MIN_HINT_CHARS else ""
-    return f"{truncate_text(path)} is no field: " + (
-        f"write {suggestion}" if suggestion else "remove it"
+    return f"unknown field {truncate_text(path)}: " + (
+        f"did you mean {suggestion}?" if suggestion else "remove it"
     )
 
 

@@ -98,7 +98,7 @@ def format_pending_pods(record: StepRecord) -> LogLine | None:
     """Return a line if the step found pending pods, else None."""
     for sample in record.step.metrics:
         if sample.name == QUEUE_DEPTH and sample.value:
-            return "info", "pods without a place", {"pods": int(sample.value)}
+            return "info", "found provisionable pods", {"pods": int(sample.value)}
     return None
 
 
@@ -117,7 +117,7 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
             return "info", "evicted pod", _object_fields(effect, effect.ref)
         case Launch():
             fields = {"token": effect.request.token, **_object_fields(effect, effect.machine)}
-            return "debug", "asked the cloud for an instance", fields
+            return "debug", "requested instance launch", fields
         case Terminate():
             return (
                 "info",
@@ -139,7 +139,11 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
             return "debug", "offering marked unavailable", fields
         case Avoid():
             offering = effect.subject.partition(" ")[2]
-            return "debug", "offering left alone", {"offering": offering, **_reason_field(effect)}
+            return (
+                "debug",
+                "offering temporarily excluded",
+                {"offering": offering, **_reason_field(effect)},
+            )
         case Observe() | Publish() | Nominate() | Suppose():
             return None
 
@@ -170,7 +174,7 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
         return "info", f"{verb} {kind}", object_fields
     if "finalizers" in meta and names.TERMINATION_FINALIZER not in meta["finalizers"]:
-        return "info", f"released {kind}", object_fields
+        return "info", f"removed finalizer from {kind}", object_fields
     summary = f"updated status of {kind}" if effect.subresource == "status" else f"patched {kind}"
     return "debug", summary, object_fields
 
@@ -178,7 +182,7 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
 _MILESTONES = {
     "machines_registered": "machine registered",
     "machines_initialized": "machine initialized",
-    "machines_disrupted": "machine qualifies for a disruption",
+    "machines_disrupted": "machine is eligible for disruption",
 }
 """Metric samples that identify a patch with a more specific message."""
 
@@ -207,13 +211,13 @@ def _format_failure(outcome: EffectOutcome) -> LogLine | None:
     }
     match problem.kind:
         case ProblemKind.TOO_MANY_REQUESTS if isinstance(effect, Evict):
-            return "debug", "eviction must wait", fields
+            return "debug", "eviction blocked, retrying", fields
         case ProblemKind.TOO_MANY_REQUESTS:
-            return "warning", "asked to slow down", fields
+            return "warning", "request throttled", fields
         case ProblemKind.NOT_FOUND | ProblemKind.CONFLICT:
-            return "debug", "somebody else was first", fields
+            return "debug", "object changed or deleted concurrently", fields
         case ProblemKind.UNKNOWN:
-            return "warning", "effect without an answer", fields
+            return "warning", "effect outcome unknown", fields
         case _:
             message = "eviction failed" if isinstance(effect, Evict) else "effect failed"
             return "error", message, fields

@@ -89,7 +89,7 @@ ERROR_REPEAT_INTERVAL_S = 60.0
 """An unchanged watch or lease error is logged again after this long."""
 MAX_FIELD_CHARS = 2_000
 """Objects and API responses can contain arbitrarily long text."""
-DECODE_ERROR_MARKER = " cannot be read: "
+DECODE_ERROR_MARKER = "failed to decode "
 """Identifies the informer's message for an object that cannot be decoded."""
 DISRUPTION_RECONCILER = "deprovisioning"
 """The reconciler that evaluates the whole cluster every few seconds."""
@@ -181,9 +181,7 @@ class LogObserver:
             for line in lines if self._should_log_outcome(record, outcome) else ():
                 self._write(*line, record.reconciler)
         pending = log_messages.format_pending_pods(record)
-        if pending and self._should_log(
-            "pods without a place", str(pending), self._dedupe_interval_s
-        ):
+        if pending and self._should_log("pending pods", str(pending), self._dedupe_interval_s):
             self._write(*pending, record.reconciler)
         for verdict in self._new_verdicts(record):
             self._write(*log_messages.format_verdict(verdict), record.reconciler)
@@ -196,19 +194,19 @@ class LogObserver:
         is_object = problem.startswith("configmap/") or DECODE_ERROR_MARKER in problem
         if is_object:
             if self._should_log(problem, problem, self._dedupe_interval_s):
-                self._log.error("object refused", kind=resource.kind, error=problem)
+                self._log.error("invalid object", kind=resource.kind, error=problem)
         elif self._should_log(resource.kind, problem, ERROR_REPEAT_INTERVAL_S):
             self._log.warning("watch interrupted", kind=resource.kind, error=problem)
 
     def log_clock_skew(self, problem: str) -> None:
         """Log clock skew against the API server, at most once per deduplication interval."""
-        if self._should_log("the clock", "it is wrong", self._dedupe_interval_s):
-            self._log.warning("the clocks differ", problem=problem)
+        if self._should_log("clock", "skewed", self._dedupe_interval_s):
+            self._log.warning("clock skew detected", problem=problem)
 
     def log_lease_error(self, problem: str) -> None:
         """Log a failure to acquire or renew the leader lease."""
-        if self._should_log("the lease", problem, ERROR_REPEAT_INTERVAL_S):
-            self._log.warning("lease neither taken nor renewed", error=problem)
+        if self._should_log("lease", problem, ERROR_REPEAT_INTERVAL_S):
+            self._log.warning("failed to acquire or renew the leader lease", error=problem)
 
     def _should_log(self, key: Hashable, problem: str, repeat_s: float) -> bool:
         now_s = self._clock.now().mono
@@ -231,7 +229,9 @@ class LogObserver:
         if before_s is not None and now_s - before_s > SLOW_PASS_INTERVAL_S:
             gap_s = round(now_s - before_s, 1)
             self._log.debug(
-                "long time between two looks", after_s=gap_s, controller=DISRUPTION_RECONCILER
+                "long gap between disruption passes",
+                after_s=gap_s,
+                controller=DISRUPTION_RECONCILER,
             )
 
     def _log_crash(self, record: StepRecord) -> None:
@@ -245,7 +245,7 @@ class LogObserver:
             (record,) if self.trace is None else self.trace.for_key(record.reconciler, record.key)
         )
         self._log.error(
-            "step crashed, please report it with its story",
+            "step crashed, please report this bug with its trace",
             controller=record.reconciler,
             key=str(record.key),
             error=error,

@@ -43,85 +43,89 @@ KARPENTER_METRICS = (
         "machines_terminated",
         MetricType.COUNTER,
         ("reason", "provisioner"),
-        "Machines that unmoor deleted; those that a person deleted are not in it.",
+        "Machines deleted by unmoor; excludes those deleted by users.",
     ),
     MetricDefinition(
         "provisioner_scheduling_duration_seconds",
         MetricType.HISTOGRAM,
         (),
-        "How long it took to plan where pods go, with the creation of machines.",
+        "Duration of a provisioning pass, including Machine creation.",
     ),
     MetricDefinition(
         "provisioner_scheduling_queue_depth",
         MetricType.GAUGE,
         (),
-        "Pods without a place when it was last planned where they go.",
+        "Pending pods in the last provisioning pass.",
     ),
     MetricDefinition(
-        "machines_launched", MetricType.COUNTER, ("provisioner",), "Machines with an instance."
+        "machines_launched", MetricType.COUNTER, ("provisioner",), "Machines launched."
     ),
     MetricDefinition(
-        "machines_registered", MetricType.COUNTER, ("provisioner",), "Machines whose node joined."
+        "machines_registered",
+        MetricType.COUNTER,
+        ("provisioner",),
+        "Machines whose node registered.",
     ),
     MetricDefinition(
-        "machines_initialized", MetricType.COUNTER, ("provisioner",), "Machines ready for pods."
+        "machines_initialized", MetricType.COUNTER, ("provisioner",), "Machines initialized."
     ),
     MetricDefinition(
         "machines_disrupted",
         MetricType.COUNTER,
         ("type", "provisioner"),
-        "Machines that began to qualify for a disruption.",
+        "Machines that became eligible for disruption.",
     ),
     MetricDefinition(
         "machines_drifted", MetricType.COUNTER, ("type", "provisioner"), "Machines that drifted."
     ),
     MetricDefinition(
-        "nodes_created", MetricType.COUNTER, ("provisioner",), "Nodes that joined for a machine."
+        "nodes_created", MetricType.COUNTER, ("provisioner",), "Nodes registered for a Machine."
     ),
-    MetricDefinition(
-        "nodes_terminated", MetricType.COUNTER, ("provisioner",), "Nodes that are gone."
-    ),
+    MetricDefinition("nodes_terminated", MetricType.COUNTER, ("provisioner",), "Nodes terminated."),
     MetricDefinition(
         "nodes_termination_time_seconds",
         MetricType.SUMMARY,
         ("provisioner",),
-        "From a node's deletion to the release of its finalizer.",
+        "Time from a node's deletion to the removal of its finalizer.",
     ),
     MetricDefinition(
-        "nodes_leases_deleted", MetricType.COUNTER, (), "Leases deleted that no node owned."
+        "nodes_leases_deleted", MetricType.COUNTER, (), "Orphaned node Leases deleted."
     ),
     MetricDefinition(
-        "nodes_allocatable", MetricType.GAUGE, _NODE_METRIC_LABELS, "What a node has for pods."
+        "nodes_allocatable",
+        MetricType.GAUGE,
+        _NODE_METRIC_LABELS,
+        "Allocatable resources of a node.",
     ),
     MetricDefinition(
         "nodes_total_pod_requests",
         MetricType.GAUGE,
         _NODE_METRIC_LABELS,
-        "What its pods ask for, those of DaemonSets aside.",
+        "Resource requests of a node's pods, excluding DaemonSet pods.",
     ),
     MetricDefinition(
         "nodes_total_pod_limits",
         MetricType.GAUGE,
         _NODE_METRIC_LABELS,
-        "What these may use at most, where they say so.",
+        "Resource limits of a node's pods, excluding DaemonSet pods.",
     ),
     MetricDefinition(
         "nodes_total_daemon_requests",
         MetricType.GAUGE,
         _NODE_METRIC_LABELS,
-        "What the pods of DaemonSets on it ask for.",
+        "Resource requests of a node's DaemonSet pods.",
     ),
     MetricDefinition(
         "nodes_total_daemon_limits",
         MetricType.GAUGE,
         _NODE_METRIC_LABELS,
-        "What these may use at most, where they say so.",
+        "Resource limits of a node's DaemonSet pods.",
     ),
     MetricDefinition(
         "nodes_system_overhead",
         MetricType.GAUGE,
         _NODE_METRIC_LABELS,
-        "What of a node is not for pods.",
+        "Node capacity minus allocatable resources.",
     ),
     MetricDefinition(
         "pods_state",
@@ -138,13 +142,13 @@ KARPENTER_METRICS = (
             "instance_type",
             "phase",
         ),
-        "1 for each pod.",
+        "The current state of each pod; the value is 1.",
     ),
     MetricDefinition(
         "pods_startup_time_seconds",
         MetricType.SUMMARY,
         (),
-        "From a pod's creation until it is ready for the first time.",
+        "Time from a pod's creation until it first becomes ready.",
     ),
     MetricDefinition(
         "consistency_errors", MetricType.COUNTER, ("check",), "Consistency checks that failed."
@@ -153,55 +157,55 @@ KARPENTER_METRICS = (
         "deprovisioning_evaluation_duration_seconds",
         MetricType.HISTOGRAM,
         ("method",),
-        "How long a look at the whole cluster took, with its effects; all methods share one.",
+        "Duration of a disruption pass, including its effects; shared by all methods.",
     ),
     MetricDefinition(
         "deprovisioning_actions_performed",
         MetricType.COUNTER,
         ("action", "deprovisioner"),
-        "Disruptions begun.",
+        "Disruptions started.",
     ),
     MetricDefinition(
         "deprovisioning_replacement_machine_initialized_seconds",
         MetricType.HISTOGRAM,
         (),
-        "How long replacements were waited for, whether they came up or not.",
+        "Time spent waiting for replacements, whether or not they initialized.",
     ),
     MetricDefinition(
         "deprovisioning_replacement_machine_launch_failure_counter",
         MetricType.COUNTER,
         ("deprovisioner",),
-        "Replacements that did not come up; nothing went then.",
+        "Replacements that failed to initialize; no node was removed.",
     ),
     MetricDefinition(
         "deprovisioning_eligible_machines",
         MetricType.GAUGE,
         ("deprovisioner",),
-        "Machines that the method would let go when it last looked; it looks between commands.",
+        "Machines eligible for the method in the last pass; passes run between commands.",
     ),
     MetricDefinition(
         "deprovisioning_consolidation_timeouts",
         MetricType.COUNTER,
         ("consolidation_type",),
-        "Searches that ran out of time: none here, as they end after so much work (R46).",
+        "Consolidation timeouts; always 0, since searches are bounded by work (R46).",
     ),
     MetricDefinition(
         "deprovisioning_observed_commands",
         MetricType.GAUGE,
         ("deprovisioner",),
-        "Disruptions that stand and are only observed.",
+        "Current Disruptions that are recorded in observe mode only.",
     ),
     MetricDefinition(
         "deprovisioning_observed_machines",
         MetricType.GAUGE,
         ("deprovisioner",),
-        "Machines that would be gone by these.",
+        "Machines that the observed Disruptions would remove.",
     ),
     MetricDefinition(
         "deprovisioning_observed_saving_usd_per_hour",
         MetricType.GAUGE,
         ("deprovisioner",),
-        "What would be paid less in an hour by these, where the prices are known.",
+        "Hourly saving of the observed Disruptions, where prices are known.",
     ),
     MetricDefinition(
         "interruption_received_messages",
@@ -210,49 +214,52 @@ KARPENTER_METRICS = (
         "Messages received from the interruption queue, except malformed ones.",
     ),
     MetricDefinition(
-        "interruption_deleted_messages", MetricType.COUNTER, (), "Messages deleted from that queue."
+        "interruption_deleted_messages",
+        MetricType.COUNTER,
+        (),
+        "Messages deleted from the interruption queue.",
     ),
     MetricDefinition(
         "interruption_message_latency_time_seconds",
         MetricType.HISTOGRAM,
         (),
-        "From the cloud's event until its message was handled.",
+        "Time from the cloud event until its message was handled.",
     ),
     MetricDefinition(
         "interruption_actions_performed",
         MetricType.COUNTER,
         ("action_type",),
-        "Machines that a notice deleted (`CordonAndDrain`) or only got an event (`NoAction`).",
+        "Interruption actions: Machine deleted (`CordonAndDrain`) or event only (`NoAction`).",
     ),
     MetricDefinition(
         "provisioner_limit",
         MetricType.GAUGE,
         ("provisioner", "resource_type"),
-        "How much a Provisioner may have, in cores, bytes or pieces.",
+        "The resource limits of a Provisioner, in cores, bytes or units.",
     ),
     MetricDefinition(
         "provisioner_usage",
         MetricType.GAUGE,
         ("provisioner", "resource_type"),
-        "How much its nodes, and its machines without one, have together.",
+        "Resources of a Provisioner's nodes and of its Machines without a node.",
     ),
     MetricDefinition(
         "provisioner_usage_pct",
         MetricType.GAUGE,
         ("provisioner", "resource_type"),
-        "How much of the limit that is, in percent.",
+        "Resource usage as a percentage of the limit.",
     ),
     MetricDefinition(
         "cloudprovider_duration_seconds",
         MetricType.HISTOGRAM,
         ("controller", "method", "provider"),
-        "How long the cloud took to answer.",
+        "Duration of cloud provider calls.",
     ),
     MetricDefinition(
         "cloudprovider_errors_total",
         MetricType.COUNTER,
         ("controller", "method", "provider", "error"),
-        "Calls that the cloud refused or did not answer.",
+        "Cloud provider calls that failed or got no response.",
     ),
 )
 """Metrics with the prefix ``karpenter_``."""
@@ -262,39 +269,39 @@ UNMOOR_METRICS = (
         "deprovisioning_paused",
         MetricType.GAUGE,
         ("scope",),
-        "Pauses in force, by what they are set on: `cluster`, `provisioner` or `node`.",
+        "Active pauses, by scope: `cluster`, `provisioner` or `node`.",
     ),
     MetricDefinition(
         "deprovisioning_braked",
         MetricType.GAUGE,
         ("brake",),
-        "1 while a brake holds the next command back: `quiet-after-start`, `nodes-not-ready`, "
-        "`moved-pods-pending` or `failed-commands`.",
+        "1 while a circuit breaker blocks the next command: `quiet-after-start`, "
+        "`nodes-not-ready`, `moved-pods-pending` or `failed-commands`.",
     ),
     MetricDefinition(
         "deprovisioning_running_commands",
         MetricType.GAUGE,
         ("deprovisioner",),
-        "Disruptions that are being carried out.",
+        "Disruptions in progress.",
     ),
     MetricDefinition(
         "moved_pods_landed_total",
         MetricType.COUNTER,
         ("where",),
-        "Pods that a finished command has moved: on the node that was planned for them "
-        "(`planned`), on one that is to go soon (`going-soon`), or on another (`elsewhere`).",
+        "Pods moved by finished commands, by destination: the planned node (`planned`), a likely "
+        "next candidate (`going-soon`) or another node (`elsewhere`).",
     ),
     MetricDefinition(
         "nodes_going_soon",
         MetricType.GAUGE,
         (),
-        "Nodes with the taint of those that are to go soon, when it was last looked at.",
+        "Nodes soft-tainted as likely next candidates, as of the last pass.",
     ),
     MetricDefinition(
         "out_of_service_taints_added_total",
         MetricType.COUNTER,
         ("proof",),
-        "Out-of-service taints set, by who proved the machine off: `cloud` or `fencing`.",
+        "Out-of-service taints added, by source of the power state: `cloud` or `fencing`.",
     ),
     MetricDefinition(
         "out_of_service_taints_removed_total",
@@ -306,38 +313,38 @@ UNMOOR_METRICS = (
         "volumes_force_detached_total",
         MetricType.COUNTER,
         (),
-        "Mounted volumes that Kubernetes detached from a lost node without that taint.",
+        "Mounted volumes force-detached from a lost node without the out-of-service taint.",
     ),
     MetricDefinition(
         "shutdown_pods_deleted_total",
         MetricType.COUNTER,
         (),
-        "Pods ended by a node shutdown that were cleaned up.",
+        "Pods deleted after a node shutdown terminated them.",
     ),
 )
 """Metrics with the prefix ``unmoor_``."""
 
 CONTROLLER_RUNTIME_METRICS = (
     MetricDefinition(
-        "reconcile_total",
-        MetricType.COUNTER,
-        ("controller", "result"),
-        "Steps, by what came of them.",
+        "reconcile_total", MetricType.COUNTER, ("controller", "result"), "Reconciles, by result."
     ),
     MetricDefinition(
-        "reconcile_errors_total", MetricType.COUNTER, ("controller",), "Steps that failed."
+        "reconcile_errors_total", MetricType.COUNTER, ("controller",), "Reconciles that failed."
     ),
     MetricDefinition(
-        "reconcile_time_seconds", MetricType.HISTOGRAM, ("controller",), "A step with its effects."
+        "reconcile_time_seconds",
+        MetricType.HISTOGRAM,
+        ("controller",),
+        "Duration of a reconcile, including its effects.",
     ),
     MetricDefinition(
         "max_concurrent_reconciles",
         MetricType.GAUGE,
         ("controller",),
-        "Keys whose effects may be in flight at once.",
+        "Maximum number of concurrent reconciles.",
     ),
     MetricDefinition(
-        "active_workers", MetricType.GAUGE, ("controller",), "Keys that are being stepped now."
+        "active_workers", MetricType.GAUGE, ("controller",), "Reconciles currently in progress."
     ),
 )
 """Metrics with the prefix ``controller_runtime_``."""

@@ -69,8 +69,8 @@ async def _listen(
             await web.TCPSite(runner, address, port).start()
         except OSError as error:
             raise ListenError(
-                f"{option}: {address}:{port} cannot be listened on: {error.strerror}; "
-                "choose another, or 0 for a free one"
+                f"{option}: cannot listen on {address}:{port}: {error.strerror}; choose another "
+                "port, or 0 for a free one"
             ) from None
         yield int(runner.addresses[0][1])
     finally:

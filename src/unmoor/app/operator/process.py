@@ -126,7 +126,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             observers=(log_observer, metrics),
             report=log_observer.log_informer_error,
             on_leadership=_make_leadership_callback(
-                notifier, "observing" if options.observe else "acting"
+                notifier, "observing" if options.observe else "leading"
             ),
             on_lease_problem=log_observer.log_lease_error,
         )
@@ -197,18 +197,19 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
     )
     if options.observe:
-        log.warning("observes only: no node, pod or machine is touched", remedy="omit --observe")
+        log.warning("observe mode: no node, pod or machine is modified", remedy="omit --observe")
     if not cluster:
         log.warning(
-            "no cluster name, so no machine is ours",
-            remedy="give --cluster-name, or set aws.clusterName in the settings",
+            "no cluster name is set, so no Machine is managed",
+            remedy="use --cluster-name, or set aws.clusterName in the settings",
         )
     if options.cloud == "none":
         log.warning(
-            "no cloud provider, so no machine is ours", remedy="start with --cloud aws or simulated"
+            "no cloud provider is set, so no Machine is managed",
+            remedy="start with --cloud aws or simulated",
         )
     if options.price_warning:
-        log.warning("some prices count for nothing", problem=options.price_warning)
+        log.warning("some prices were ignored", problem=options.price_warning)
 
 
 async def _warn_on_cluster_name_mismatch(controller: Operator) -> None:
@@ -216,14 +217,14 @@ async def _warn_on_cluster_name_mismatch(controller: Operator) -> None:
     await controller.informer.wait_synced()
     if problem := check_cluster_name(controller.store):
         log.warning(
-            "our cluster name is on no machine",
+            "no Machine has this cluster name",
             problem=problem,
             remedy="check --cluster-name, or aws.clusterName in the settings",
         )
 
 
 def _not_ready_reason(controller: Operator) -> str:
-    return "" if controller.is_ready else "waiting for the first list of every kind"
+    return "" if controller.is_ready else "waiting for caches to sync"
 
 
 def _required_kinds(options: RunOptions) -> tuple[Resource[Any], ...]:
@@ -269,7 +270,9 @@ async def _read_initial_settings(api: Api, options: RunOptions) -> Settings:
     except ApiError as error:
         if not error.is_not_found(ref):
             raise
-        log.info("no settings, defaults apply", configmap=f"{ref.namespace}/{ref.name}")
+        log.info(
+            "settings ConfigMap not found, using defaults", configmap=f"{ref.namespace}/{ref.name}"
+        )
         return Settings()
     initial_settings, _ = settings.read(body.get("data") or {})
     return initial_settings

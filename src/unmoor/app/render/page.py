@@ -69,7 +69,7 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
         "warnings": [
             *plan.warnings,
             *(
-                f"Left out: {plan_summary.describe_skipped_input(skipped)}"
+                f"Skipped: {plan_summary.describe_skipped_input(skipped)}"
                 for skipped in plan.left_out
             ),
         ],

@@ -29,14 +29,14 @@ LabeledText = tuple[str, str]
 """A label and its text."""
 
 ESTIMATES_NOTE = (
-    "Commands after the first are estimates: the cluster's own scheduler places the moved pods."
+    "Commands after the first are estimates: the cluster's own scheduler places the evicted pods."
 )
 UNSAFE_WARNING = (
-    "NOT SAFE TO ACT ON: the input lacks something that could forbid these commands,"
-    " so every saving is unverified."
+    "NOT SAFE TO ACT ON: the input lacks data that could block these commands, so every saving is "
+    "unverified."
 )
 ROLLOUT_LABELS = {
-    spec.method: f"{spec.method.capitalize()} roll" for spec in METHODS if spec.is_rolling
+    spec.method: f"{spec.method.capitalize()} rollout" for spec in METHODS if spec.is_rolling
 }
 NOT_APPLICABLE_REASONS = {
     Reason.NOT_CONFIGURED,
@@ -55,7 +55,7 @@ BLOCKING_REASONS = {
     Reason.POOL_LIMIT,
 }
 """Reasons for which a budget or an annotation blocks an otherwise eligible node."""
-BOUND_METHODS = {"linear-program": "a linear program", "resources": "the plain resource bound"}
+BOUND_METHODS = {"linear-program": "a linear program", "resources": "total resource requests"}
 
 
 def join_names(names: Sequence[str], limit: int | None) -> str:
@@ -87,7 +87,7 @@ def format_saving(
     if usd_per_h is None:
         return "saving unknown (no price)"
     if not round(usd_per_h, 5):
-        return "no change in price"
+        return "no change in cost"
     change = abs(usd_per_h)
     detail = f"{change / total_usd_per_h:.1%}" if total_usd_per_h else f"{change:,.4f} USD/h"
     amount = f"{format_monthly(change * HOURS_PER_MONTH)} ({detail})"
@@ -106,15 +106,15 @@ def format_headline(plan: PlanDocument) -> str:
 def _format_outcome(plan: PlanDocument) -> str:
     before, after = plan.before, plan.after
     if not plan.commands:
-        growth = f" and gets {after.nodes - before.nodes:,} more" * (after.nodes > before.nodes)
-        return f"No command: the cluster keeps its {pluralize(before.nodes, 'node')}{growth}."
+        growth = f" and adds {after.nodes - before.nodes:,}" * (after.nodes > before.nodes)
+        return f"No commands: the cluster keeps its {pluralize(before.nodes, 'node')}{growth}."
     savings = [
         command.saving_per_hour for command in plan.commands if command.saving_per_hour is not None
     ]
     text = format_saving(plan, sum(savings) if savings else None, before.price_per_hour)
     if savings and len(savings) < len(plan.commands):
         text += (
-            f", not counting {pluralize(len(plan.commands) - len(savings), 'command')} of no price"
+            f", excluding {pluralize(len(plan.commands) - len(savings), 'command')} without a price"
         )
     estimate = " (estimate)" * any(command.is_estimate for command in plan.commands)
     nodes = f"from {before.nodes:,} to {pluralize(after.nodes, 'node')}"
@@ -129,9 +129,9 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
         first = plan.commands[0]
         moves = sum(len(command.moves) for command in plan.commands)
         risks = sum(len(command.risks) for command in plan.commands)
-        effort = f"{pluralize(moves, 'pod move')}, {pluralize(risks, 'risk note')}"
-        rows.append(("Goes first", f"{format_names(first.nodes)} ({first.method})"))
-        rows.append(("Takes", f"{format_approx_duration(_span_s(plan.commands))}, {effort}"))
+        effort = f"{pluralize(moves, 'pod move')}, {pluralize(risks, 'risk')}"
+        rows.append(("First", f"{format_names(first.nodes)} ({first.method})"))
+        rows.append(("Duration", f"{format_approx_duration(_span_s(plan.commands))}, {effort}"))
     for label, commands in group_rollouts(plan).items():
         nodes = tuple(name for command in commands for name in command.nodes)
         size = f"{pluralize(len(nodes), 'node')} in {format_approx_duration(_span_s(commands))}"
@@ -139,19 +139,19 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
             size = f"the first {size}"
         rows.append((label, f"{size}, in this order: {format_names(nodes)}"))
     if not group_rollouts(plan) and any(flag.startswith("--image") for flag in plan.what_if):
-        rows.append(("Roll", "no node rolls in this plan"))
+        rows.append(("Rollout", "no node is replaced in this plan"))
     rows += _blocked_rollout_rows(plan)
     rows += _scale_up_rows(plan)
     if top := next((blocker for blocker in plan.blockers if not is_cooldown(blocker)), None):
-        if_lifted = " if lifted" * ((top.saving_per_month or 0) > 0)
+        if_lifted = " if removed" * ((top.saving_per_month or 0) > 0)
         rows.append(
             (
                 "Top blocker",
                 f"{top.kind} {top.name}: {describe_blocker_saving(plan, top)}{if_lifted}",
             )
         )
-        rows.append(("To lift it", top.remedy))
-    rows.append(("Ends" if plan.is_complete else "Cut short", plan.end))
+        rows.append(("Fix", top.remedy))
+    rows.append(("End" if plan.is_complete else "Truncated", plan.end))
     return rows
 
 
@@ -159,7 +159,7 @@ def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
     """Compare a what-if with its baseline plan; ``--at`` does not count as an edit."""
     if not isinstance(base := plan.baseline, PlanBaseline):
         if any(not flag.startswith("--at") for flag in plan.what_if):
-            yield "Its effect", "not known, as this plan or the one without the edit is cut short"
+            yield "Effect", "unknown, because this plan or its baseline is truncated"
         return
     old, new = base.after.price_per_hour, plan.after.price_per_hour
     if old is None or new is None or base.after.unpriced_nodes != plan.after.unpriced_nodes:
@@ -167,13 +167,13 @@ def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
     else:
         baseline_end, change = format_monthly(old * HOURS_PER_MONTH), old - new
     text = (
-        f"against the same plan without the edit, which ends at {baseline_end}: "
+        f"compared with the plan without the edit, which ends at {baseline_end}: "
         f"{format_saving(plan, change)}"
     )
     if extra_pods := base.more_pods_without_node:
         pods = pluralize(abs(extra_pods), "more pod" if extra_pods > 0 else "fewer pod")
-        text += f"; leaves {pods} without a node"
-    yield "Its effect", text + "; a longer --wait may change that" * (not base.is_final)
+        text += f"; leaves {pods} unschedulable"
+    yield "Effect", text + "; a longer --wait may change that" * (not base.is_final)
 
 
 def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
@@ -182,11 +182,8 @@ def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
             plan,
             sum_usd(machine.price_per_hour and -machine.price_per_hour for machine in launched),
         )
-        description = f"{pluralize(len(launched), 'node')}, starting now or needed by pending pods"
-        yield (
-            "Comes anyway",
-            f"{description}: {price}; counted in the total after, not in the saving",
-        )
+        description = f"{pluralize(len(launched), 'node')}, in flight or needed by pending pods"
+        yield "Scale-up", f"{description}: {price}; included in the final total, not in the saving"
 
 
 def _blocked_rollout_rows(plan: PlanDocument) -> Iterator[LabeledText]:
@@ -198,8 +195,8 @@ def _blocked_rollout_rows(plan: PlanDocument) -> Iterator[LabeledText]:
             if stay.method == method and stay.reason in BLOCKING_REASONS
         }
         if blocked:
-            due = f"{pluralize(len(blocked), 'node')} due for {method}"
-            yield "Held back", f"{due}: {format_names(tuple(blocked.values()))}"
+            due = f"{pluralize(len(blocked), 'node')} eligible for {method}"
+            yield "Blocked", f"{due}: {format_names(tuple(blocked.values()))}"
 
 
 def group_rollouts(plan: PlanDocument) -> dict[str, list[PlanCommand]]:
@@ -220,19 +217,19 @@ def list_cautions(plan: PlanDocument) -> list[str]:
     """List the caveats that qualify the headline."""
     messages = [] if plan.is_safe else [UNSAFE_WARNING]
     if plan.controller != "unmoor":
-        suffix = "" if plan.controller == "none" else f": {plan.controller} does"
-        messages.append(f"This predicts unmoor, which does not run this cluster{suffix}.")
+        suffix = "No autoscaler" if plan.controller == "none" else plan.controller.capitalize()
+        messages.append(f"{suffix} manages this cluster. This plan shows what unmoor would do.")
     for number, command in enumerate(plan.commands, 1):
         exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
         if exhausted and command.method == Method.TERMINATION:
             messages.append(
-                f"Command {number} hangs until {format_names(exhausted)} allows an eviction; its "
-                "time and saving assume that this is so at once."
+                f"Command {number} is blocked until {format_names(exhausted)} allows an eviction; "
+                "its duration and saving assume no delay."
             )
     if unpriced := plan.before.unpriced_nodes:
         messages.append(
-            f"Price unknown for {unpriced:,} of {pluralize(plan.before.nodes, 'node')}:"
-            " totals leave them out. Give a price book with --prices FILE."
+            f"Price unknown for {unpriced:,} of {pluralize(plan.before.nodes, 'node')}: they are "
+            "excluded from the totals. Provide prices with --prices FILE."
         )
     return messages
 
@@ -240,16 +237,16 @@ def list_cautions(plan: PlanDocument) -> list[str]:
 def describe_bound(plan: PlanDocument) -> str:
     """Describe how the lower bound was computed, and the plan's gap to it."""
     if plan.bound is None:
-        return f"There is no lower bound. Prices: {plan.prices}."
+        return f"No lower bound is available. Prices: {plan.prices}."
     monthly_bound = plan.bound.price_per_hour * HOURS_PER_MONTH
     text = (
-        f"Lower bound: {format_monthly(monthly_bound)}, by "
+        f"Lower bound: {format_monthly(monthly_bound)}, from "
         f"{BOUND_METHODS.get(plan.bound.how, plan.bound.how)}."
     )
     if (after := plan.after.price_per_month) is not None and after >= monthly_bound:
         text += f" The plan ends {format_monthly(after - monthly_bound)} above it."
     if plan.blockers:
-        text += " Lifting a blocker may lower the bound."
+        text += " Removing a blocker may lower the bound."
     if note := plan.bound.note.rstrip("."):
         text += f" {note[0].upper()}{note[1:]}."
     return f"{text} Prices: {plan.prices}."
@@ -292,7 +289,7 @@ def describe_command(
         "launches": [
             _describe_replacement(replacement, limit) for replacement in command.replacements
         ],
-        "first out": [
+        "evicts first": [
             f"{owner.kind} {owner.namespace}/{owner.name}" for owner in command.evict_first
         ],
         "risks": [f"{risk.kind}: {risk.pod}: {risk.message}" for risk in command.risks],
@@ -313,7 +310,7 @@ def _worst_case_rows(plan: PlanDocument, command: PlanCommand) -> Iterator[Label
     if amount is not None and (text := format_saving(plan, amount)) != format_saving(
         plan, command.saving_per_hour
     ):
-        yield "", f"in the dearest zone, which explain and history assume: {text}"
+        yield "", f"in the most expensive zone, as explain and history assume: {text}"
 
 
 def _describe_replacement(replacement: PlanReplacement, limit: int | None) -> str:
@@ -333,7 +330,7 @@ def _describe_replacement(replacement: PlanReplacement, limit: int | None) -> st
 
 
 def _describe_budget(budget: BudgetUse) -> str:
-    suffix = ", so in turns" * (budget.used > budget.allowed > 0)
+    suffix = ", so in batches" * (budget.used > budget.allowed > 0)
     return (
         f"{budget.kind} {budget.name}: uses {budget.used:,}, allows {budget.allowed:,} at "
         f"once{suffix}"
@@ -342,13 +339,13 @@ def _describe_budget(budget: BudgetUse) -> str:
 
 def describe_blocker_estimates(plan: PlanDocument) -> str:
     """Explain the assumptions behind the blockers' savings."""
-    text = "What lifting each one alone would save on top of this plan"
+    text = "The additional saving from removing each blocker on its own"
     if all(blocker.is_replanned for blocker in plan.blockers):
-        return f"{text}: the difference to a whole plan without it, with the same --wait."
+        return f"{text}: the difference from a full plan without it, with the same --wait."
     return (
-        f"{text}. Estimated by lifting it after the last command, once moved workloads may move"
-        " again, as with --wait 1h; a shorter wait may show less. If the plan is not cut short,"
-        " --all-blockers gives the exact figure for lifting it now."
+        f"{text}. Estimated by removing it after the last command, once workload cooldowns have "
+        "expired, as with --wait 1h; a shorter wait may show less. Unless the plan is truncated, "
+        "--all-blockers gives the exact figure for removing it now."
     )
 
 
@@ -358,7 +355,7 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
         return "saving unknown (no price)"
     if blocker.saving_per_month < 0:
         return (
-            f"no saving: with it lifted the plan ends {format_monthly(-blocker.saving_per_month)} "
+            f"no saving: without it the plan ends {format_monthly(-blocker.saving_per_month)} "
             "higher"
         )
     if blocker.saving_per_month == 0:
@@ -379,7 +376,7 @@ def pick_stay_reason(node: PlanNode) -> LabeledText:
         stay for stay in node.stays if stay.reason not in NOT_APPLICABLE_REASONS
     ] or node.stays[-1:]
     if not relevant:
-        return "not-reached", "the plan ended before it decided on this node"
+        return "not-reached", "the plan ended before this node was evaluated"
     reason, message = relevant[0].reason, relevant[0].message
     setting = next((f", {key}" for key in BLOCKING_SETTINGS if key in message), "")
     return reason + setting, message

@@ -197,7 +197,7 @@ def _print_commands(out: _Printer, plan: PlanDocument) -> None:
         out.rows(plan_summary.describe_command(plan, command, out.limit(MAX_LISTED_NAMES)), 5, 10)
     if remaining := numbered[len(detailed) :]:
         out.console.print()
-        out.paragraph("In short (--verbose tells each in full):", "  ", "dim")
+        out.paragraph("More commands (--verbose shows each in full):", "  ", "dim")
     for number, command in out.truncate(remaining, MAX_LISTED, "command"):
         nodes = plan_summary.join_names(command.nodes, MAX_LISTED_NAMES)
         attributes = [plan_summary.format_saving(plan, command.saving_per_hour)]
@@ -224,7 +224,7 @@ def _print_nodes(out: _Printer, plan: PlanDocument) -> None:
     if not plan.nodes:
         return
     characters = ASCII_CHARS if out.console.options.ascii_only else BLOCK_CHARS
-    legend = "Requests of cpu or memory, whichever is fuller: {} own pods, {} moved in, {} free"
+    legend = "CPU or memory requests, whichever is higher: {} own pods, {} moved in, {} free"
     out.heading("Nodes, before and after", legend.format(*characters))
     moved_in = moved_pods_by_node(plan)
     nodes = _sort_changed_first(plan, set(moved_in), out.limit(MAX_BARS // 2))
@@ -238,7 +238,7 @@ def _print_nodes(out: _Printer, plan: PlanDocument) -> None:
         elif node.is_new:
             before = Text("new".ljust(BAR_WIDTH), "green")
         if node.removed_by is not None:
-            after = Text(f"gone in #{node.removed_by + 1}", "magenta")
+            after = Text(f"removed in #{node.removed_by + 1}", "magenta")
         out.line(Text.assemble(f"  {labels[number]}  ", before, "  ", after))
 
 
@@ -288,7 +288,7 @@ def _elide(name: str, max_length: int | None) -> str:
 def _print_blockers(out: _Printer, plan: PlanDocument) -> None:
     if not plan.blockers:
         return
-    out.heading("Blockers, by money", plan_summary.describe_blocker_estimates(plan))
+    out.heading("Blockers, by saving", plan_summary.describe_blocker_estimates(plan))
     for number, blocker in enumerate(out.truncate(plan.blockers, MAX_NOTES, "blocker"), 1):
         out.paragraph(
             f"{blocker.kind} {blocker.name}: {plan_summary.describe_blocker_saving(plan, blocker)}",
@@ -296,7 +296,7 @@ def _print_blockers(out: _Printer, plan: PlanDocument) -> None:
             "bold",
         )
         nodes = plan_summary.join_names(blocker.nodes, out.limit(MAX_LISTED_NAMES))
-        out.rows([("why", blocker.reason), ("keeps", nodes), ("to lift", blocker.remedy)], 5, 10)
+        out.rows([("why", blocker.reason), ("blocks", nodes), ("fix", blocker.remedy)], 5, 10)
 
 
 def _print_remaining_nodes(out: _Printer, plan: PlanDocument) -> None:
@@ -309,8 +309,8 @@ def _print_remaining_nodes(out: _Printer, plan: PlanDocument) -> None:
             sizes[reason] += 1
     if groups:
         out.heading(
-            "Why the remaining nodes stay",
-            "At the end of the plan. For a node as it is now: unmoor explain node/NAME",
+            "Why the remaining nodes are kept",
+            "As of the end of the plan. For a node's current state: unmoor explain node/NAME",
         )
     for reason, size in out.truncate(sizes.most_common(), MAX_NOTES, "reason"):
         out.paragraph(f"{reason} ({pluralize(size, 'node')})", "  ", "bold")
@@ -329,5 +329,5 @@ def _print_warnings(out: _Printer, plan: PlanDocument) -> None:
         out.heading("Warnings")
     for warning in out.truncate(plan.warnings, MAX_LISTED, "warning"):
         out.paragraph(warning, "  ! ", "yellow")
-    for part in out.truncate(plan.left_out, MAX_NOTES, "unused part"):
-        out.paragraph(f"Left out: {plan_summary.describe_skipped_input(part)}", "  ! ", "yellow")
+    for part in out.truncate(plan.left_out, MAX_NOTES, "skipped input"):
+        out.paragraph(f"Skipped: {plan_summary.describe_skipped_input(part)}", "  ! ", "yellow")

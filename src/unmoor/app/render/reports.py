@@ -87,7 +87,7 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
     for section in (section for section in explanation.sections if section.gates):
         yield from _format_section(section, width, now)
     if explanation.moves:
-        yield from ("", "Where the pods would go")
+        yield from ("", "Planned pod destinations")
     for destination in sorted(set(explanation.moves.values())):
         yield f"  {destination}"
         yield from _wrap(
@@ -101,7 +101,7 @@ def _format_section(section: GateSection, width: int, now: datetime) -> Iterator
     for result, gates in groupby(section.gates, key=lambda gate: gate.result):
         if result is GateResult.SKIP:
             yield from _wrap(
-                "  -       ", f"not reached: {join_limited(gate.name for gate in gates)}"
+                "  -       ", f"not evaluated: {join_limited(gate.name for gate in gates)}"
             )
         else:
             for gate in gates:
@@ -115,24 +115,24 @@ def _format_section(section: GateSection, width: int, now: datetime) -> Iterator
 def _format_gate(prefix: str, text: str, gate: GateCheck, now: datetime) -> Iterator[str]:
     yield from _wrap(prefix, text)
     indent = " " * len(prefix)
-    for label, at in (("Since", gate.since), ("Lapses", gate.until)):
+    for label, at in (("Since", gate.since), ("Until", gate.until)):
         if at is not None:
             span = format_duration(round(abs((at - now).total_seconds())))
             yield f"{indent}{label}: {rfc3339(at)} ({f'in {span}' if at > now else f'{span} ago'})"
-    yield from _wrap(f"{indent}To lift it: ", gate.remedy)
+    yield from _wrap(f"{indent}Fix: ", gate.remedy)
 
 
 def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
     if not pod.destinations:
         yield f"  Closest destinations: unmoor explain pod/{pod.pod}"
         return
-    yield from ("", f"Closest destinations for {pod.pod}, and what is missing there")
+    yield from ("", f"Closest destinations for {pod.pod}, and why each does not fit")
     for option in pod.destinations:
         yield f"  {option.destination}"
         for missing in option.missing:
             yield from _wrap("    - ", missing.message)
     counts = (f"{count:,} by {name}" for name, count in pod.nodes_refusing.items())
-    yield from _wrap("  Nodes ruled out: ", join_limited(counts))
+    yield from _wrap("  Nodes filtered out: ", join_limited(counts))
 
 
 def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[str]:
@@ -170,16 +170,18 @@ def format_history(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
         f"{pluralize(totals.pods_moved, 'pod')} moved."
     )
     if totals.without_real_saving < totals.succeeded:
-        yield f"Real saving: {format_cost(totals.real_saving_per_hour)}."
+        yield f"Actual saving: {format_cost(totals.real_saving_per_hour)}."
     if totals.without_real_saving:
-        yield f"No real saving is recorded for {pluralize(totals.without_real_saving, 'command')}."
+        yield (
+            f"No actual saving is recorded for {pluralize(totals.without_real_saving, 'command')}."
+        )
     if totals.compared:
         yield (
             f"Where a saving was predicted ({pluralize(totals.compared, 'command')}): "
             f"{format_usd(totals.compared_predicted_per_hour)} USD/h predicted, "
-            f"{format_usd(totals.compared_real_per_hour)} USD/h real."
+            f"{format_usd(totals.compared_real_per_hour)} USD/h actual."
         )
-    header = ("STARTED", "NAME", "PHASE", "TOOK", "NODES", "PODS", "PREDICTED", "REAL")
+    header = ("STARTED", "NAME", "PHASE", "DURATION", "NODES", "PODS", "PREDICTED", "ACTUAL")
     rows = [header, *map(_history_row, entries)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     yield ""
@@ -190,7 +192,7 @@ def format_history(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
         if entry.unplaced_pods:
             note = (
                 f"a node launched for {format_names(entry.unplaced_pods)} would not be counted in "
-                "REAL"
+                "ACTUAL"
             )
             yield from _wrap(f"{entry.name}: ", note)
 

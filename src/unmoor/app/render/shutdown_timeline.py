@@ -12,7 +12,7 @@ COLUMNS = 30
 
 def format_timeline(schedule: ShutdownSchedule) -> Iterator[str]:
     """Yield the chart for the worst case, in which every phase takes its whole period."""
-    yield "Timeline, at the latest (# time to stop, x beyond logind's limit)"
+    yield "Worst-case timeline (# grace period, x beyond logind's limit)"
     yield f"  0s{f'{schedule.total_s}s':>{COLUMNS}}"
     for number, phase in enumerate(schedule.phases, start=1):
         title = f"phase {number}, " + (

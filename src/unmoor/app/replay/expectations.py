@@ -34,11 +34,13 @@ def read_expectations(path: str) -> ReplayExpectations:
     try:
         expected = msgspec.yaml.decode(Path(path).read_bytes(), type=ReplayExpectations)
     except OSError as error:
-        raise Failure(f"{path} cannot be read: {error.strerror}") from None
+        raise Failure(f"cannot read {path}: {error.strerror}") from None
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Failure(f"{path}: {error}; see docs/replay.md") from None
     if expected == ReplayExpectations():
-        raise Failure(f"{path} expects nothing; write for example `atMost: {{evictions: 20}}`")
+        raise Failure(
+            f"{path} contains no expectations; add one, such as `atMost: {{evictions: 20}}`"
+        )
     for name, limit in (*expected.at_most.items(), *expected.at_least.items()):
         if name not in STAT_NAMES:
             raise Failure(f"{path}: {name!r} is not reported; use one of {', '.join(STAT_NAMES)}")
@@ -52,7 +54,7 @@ def find_unmet(expected: ReplayExpectations, report: ReplayReport, dump: View) -
     values = msgspec.to_builtins(report.stats) | report.violation_counts
     for name in expected.at_most | expected.at_least:
         if (value := values[name]) is None:
-            yield f"{name} is unknown: give --prices"
+            yield f"{name} is unknown: use --prices"
         elif value > (upper := expected.at_most.get(name, inf)):
             yield f"{name} is {value:g}, expected at most {upper:g}"
         elif value < (lower := expected.at_least.get(name, -inf)):

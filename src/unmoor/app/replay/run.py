@@ -189,8 +189,8 @@ class _Recorder:
             warnings=(
                 *snapshot.warnings(),
                 *env.notes,
-                *(f"loaded, though invalid: {problem}" for problem in env.rejected),
-                *(f"a pod cannot be recreated: {problem}" for problem in stuck),
+                *(f"loaded an invalid object: {problem}" for problem in env.rejected),
+                *(f"cannot recreate a pod: {problem}" for problem in stuck),
             ),
             crashes=tuple(self._crashes),
         )

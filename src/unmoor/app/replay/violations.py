@@ -103,7 +103,9 @@ class ViolationWatcher:
             if 0 < (granted_s := pod.metadata.deletion_grace_period_seconds or 0) < pod.grace_s:
                 granted, requested = format_duration(granted_s), format_duration(pod.grace_s)
                 self._record(
-                    pod, ViolationKind.GRACE_PERIOD, f"it got {granted} of {requested} to stop"
+                    pod,
+                    ViolationKind.GRACE_PERIOD,
+                    f"its grace period was shortened from {requested} to {granted}",
                 )
         elif not workload_uid(pod) or origin not in self._satisfied_preferences:
             return
@@ -112,7 +114,9 @@ class ViolationWatcher:
                 list_satisfied_preferences(self._view, pod)
             ):
                 self._record(
-                    pod, ViolationKind.PREFERENCE, f"{min(lost)} does not hold on {pod.node_name}"
+                    pod,
+                    ViolationKind.PREFERENCE,
+                    f"{min(lost)} is not satisfied on {pod.node_name}",
                 )
         elif pod.is_unschedulable:
             self._record(

@@ -83,8 +83,8 @@ class Restored(Environment):
             PLACEHOLDER_LABEL in body["metadata"].get("labels", ()) for _, body in objects
         ):
             self.notes.append(
-                f"the dump lacks {pluralize(missing, 'owner')} of pods: each is taken to want the "
-                "pods that it has, and a DaemonSet none on new nodes"
+                f"the dump lacks {pluralize(missing, 'pod owner')}: each is assumed to have as "
+                "many replicas as it has pods, and a DaemonSet to add no pods to new nodes"
             )
         self.kubelets.mounts.is_enabled = False
         self.stage.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)

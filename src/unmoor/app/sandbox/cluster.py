@@ -47,8 +47,8 @@ WARMUP_S = 120.0
 HEALTH_CHECK_INTERVAL_S = 1.0
 PORT_ERRNOS = (errno.EADDRINUSE, errno.EACCES)
 """These errors point to the port; all others point to the host."""
-PORT_REMEDY = "choose another, or 0 for a free one"
-HOST_REMEDY = "write an address of this machine, or 0.0.0.0 for all of them"
+PORT_REMEDY = "choose another port, or 0 for a free one"
+HOST_REMEDY = "use an address of this host, or 0.0.0.0 for all"
 UNMOOR_USER_AGENT = "unmoor"
 """unmoor's own writes are not reported, since their effects are."""
 FORCED_POD_DELETION = (UNMOOR_USER_AGENT, "delete", "pods")
@@ -65,7 +65,7 @@ UNREPORTED_KINDS = ("Lease", "Event")
 VERB_PHRASES = {
     "create": "creates",
     "update": "replaces",
-    "patch": "changes",
+    "patch": "patches",
     "delete": "deletes",
     "deletecollection": "deletes every",
 }
@@ -242,7 +242,7 @@ class Sandbox:
                 ("--port", PORT_REMEDY) if code in PORT_ERRNOS else ("--host", HOST_REMEDY)
             )
             raise Failure(
-                f"{flag}: {options.host}:{options.port} cannot be listened on: {reason}: {remedy}"
+                f"{flag}: cannot listen on {options.host}:{options.port}: {reason}: {remedy}"
             ) from None
 
     async def _start_controller(self, stack: AsyncExitStack) -> ControllerProcess | None:
@@ -348,9 +348,7 @@ class Sandbox:
             error is None
             and (request.user_agent, request.verb, request.resource) == FORCED_POD_DELETION
         ):
-            text = (
-                f"deleted {request.namespace}/{request.name}: its drain's deadline allows no more"
-            )
+            text = f"deleted {request.namespace}/{request.name} to meet the drain deadline"
             self._timeline.add("unmoor", text, is_warning=True)
         elif (
             error is None
@@ -370,6 +368,6 @@ def describe_request(request: RequestInfo) -> str:
     part = request.resource.partition("/")[2]
     prefix = f"the {part} of " if part else ""
     return (
-        f"{request.user_agent or 'somebody'} {VERB_PHRASES[request.verb]} "
+        f"{request.user_agent or 'a client'} {VERB_PHRASES[request.verb]} "
         f"{prefix}{request.kind.lower()} {name}"
     ).strip()

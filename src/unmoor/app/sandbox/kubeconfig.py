@@ -19,7 +19,7 @@ from unmoor.app.errors import Failure
 from unmoor.model.core.meta import JSON
 
 HEADER = b"# Written by `unmoor sim up`, which removes it when it ends.\n"
-REMEDY = "give --kubeconfig another path"
+REMEDY = "use another --kubeconfig path"
 
 
 class KubeconfigFile:
@@ -62,27 +62,25 @@ def _open(path: Path) -> int:
     try:
         return os.open(path, os.O_RDWR | os.O_CREAT | os.O_NONBLOCK, 0o600)
     except OSError as error:
-        raise Failure(
-            f"--kubeconfig: {path} cannot be written: {error.strerror}: {REMEDY}"
-        ) from None
+        raise Failure(f"--kubeconfig: cannot write {path}: {error.strerror}: {REMEDY}") from None
 
 
 def _lock(path: Path, descriptor: int) -> None:
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        raise Failure(f"--kubeconfig: {path} is no file: {REMEDY}")
+        raise Failure(f"--kubeconfig: {path} is not a regular file: {REMEDY}")
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
         raise Failure(
-            f"--kubeconfig: {path} is that of an `unmoor sim up` which is running: {REMEDY}"
+            f"--kubeconfig: {path} is in use by a running `unmoor sim up`: {REMEDY}"
         ) from None
     if not _is_same_file(path, descriptor):
-        raise Failure(f"--kubeconfig: {path} has just been removed: run this again")
+        raise Failure(f"--kubeconfig: {path} was just removed: try again")
     head = os.pread(descriptor, len(HEADER), 0)
     if head and head != HEADER:
         raise Failure(
-            f"--kubeconfig: {path} is there and was not written by `unmoor sim up`: remove it, "
-            f"or {REMEDY}"
+            f"--kubeconfig: {path} exists and was not written by `unmoor sim up`: remove it, or "
+            f"{REMEDY}"
         )
     os.fchmod(descriptor, 0o600)
     os.ftruncate(descriptor, 0)

@@ -16,16 +16,16 @@ from unmoor.model.quantity import QuantityError
 
 REQUIRED_KINDS = {
     "Node": "the nodes",
-    "Pod": "what runs on the nodes: all of them look empty",
-    "PodDisruptionBudget": "which evictions would be refused",
+    "Pod": "what runs on the nodes, so all of them look empty",
+    "PodDisruptionBudget": "which evictions would be blocked",
     "PersistentVolumeClaim": "which volumes pods use",
     "PersistentVolume": "the zones and nodes that volumes tie pods to",
     "CSINode": "how many volumes a node can attach",
     "DaemonSet": "the overhead on new nodes",
     "Namespace": "what the namespace selectors of pod affinities match",
-    "Provisioner": "which nodes may go, and what may be launched",
+    "Provisioner": "which nodes may be disrupted, and what may be launched",
     "NodePool": "disruption budgets, consolidation policies and what may be launched",
-    "Machine": "whose the nodes are, and which have drifted",
+    "Machine": "which nodes are managed, and which have drifted",
     "ConfigMap": "the settings, including a pause",
     "Disruption": "commands that are running or recent",
 }
@@ -54,7 +54,7 @@ _READY_COUNT_FIELDS = {
 def find_missing_kinds(inventory: Inventory) -> tuple[MissingKind, ...]:
     """Return the kinds that could not be listed or are evidently missing, worst first."""
     reasons = {
-        kind: f"none is in the input; add {INPUT_KINDS[kind].plural}, or use `unmoor dump`"
+        kind: f"add {INPUT_KINDS[kind].plural}, or use `unmoor dump`"
         for kind in set(_expected_kinds(inventory)) - inventory.listed
         if kind in INPUT_KINDS
     } | inventory.list_errors

@@ -40,7 +40,7 @@ from unmoor.model.quantity import QuantityError
 if TYPE_CHECKING:
     from unmoor.app.snapshot.sources.cloud import CloudCatalogReader
 
-FORMAT_HINT = 'write [{"name", "resources", "offerings": [{"zone", "capacityType", "price"}]}]'
+FORMAT_HINT = 'expected [{"name", "resources", "offerings": [{"zone", "capacityType", "price"}]}]'
 _Price = Annotated[float, msgspec.Meta(ge=MIN_PRICE_USD_PER_H, le=MAX_PRICE_USD_PER_H)]
 
 
@@ -212,12 +212,11 @@ class PriceSource:
         )
         if other_regions:
             notes.append(
-                f"catalogue prices are those of {catalog_region}, not of "
-                f"{format_names(other_regions)}"
+                f"catalog prices are for {catalog_region}, not for {format_names(other_regions)}"
             )
         if is_bundled or self._cloud is not None:
             notes += self._windows_notes(nodes, by_name, book)
-        name = UNKNOWN if is_unknown else ", the rest ".join(books)
+        name = UNKNOWN if is_unknown else ", otherwise ".join(books)
         return ClusterCatalog(types, name, catalog_region if other_regions else ""), notes
 
     def _windows_notes(
@@ -226,8 +225,8 @@ class PriceSource:
         windows = [node for node in nodes if node.metadata.labels.get(names.OS) == names.WINDOWS]
         if book.fallback_factor and (priced := sum(_is_priced(node, types) for node in windows)):
             yield (
-                f"Linux prices are used for {pluralize(priced, 'Windows node')}: the Windows "
-                "license is in no cost or saving"
+                f"Linux prices are used for {pluralize(priced, 'Windows node')}: costs and savings "
+                "exclude the Windows license"
             )
 
     def _price_notes(
@@ -239,11 +238,11 @@ class PriceSource:
                 or "no instance type label"
             )
             yield (
-                f"the price of {pluralize(len(unpriced), 'node')} is unknown ({type_names}) and in "
-                "no sum: give --prices FILE"
+                f"the price of {pluralize(len(unpriced), 'node')} is unknown ({type_names}) and "
+                "excluded from totals: use --prices FILE"
             )
         if self._book.listed and (unused := self._book.unused_entries(types)):
-            yield f"{self._book.name} prices what is not on sale: {format_names(unused)}"
+            yield f"{self._book.name}: ignored {format_names(unused)} (not in the instance catalog)"
 
 
 def _label_values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:

@@ -121,7 +121,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         for pool in store.sorted(kinds.PROVISIONERS) if store.identity.scheme == AWS_SCHEME else ():
             adoption.overwrite(store, node_classes.annotate_unread(found, pool))
         if found.objects["NodePool"]:
-            notes.append("unmoor runs this cluster, and leaves the nodes of its NodePools alone")
+            notes.append("unmoor manages this cluster and ignores the nodes of its NodePools")
     else:
         notes = [] if controller is NodeAutoscaler.NONE else [controller_note(controller)]
         notes += _convert(found, store, catalog.types, has_pools=has_pools)
@@ -131,7 +131,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
     notes += node_classes.describe_unusable_pools(store)
     if found.ignored:
         ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
-        notes.append(f"ignored, as plans do not depend on them: {ignored}")
+        notes.append(f"ignored kinds that planning does not use: {ignored}")
     skipped = tuple(found.skipped)
     del found.skipped[skipped_before:]
     namespace_warning = completeness.single_namespace_warning(found)
@@ -155,7 +155,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
 
 def controller_note(controller: NodeAutoscaler) -> str:
     """Return the note for a cluster that another autoscaler manages."""
-    return f"this predicts unmoor, not {controller}, which runs this cluster"
+    return f"{controller} manages this cluster; the output shows what unmoor would do"
 
 
 def consolidation_hint(pool: str) -> str:

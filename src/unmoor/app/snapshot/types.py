@@ -68,7 +68,7 @@ class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
 
     def __str__(self) -> str:
         """Describe the missing kind in one sentence."""
-        return f"no {self.kind} was read ({self.why}), which hides {self.hides}"
+        return f"the input has no {self.kind} objects ({self.why}); unmoor cannot see {self.hides}"
 
 
 class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,12 +108,12 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 
     def warnings(self) -> list[str]:
         """Return the lines to print with any result, worst first."""
-        lines = [] if self.is_safe else ["the input is incomplete: no saving can be called safe"]
+        lines = [] if self.is_safe else ["the input is incomplete, so savings are unverified"]
         lines += map(str, self.unread)
         worst_first = sorted(self.left_out, key=lambda gap: gap.is_safe)
-        lines += [f"left out: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
+        lines += [f"skipped: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
         if omitted := worst_first[MAX_SKIPPED_SHOWN:]:
-            lines.append(f"left out: {len(omitted):,} more; -o json lists them")
+            lines.append(f"skipped: {len(omitted):,} more; -o json lists them")
         return [*lines, *self.notes]
 
     def summary(self) -> JSON:
@@ -254,8 +254,8 @@ class Inventory:
         if not type_meta.kind:
             self.report_unusable(location, "not a Kubernetes object: it has no kind")
         elif type_meta.kind in _NON_OBJECT_KINDS:
-            remedy = "pass the output of `kubectl get -o json` as it is"
-            self.report_unusable(location, f"a {type_meta.kind} in place of objects: {remedy}")
+            remedy = "pass the unmodified output of `kubectl get -o json`"
+            self.report_unusable(location, f"found a {type_meta.kind} instead of objects: {remedy}")
         elif (resource := resolve_resource(type_meta)) is None:
             group = type_meta.api_version.rpartition("/")[0]
             self.ignored[
@@ -296,7 +296,7 @@ class Inventory:
         problem = "" if meta.name else "it has no metadata.name"
         for timestamp in (*times, meta.deletion_timestamp):
             if timestamp is not None and timestamp.tzinfo is None:
-                problem = f"the time {timestamp.isoformat()} has no zone: end it with Z"
+                problem = f"timestamp {timestamp.isoformat()} has no time zone: append Z"
         if problem:
             node = getattr(getattr(obj, "spec", None), "node_name", "")
             ref = resource.ref(meta.name, meta.namespace, meta.uid)
@@ -315,7 +315,7 @@ class Inventory:
             used, unused = location, self._locations[kind, key]
             if is_older := resource_version(obj) < resource_version(old):
                 used, unused = unused, used
-            problem = f"a duplicate; the one in {' '.join(used).strip()} is used"
+            problem = f"duplicate; using the one in {' '.join(used).strip()}"
             self.skipped.append(
                 SkippedInput(*unused, str(Ref(kind, obj.name, obj.namespace)), problem)
             )

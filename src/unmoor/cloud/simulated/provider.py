@@ -111,10 +111,12 @@ class SimulatedCloud:
         name = _parse_instance_name(provider_id)
         stored = await _map_errors(lambda: self._find(name))
         if stored is None:
-            raise CloudError("not-found", f"no instance {provider_id}")
+            raise CloudError("not-found", f"instance {provider_id} not found")
         instance = self._to_cloud_instance(stored)
         if instance.provider_id != provider_id:
-            raise CloudError("not-found", f"no instance {provider_id}; it is in {instance.zone}")
+            raise CloudError(
+                "not-found", f"instance {provider_id} not found; it is in {instance.zone}"
+            )
         return instance
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
@@ -165,7 +167,7 @@ class SimulatedCloud:
         if not images and not selectors.is_launch_template:
             remedy = "select one by amiSelector, or choose another amiFamily"
             raise CloudError(
-                "invalid", f"there is no {selectors.family} image for {chosen.type.name}: {remedy}"
+                "invalid", f"no {selectors.family} image for {chosen.type.name}: {remedy}"
             )
         zone = chosen.offering.zone
         subnets = [subnet.id for subnet in selection.subnets if subnet.zone in {"", zone}]
@@ -207,7 +209,7 @@ class SimulatedCloud:
         except CloudError as error:
             if error.kind == "rate-limited":
                 raise
-            raise Unreachable(f"whether {name} was launched cannot be told: {error}") from error
+            raise Unreachable(f"cannot determine whether {name} was launched: {error}") from error
 
     def _choose(self, request: LaunchRequest, settings: dict[str, str]) -> OfferingChoice:
         unavailable = offering_selection.parse_unavailable(settings.get(UNAVAILABLE, ""))
@@ -254,7 +256,7 @@ class SimulatedCloud:
         try:
             return _decode(await self._api.get(ref))
         except ApiError as error:
-            raise Unreachable(f"{name} is there, and cannot be read: {error}") from error
+            raise Unreachable(f"{name} exists but cannot be read: {error}") from error
 
     async def _list(self, query: Query, cluster: str) -> tuple[CloudInstance, ...]:
         """Decode page by page, so that the event loop is not blocked for long."""
@@ -279,7 +281,7 @@ class SimulatedCloud:
                 await self._api.patch(ref, body)
             except ApiError as error:
                 if error.is_not_found(ref):
-                    raise CloudError("not-found", f"no instance {provider_id}") from error
+                    raise CloudError("not-found", f"instance {provider_id} not found") from error
                 raise
 
         await _map_errors(patch)
@@ -340,7 +342,10 @@ def _parse_instance_name(provider_id: str) -> str:
     scheme, _, path = provider_id.partition(":///")
     zone, _, name = path.partition("/")
     if scheme != SIMULATED_SCHEME or not zone or not name or "/" in name:
-        raise CloudError("invalid", f"{provider_id!r} is no {SIMULATED_SCHEME}:///zone/name")
+        raise CloudError(
+            "invalid",
+            f"provider ID {provider_id!r} is not of the form {SIMULATED_SCHEME}:///zone/name",
+        )
     return name
 
 

@@ -177,7 +177,7 @@ class _Program:
         group, destination = fitting.nonzero()
         self._flows_left -= len(group)
         if self._flows_left < 0:
-            raise SolverError("there are too many kinds of pods and nodes for a linear program")
+            raise SolverError("too many pod and node groups for a linear program")
         flows = self._new_columns(np.zeros(len(group)), upper=np.inf)
         self._flows.append((flows, group))
         self._add_entries(group_rows[group], flows, np.ones(len(group)))
@@ -248,7 +248,9 @@ class _Program:
             solver.run()
             status = solver.getModelStatus()
             if status != highspy.HighsModelStatus.kOptimal:
-                raise SolverError(f"the solver ended with {solver.modelStatusToString(status)}")
+                raise SolverError(
+                    f"the solver stopped with status {solver.modelStatusToString(status)}"
+                )
             duals = np.array(solver.getSolution().row_dual)
             reduced = costs - np.bincount(columns, duals[rows] * values, self._columns)
             enters = _select_entering(reduced[flows], groups)

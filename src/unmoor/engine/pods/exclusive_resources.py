@@ -155,6 +155,6 @@ def find_conflicts(
         if resource.constraint not in failures and any(
             resource.conflicts_with(other) for other in used
         ):
-            failure = FilterFailure(resource.constraint, str(resource), "another pod has it")
+            failure = FilterFailure(resource.constraint, str(resource), "in use by another pod")
             failures[resource.constraint] = failure
     return tuple(failures.values())

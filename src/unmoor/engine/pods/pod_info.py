@@ -75,7 +75,7 @@ def build_alternatives(
         count *= len(choice)
     if count > MAX_ALTERNATIVES:
         message = (
-            f"terms and volumes combine in {count} ways, more than {MAX_ALTERNATIVES}: use fewer "
+            f"terms and volumes give {count} combinations, more than {MAX_ALTERNATIVES}: use fewer "
             "terms"
         )
         return (), (FilterFailure(Constraint.INVALID, "node affinity", message),)
@@ -92,9 +92,7 @@ def build_alternatives(
         alternatives.append(Requirements.all_of((*always, *requirements)))
     if alternatives:
         return tuple(alternatives), ()
-    return (), (
-        FilterFailure(Constraint.NODE_AFFINITY, "node affinity", problem or "no term at all"),
-    )
+    return (), (FilterFailure(Constraint.NODE_AFFINITY, "node affinity", problem or "no terms"),)
 
 
 def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
@@ -105,7 +103,7 @@ def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
     if not term.match_expressions and not term.match_fields:
         raise RequirementError("an empty term matches no node")
     if not all(_excludes_one_node(field) for field in term.match_fields):
-        raise RequirementError("a term that names a node never matches one that is to come")
+        raise RequirementError("a term that selects a node by name cannot match a new node")
     return [
         Requirement.parse(expression.key, expression.operator, expression.values)
         for expression in term.match_expressions
@@ -309,11 +307,11 @@ def _list_preferences(pod: Pod, *, has_soft_taints: bool) -> tuple[_Preference, 
         )
     for index, spread in enumerate(pod.spec.topology_spread_constraints):
         if spread.when_unsatisfiable == pod_spec.SCHEDULE_ANYWAY:
-            preferences.append(_Preference(_SPREAD, index, f"spreading over {spread.topology_key}"))
+            preferences.append(
+                _Preference(_SPREAD, index, f"topology spread on {spread.topology_key}")
+            )
     if has_soft_taints:
-        preferences.append(
-            _Preference(_SOFT_TAINT, 0, "keeping off nodes with PreferNoSchedule taints")
-        )
+        preferences.append(_Preference(_SOFT_TAINT, 0, "avoidance of PreferNoSchedule taints"))
     return tuple(preferences)
 
 
@@ -332,9 +330,9 @@ def _build_spreads(
             continue
         if constraint.max_skew < 1 or not constraint.topology_key:
             field, message = (
-                ("maxSkew", f"it is {constraint.max_skew}: use at least 1")
+                ("maxSkew", f"must be at least 1, got {constraint.max_skew}")
                 if constraint.topology_key
-                else ("topologyKey", "there is none: name a label")
+                else ("topologyKey", "must be set to a node label")
             )
             field = f"spec.topologySpreadConstraints[{index}].{field}"
             problems.append(FilterFailure(Constraint.INVALID, field, message))
@@ -387,7 +385,7 @@ def _build_affinity_terms(
 def _check_topology_keys(groups: Iterable[tuple[AffinityTerm, ...]]) -> Iterator[FilterFailure]:
     """The API server rejects such terms, but a file may contain them."""
     if any(not term.key for group in groups for term in group):
-        message = "a pod affinity term has no topologyKey: name a label"
+        message = "a pod affinity term has no topologyKey: set it to a node label"
         yield FilterFailure(Constraint.INVALID, "spec.affinity", message)
 
 
@@ -404,15 +402,15 @@ def required_anti_affinity(pod: Pod, view: View) -> tuple[AffinityTerm, ...]:
 
 def _check_gates(pod: Pod) -> Iterator[FilterFailure]:
     for gate in pod.spec.scheduling_gates:
-        message = "the pod is not to be scheduled yet"
+        message = "the pod is gated"
         yield FilterFailure(Constraint.GATE, gate.name, message)
 
 
 def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:
     for claim in pod.spec.resource_claims:
         message = (
-            "spec.resourceClaims are not counted, so no node can be promised; "
-            "ask for the devices as a resource"
+            "spec.resourceClaims are not simulated, so no node can be nominated; request the "
+            "devices as an extended resource"
         )
         yield FilterFailure(Constraint.DEVICE, claim.name, message)
 

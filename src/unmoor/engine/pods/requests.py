@@ -65,7 +65,7 @@ def check_int32_ports(pod: Pod) -> Iterator[FilterFailure]:
 
 def _check_int32(field: str, value: int | None) -> Iterator[FilterFailure]:
     if value is not None and not MIN_INT32 <= value <= MAX_INT32:
-        message = f"it is {_format_int(value)}: use {MIN_INT32} to {MAX_INT32}"
+        message = f"must be between {MIN_INT32} and {MAX_INT32}, got {_format_int(value)}"
         yield FilterFailure(Constraint.INVALID, f"spec.{field}", message)
 
 
@@ -231,7 +231,7 @@ def _parse_amounts(quantities: Quantities) -> dict[str, int]:
     amounts = resources.parse_resources(quantities)
     for name, amount in amounts.items():
         if amount < 0:
-            raise QuantityError(quantities[name], f"resource {name}; ask for 0 or more")
+            raise QuantityError(quantities[name], f"resource {name}; must be 0 or more")
     return amounts
 
 

@@ -129,7 +129,7 @@ def _attachments(node: str, view: View) -> Iterator[tuple[str, str]]:
 def _resolve_claim(pod: Pod, name: str, ephemeral_volume: str, view: View) -> VolumeRequirement:
     claim = view.get(CLAIMS, name, pod.namespace)
     if claim is None:
-        return VolumeRequirement(name, problem="there is no such claim")
+        return VolumeRequirement(name, problem="claim not found")
     if claim.is_deleting:
         return VolumeRequirement(name, problem="the claim is being deleted")
     if ephemeral_volume and (problem := _check_ephemeral_owner(claim, pod, ephemeral_volume)):
@@ -153,28 +153,26 @@ def _check_ephemeral_owner(claim: PersistentVolumeClaim, pod: Pod, volume: str) 
     """
     controller = claim.metadata.controller
     if controller is None:
-        owner = "names no controller"
+        owner = "has no controller"
     elif controller.uid == pod.uid:
         return ""
     else:
-        owner = f"names {controller.kind} {controller.name} with uid {controller.uid}"
+        owner = f"refers to {controller.kind} {controller.name} with uid {controller.uid}"
     return (
-        f"spec.volumes[{volume}].ephemeral needs a claim made for pod {pod.name} with uid "
-        f"{pod.uid}, but its metadata.ownerReferences {owner}: delete the claim, and it is made "
-        "anew, or give the pod or the volume another name"
+        f"spec.volumes[{volume}].ephemeral needs a claim owned by pod {pod.name} with uid "
+        f"{pod.uid}, but its metadata.ownerReferences {owner}: delete the claim so that it is "
+        "recreated, or rename the pod or the volume"
     )
 
 
 def _resolve_bound(claim: PersistentVolumeClaim, view: View) -> VolumeRequirement:
     if not claim.is_bound:
         volume_name = claim.spec.volume_name
-        return VolumeRequirement(
-            claim.name, problem=f"it names volume {volume_name} and is not bound to it yet"
-        )
+        return VolumeRequirement(claim.name, problem=f"not yet bound to volume {volume_name}")
     volume = view.get(VOLUMES, claim.spec.volume_name)
     if volume is None:
         return VolumeRequirement(
-            claim.name, problem=f"its volume {claim.spec.volume_name} does not exist"
+            claim.name, problem=f"volume {claim.spec.volume_name} does not exist"
         )
     affinity = volume.spec.node_affinity
     required = affinity.required if affinity is not None else None
@@ -206,18 +204,20 @@ def _resolve_unbound(claim: PersistentVolumeClaim, view: View) -> VolumeRequirem
     )
     if storage_class is None:
         cause = (
-            "it names no class, and none is the default"
+            "there is no storage class set and no default"
             if not class_name
-            else (f"its class {class_name} does not exist")
+            else (f"storage class {class_name} does not exist")
         )
-        return VolumeRequirement(claim.name, problem=f"it is not bound, and {cause}")
+        return VolumeRequirement(claim.name, problem=f"unbound, and {cause}")
     if not storage_class.waits_for_consumer:
         return VolumeRequirement(
-            claim.name, problem=f"it is not bound yet, and class {storage_class.name} does not wait"
+            claim.name,
+            problem=f"unbound, and storage class {storage_class.name} uses Immediate binding",
         )
     if storage_class.provisioner == NO_PROVISIONER:
         return VolumeRequirement(
-            claim.name, problem=f"it is not bound, and class {storage_class.name} makes none"
+            claim.name,
+            problem=f"unbound, and storage class {storage_class.name} has no provisioner",
         )
     driver = MIGRATED_DRIVERS.get(storage_class.provisioner, storage_class.provisioner)
     topologies = [

@@ -35,7 +35,7 @@ _INFINITY = 2**40
 _NO_CAPACITY = FilterFailure(
     Constraint.RESOURCES,
     "",
-    "no other node has what it asks for, nor would any machine that could come",
+    "fits no other node and no new machine",
 )
 
 
@@ -223,7 +223,7 @@ class _Evaluator:
         )
         for spread in self._spreads(pod_class) if len(remaining) else ():
             blocked = remaining[~self._has_valid_domain(pod_class, spread, remaining)]
-            message = "wherever there is room, it is one too many"
+            message = "every domain with capacity would exceed maxSkew"
             failure = FilterFailure(Constraint.SPREAD, spread.spread.key, message)
             failures |= dict.fromkeys(blocked.tolist(), failure)
         return failures

@@ -75,7 +75,7 @@ def explain_requirements(
     if names.ZONE_ID in requirements and not _offered_values(names.ZONE_ID, types):
         return (
             f"{requirements.get(names.ZONE_ID)} cannot be evaluated, because no subnet or node "
-            f"gives the id of a zone; require {names.ZONE} instead"
+            f"reports a zone id; require {names.ZONE} instead"
         )
     if unknown := list(_explain_unknown_values(requirements, types, defaults)):
         more = len(unknown) - max_shown
@@ -91,7 +91,7 @@ def explain_requirements(
         for conflicting in combinations(candidates[:MAX_TRIED_REQUIREMENTS], count):
             if is_offered(types, _without(requirements, conflicting)):
                 return _explain_conflict(conflicting, requirements, types, defaults)
-    return "no instance type suits all of them"
+    return "no instance type satisfies all requirements"
 
 
 def check_provisioner_exists(
@@ -114,7 +114,7 @@ def check_provisioner_exists(
         if suggestions
         else _format_options(provisioners)
     )
-    message = f"no provisioner is called {format_names(tuple(requested))}; {hint}"
+    message = f"provisioner {format_names(tuple(requested))} not found; {hint}"
     return FilterFailure(Constraint.REQUIREMENTS, names.PROVISIONER_NAME, message)
 
 
@@ -144,7 +144,7 @@ def describe_largest_type(types: Iterable[InstanceType], requests: Resources) ->
         )
         if biggest is not None and biggest.allocatable.get(name, 0) < amount:
             if not biggest.allocatable.get(name, 0):
-                return f"none has any {name}"
+                return f"no type has any {name}"
             available = resources.humanize(name, biggest.allocatable[name])
             return f"the largest in {name} is {biggest.name} with {available}"
     return ""
@@ -185,9 +185,7 @@ def _explain_unknown_values(
                 if suggestions
                 else _format_options(options)
             )
-            yield (
-                f"nothing is sold with {requirement}{_default_note(requirement, defaults)}; {hint}"
-            )
+            yield f"no offering matches {requirement}{_default_note(requirement, defaults)}; {hint}"
 
 
 def _offered_values(key: str, types: Iterable[InstanceType]) -> frozenset[str]:
@@ -220,16 +218,16 @@ def _explain_conflict(
         if len(conflicting) == 1
         else "change one of them"
     )
-    return f"no type that suits the others goes with {text}; {offered}"
+    return f"no type satisfies {text} together with the other requirements; {offered}"
 
 
 def _format_options(options: Collection[str]) -> str:
     ordered = sorted(options, key=lambda value: (parse_int(value) or 0, value))
-    return f"there is {format_names(tuple(ordered))}" if options else "leave it out"
+    return f"options: {format_names(tuple(ordered))}" if options else "remove it"
 
 
 def _default_note(requirement: Requirement, defaults: Collection[str]) -> str:
-    return " (a default: add a requirement on it)" if requirement.key in defaults else ""
+    return " (a default: add a requirement to override it)" if requirement.key in defaults else ""
 
 
 def _without(requirements: Requirements, conflicting: Collection[Requirement]) -> Requirements:
@@ -238,7 +236,7 @@ def _without(requirements: Requirements, conflicting: Collection[Requirement]) -
     )
 
 
-NONE_AVAILABLE = " none is to be had"
+NONE_AVAILABLE = ", none is available"
 """The part of the message that precedes the list of requirements."""
 
 
@@ -262,11 +260,13 @@ def no_instance_type_failure(
     requested = format_requests(requests)
     if not large_enough:
         return FilterFailure(
-            Constraint.INSTANCE_TYPE, "resources", f"no type has room for {requested}"
+            Constraint.INSTANCE_TYPE,
+            "resources",
+            f"no instance type is large enough for {requested}",
         )
     message = (
-        f"of {pluralize(len(large_enough), 'type')} with room for {requested}{NONE_AVAILABLE} with "
-        f"{requirements}"
+        f"of {pluralize(len(large_enough), 'type')} large enough for {requested}{NONE_AVAILABLE} "
+        f"with {requirements}"
     )
     return FilterFailure(Constraint.INSTANCE_TYPE, "requirements", message)
 
@@ -310,7 +310,7 @@ def _explain_failure(
     remaining_failures: FilterFailures,
 ) -> FilterFailure:
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject in template.defaults:
-        hint = "that is the default where there is no requirement on it: add one"
+        hint = "a provisioner default: add a requirement to override it"
     elif failure.constraint is Constraint.INSTANCE_TYPE:
         return _explain_type_failure(failure, template, pod_info, remaining_failures)
     else:
@@ -350,8 +350,8 @@ def _explain_excluded_types(
         else _remedy(excluded, template)
     )
     return (
-        f"{format_names(tuple(kind.name for kind in excluded))} would do, but provisioner "
-        f"{template.provisioner} says nothing of instance types, and by default gets "
+        f"{format_names(tuple(kind.name for kind in excluded))} would fit, but provisioner "
+        f"{template.provisioner} has no instance type requirement and defaults to "
         f"{_format_defaults(template)}: {remedy}"
     )
 
@@ -405,7 +405,7 @@ def _remedy(types: list[InstanceType], template: MachineTemplate) -> str:
     missing = [category for category in _categories(types) if not allowed.allows(category)]
     if not missing:
         return f"add a requirement on {names.INSTANCE_GENERATION}"
-    return f"allow {' or '.join(missing)} by a requirement on {names.INSTANCE_CATEGORY}"
+    return f"allow {' or '.join(missing)} with a requirement on {names.INSTANCE_CATEGORY}"
 
 
 def _format_defaults(template: MachineTemplate) -> str:

@@ -107,7 +107,7 @@ def filter_volume_limits(
         # Kubernetes checks the limit only if there is a new volume to attach.
         over = len(in_use | handles) - limits[driver]
         if over > 0 and handles - in_use:
-            message = f"takes {limits[driver]} volumes, {over} too many"
+            message = f"limit of {limits[driver]} volumes exceeded by {over}"
             failures.append(FilterFailure(Constraint.VOLUME_LIMIT, driver, message, over))
     return tuple(failures)
 
@@ -161,8 +161,8 @@ def _filter_node_selector(selector: Mapping[str, str], node: StateNode) -> Itera
     for key, value in sorted(selector.items()):
         actual = node.labels.get(key)
         if actual != value:
-            detail = "no such label" if actual is None else f"has {actual}"
-            yield FilterFailure(Constraint.NODE_SELECTOR, key, f"wants {value}, {detail}")
+            detail = "label is missing" if actual is None else f"node has {actual}"
+            yield FilterFailure(Constraint.NODE_SELECTOR, key, f"requires {value}, {detail}")
 
 
 def _filter_node_affinity(
@@ -173,7 +173,7 @@ def _filter_node_affinity(
         return
     missing = _describe_mismatch(terms, node)
     if missing is not None:
-        message = f"wants {missing or 'no node at all'}"
+        message = f"requires {missing or 'at least one term'}"
         yield FilterFailure(Constraint.NODE_AFFINITY, node.name, message)
 
 
@@ -184,9 +184,7 @@ def _filter_volume_topology(
         for terms in volume.topologies:
             expected = _describe_mismatch(terms, node)
             if expected is not None:
-                yield FilterFailure(
-                    Constraint.VOLUME, volume.claim, f"can be reached from {expected}"
-                )
+                yield FilterFailure(Constraint.VOLUME, volume.claim, f"volume requires {expected}")
 
 
 def _describe_mismatch(terms: tuple[NodeSelectorTerm, ...], node: StateNode) -> str | None:

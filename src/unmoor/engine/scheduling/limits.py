@@ -16,7 +16,7 @@ from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.resources import Resources
 from unmoor.model.validation import ErrorList
 
-IN_FLIGHT_NOTE = "until it is launched, a machine counts as the largest that it may become"
+IN_FLIGHT_NOTE = "an unlaunched machine counts as its largest possible type"
 """Explains why usage can look higher than it is, and why launches come in smaller batches."""
 
 
@@ -58,13 +58,14 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
             resources.humanize(name, value, up=True) for value in (limit - remaining, amount)
         )
         message = (
-            f"provisioner {self.provisioner} may have {limit_text} (spec.limits.resources), {used} "
+            f"provisioner {self.provisioner} is limited to {limit_text} (spec.limits.resources), "
+            f"{used} "
         )
         message += "already in use" if remaining < 0 else "in use"
         if self.has_in_flight:
-            message += f" or on order ({IN_FLIGHT_NOTE})"
+            message += f" or in flight ({IN_FLIGHT_NOTE})"
         if remaining >= 0:
-            message += f", this machine {needed}"
+            message += f", this machine needs {needed}"
         return FilterFailure(Constraint.LIMITS, name, message, amount - remaining, self.provisioner)
 
 

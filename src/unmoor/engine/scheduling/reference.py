@@ -178,7 +178,7 @@ def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int])
         FilterFailure(
             Constraint.VOLUME_LIMIT,
             driver,
-            f"a new node attaches {counts[driver] - over} volumes, {over} too many",
+            f"a new node's limit of {counts[driver] - over} volumes is exceeded by {over}",
             over,
         )
         for driver, over in nearest.items()
@@ -199,7 +199,9 @@ def _narrow_to_domains(
     if not domains:
         if not pod_topology.requires_label(key):
             return current
-        return (pod_topology.missing_label_failure(key, "a new node has no known value for it"),)
+        return (
+            pod_topology.missing_label_failure(key, "a new node has no known value for this label"),
+        )
     ranked = sorted(domains, key=lambda domain: pod_topology.rank(key, domain))
     allowed = [domain for domain in ranked if not pod_topology.filter_domains(key, domain)]
     if not allowed:
@@ -434,7 +436,7 @@ class ReferenceScheduler:
         ):
             by_provisioner.insert(0, nearest)
         if not by_provisioner:
-            message = "there is no node, and no provisioner that could launch one"
+            message = "no nodes, and no provisioner to launch one"
             return (FilterFailure(Constraint.PROVISIONER, "", message),)
         return tuple(chain.from_iterable(by_provisioner))
 

@@ -186,7 +186,7 @@ def filter_topology(topology: Topology, node: ExistingNode) -> tuple[FilterFailu
         if domains:
             failures += topology.filter_domains(key, next(iter(domains)))
         elif topology.requires_label(key):
-            failures.append(topology.missing_label_failure(key, "the node has no such label"))
+            failures.append(topology.missing_label_failure(key, "the node lacks this label"))
     return tuple(failures)
 
 
@@ -250,11 +250,11 @@ def _check_skew(
         min((count.certain[domain] for domain in count.domains), default=0),
         len(count.domains),
     )
-    emptiest = f"the emptiest {min_count}"
+    emptiest = f"the minimum is {min_count}"
     if domain_count < spread.min_domains:
         min_count = 0
         only = f"{pluralize(domain_count, 'domain')} of minDomains {spread.min_domains}"
-        emptiest = f"and with {only} the emptiest counts as 0"
+        emptiest = f"the minimum counts as 0 with {only}"
     self_match = spread.pod_selector.matches_pod(pod_info.pod)
     over = {
         domain: count.max_count(domain) + self_match - min_count - spread.max_skew
@@ -265,7 +265,9 @@ def _check_skew(
         return None
     shortfall = min(over[domain] for domain in full)
     details = format_names(tuple(f"{domain} has {count.max_count(domain)}" for domain in full))
-    message = f"{details}, {emptiest}: one more is {shortfall} above maxSkew {spread.max_skew}"
+    message = (
+        f"{details}, {emptiest}: one more pod exceeds maxSkew {spread.max_skew} by {shortfall}"
+    )
     return FilterFailure(Constraint.SPREAD, spread.key, message, shortfall)
 
 
@@ -323,15 +325,15 @@ def _find_claim_conflicts(
             for node in nodes
             for pod in node.pods
         ):
-            message = "another pod has it, and it is for one pod only (ReadWriteOncePod)"
+            message = "the ReadWriteOncePod claim is in use by another pod"
             yield FilterFailure(Constraint.VOLUME, need.claim, message)
 
 
 def _affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
-    message = f"no pod that it looks for is in {format_names(tuple(domains))}"
+    message = f"no matching pod in {format_names(tuple(domains))}"
     return FilterFailure(Constraint.POD_AFFINITY, key, message) if domains else None
 
 
 def _anti_affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
-    message = f"a pod that it does not get on with is, or may be, in {format_names(tuple(domains))}"
+    message = f"a conflicting pod is or may be in {format_names(tuple(domains))}"
     return FilterFailure(Constraint.POD_ANTI_AFFINITY, key, message) if domains else None

@@ -157,7 +157,7 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
 
 def _from_machine(sources: NodeSources) -> StateNode:
     machine = sources.machine
-    assert machine is not None, "a place has a node or a machine"
+    assert machine is not None, "a StateNode needs a node or a machine"
     name = to_state_name(machine.name, has_name_conflict=sources.has_name_conflict)
     return StateNode(
         name=name,

@@ -383,7 +383,7 @@ def _explain_invalid_requirements(
             )
     if cause := diagnosis.explain_requirements(requirements, types, provisioner.defaulted_keys, 1):
         return f"{subject}: {cause}"
-    return "" if compatible else f"{subject}: no instance type suits them; allow more"
+    return "" if compatible else f"{subject}: no instance type satisfies them; relax them"
 
 
 def _explain_unavailable(
@@ -404,9 +404,9 @@ def _explain_unavailable(
     if avoided:
         until = min(excluded.avoided[name] for name in avoided)
         return (
-            f"{subject}: {_format_names(avoided)} would suit, and its machines have not come up "
-            f"there; it asks for the first of them again at {until}: see why they do not, or allow "
-            "more"
+            f"{subject}: matching offerings {_format_names(avoided)} are avoided because machines "
+            f"failed to start there; the first is tried again at {until}: investigate the "
+            "failures, or relax the requirements"
         )
     type_names = {instance_type.name for instance_type in compatible}
     end_times = [
@@ -414,11 +414,11 @@ def _explain_unavailable(
         for name, end_time in excluded.unavailable.items()
         if name.rsplit(" ", 2)[0] in type_names
     ]
-    retry_note = f"; the first are asked for again at {min(end_times)}" if end_times else ""
+    retry_note = f"; the first is tried again at {min(end_times)}" if end_times else ""
     return (
-        f"{subject}: {_format_names([instance_type.name for instance_type in compatible])} would "
-        f"suit, none is to be had now in an allowed zone and capacity type{retry_note}; wait, or "
-        "allow more"
+        f"{subject}: insufficient capacity for "
+        f"{_format_names([instance_type.name for instance_type in compatible])} in the allowed "
+        f"zones and capacity types{retry_note}; wait, or relax the requirements"
     )
 
 

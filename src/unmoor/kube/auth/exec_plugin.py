@@ -58,7 +58,7 @@ def new_fetcher(
             raise _plugin_error(
                 plugin,
                 "interactiveMode is Always, and standard input is not a terminal",
-                "run unmoor in a terminal, or use a plugin that needs no person",
+                "run unmoor in a terminal, or use a non-interactive plugin",
             )
         is_interactive = has_terminal and plugin.interactive_mode != "Never"
         env = dict(environ) | {name: value.reveal() for name, value in plugin.environment}
@@ -83,37 +83,35 @@ def build_exec_info(plugin: ExecAuth, *, is_interactive: bool) -> str:
 
 def parse_exec_credential(plugin: ExecAuth, output: bytes) -> IssuedCredentials:
     """Parse the plugin's output. Raises AuthError, which never quotes the output."""
-    remedy = "run it by hand and compare its output with ExecCredential"
+    remedy = "run the plugin manually and check that it prints an ExecCredential"
     try:
         response = msgspec.json.decode(output, type=_ExecCredential)
     except msgspec.ValidationError as error:
         # msgspec errors contain types and the path, never the value.
-        raise _plugin_error(
-            plugin, f"its answer is not an ExecCredential: {error}", remedy
-        ) from None
+        raise _plugin_error(plugin, f"output is not an ExecCredential: {error}", remedy) from None
     except (msgspec.DecodeError, UnicodeDecodeError):
-        raise _plugin_error(plugin, "its answer is not JSON", remedy) from None
+        raise _plugin_error(plugin, "output is not JSON", remedy) from None
     if response.kind != "ExecCredential":
-        raise _plugin_error(plugin, f"its answer is of kind {response.kind!r}", remedy)
+        raise _plugin_error(plugin, f"output is of kind {response.kind!r}", remedy)
     if response.api_version != plugin.api_version:
         raise _plugin_error(
             plugin,
-            f"asked in {plugin.api_version!r}, it answers in {response.api_version!r}",
-            "set apiVersion to what the plugin speaks",
+            f"expected apiVersion {plugin.api_version!r}, got {response.api_version!r}",
+            "set apiVersion to the version that the plugin supports",
         )
     status = response.status or _ExecCredentialStatus()
     pair = status.client_certificate_data, Secret(status.client_key_data)
     if bool(pair[0]) != bool(pair[1]):
-        raise _plugin_error(plugin, "it gives only one of certificate and key", remedy)
+        raise _plugin_error(plugin, "output has only one of certificate and key", remedy)
     if pair[0] and not is_valid_key_pair(*pair):
-        raise _plugin_error(plugin, "its certificate and key do not make a pair in PEM", remedy)
+        raise _plugin_error(plugin, "certificate and key are not a matching PEM pair", remedy)
     if status.token and not is_valid_token(status.token):
-        raise _plugin_error(plugin, "its token has spaces or odd characters inside", remedy)
+        raise _plugin_error(plugin, "token contains spaces or invalid characters", remedy)
     if not status.token and not pair[0]:
-        raise _plugin_error(plugin, "it gives neither a token nor a certificate", remedy)
+        raise _plugin_error(plugin, "output has neither a token nor a certificate", remedy)
     expires_at = status.expiration_timestamp
     if expires_at is not None and expires_at.tzinfo is None:
-        raise _plugin_error(plugin, "its expirationTimestamp has no time zone", remedy)
+        raise _plugin_error(plugin, "expirationTimestamp has no time zone", remedy)
     header = Secret(f"Bearer {status.token}" if status.token else "")
     credentials = RequestCredentials(header=header, certificate=pair[0], key=pair[1])
     return IssuedCredentials(credentials=credentials, expires_at=expires_at)
@@ -133,18 +131,16 @@ async def _collect_output(
             code = await process.wait() if is_within_limit else 0
     except TimeoutError:
         raise _plugin_error(
-            plugin, f"no answer within {timeout_s:g} s", "run it by hand and see what it waits for"
+            plugin, f"timed out after {timeout_s:g} s", "run it manually to see what blocks it"
         ) from None
     finally:
         if process.returncode is None:
             await _kill_process(process, has_process_group=has_process_group)
     if not is_within_limit:
-        raise _plugin_error(plugin, "it prints without end", "is this the right program?")
+        raise _plugin_error(plugin, "output is too large", "check exec.command")
     if code:
         exit_status = f"exit code {code}" if code > 0 else signal.Signals(-code).name
-        raise _plugin_error(
-            plugin, f"it failed with {exit_status}", "it says why on standard error"
-        )
+        raise _plugin_error(plugin, f"failed with {exit_status}", "see the plugin's standard error")
     return output
 
 
@@ -170,11 +166,11 @@ async def _start_process(
         await _kill_process(process, has_process_group=not is_interactive)
         raise
     except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it cannot be started"
+        reason = error.strerror if isinstance(error, OSError) else "cannot start the plugin"
         raise _plugin_error(
             plugin,
             str(reason),
-            plugin.install_hint or "install it, and put it on the PATH of unmoor",
+            plugin.install_hint or "install the plugin and add it to unmoor's PATH",
         ) from None
 
 

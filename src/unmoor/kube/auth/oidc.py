@@ -50,7 +50,7 @@ def write_stored_tokens(file: Path, user: str, tokens: Mapping[str, Secret]) -> 
     try:
         os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
     except FileExistsError:
-        return f"{lock} exists: somebody else writes, or has died over it"
+        return f"{lock} exists: another process is writing the file, or the lock is stale"
     except OSError as error:
         return f"{lock}: {error.strerror}"
     try:
@@ -58,7 +58,7 @@ def write_stored_tokens(file: Path, user: str, tokens: Mapping[str, Secret]) -> 
     except OSError as error:
         return f"{resolved}: {error.strerror}"
     except ValueError:
-        return f"{resolved}: the user is no longer there"
+        return f"{resolved}: the user entry no longer exists"
     finally:
         lock.unlink(missing_ok=True)
     return ""
@@ -187,7 +187,7 @@ class OidcTokenSource:
             or (issued := _credentials_from_token(Secret(tokens.id_token))) is None
         ):
             raise self._auth_error(
-                f"{self._auth.issuer} renewed no id token",
+                f"{self._auth.issuer} returned no valid ID token",
                 "log in with the scope openid, or use an exec plugin for this issuer",
             )
         self._save_tokens(tokens)
@@ -229,7 +229,7 @@ class OidcTokenSource:
             self._stored_tokens = self._id_token, self._refresh_token
             return
         _log.warning(
-            "renewed tokens were not written to the kubeconfig",
+            "failed to save refreshed tokens to the kubeconfig",
             file=str(self._auth.file),
             user=self._auth.user,
             problem=problem,
@@ -251,7 +251,7 @@ class OidcTokenSource:
             raise AuthError(str(error)) from None
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
             raise self._auth_error(
-                f"{auth.issuer} cannot be reached: {type(error).__name__}: {error}",
+                f"cannot reach {auth.issuer}: {type(error).__name__}: {error}",
                 "check idp-issuer-url and idp-certificate-authority",
             ) from None
 
@@ -264,17 +264,15 @@ class OidcTokenSource:
         ):
             body = await read_short_body(response)
             if response.status != 200:  # noqa: PLR2004
-                raise self._auth_error(f"{url} answers {response.status}", "check idp-issuer-url")
+                raise self._auth_error(f"{url} returned {response.status}", "check idp-issuer-url")
         try:
             metadata = msgspec.json.decode(body, type=_ProviderMetadata)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            raise self._auth_error(
-                f"{url} names no token_endpoint", "check idp-issuer-url"
-            ) from None
+            raise self._auth_error(f"{url} has no token_endpoint", "check idp-issuer-url") from None
         if urlsplit(metadata.token_endpoint).scheme != "https":
             raise self._auth_error(
-                f"{url} names a token_endpoint that is not https",
-                "a refresh token is not sent in the clear; mend the issuer",
+                f"{url} has a token_endpoint that is not https",
+                "refresh tokens are sent only over https; fix the issuer",
             )
         return metadata
 
@@ -291,12 +289,14 @@ class OidcTokenSource:
             body = await read_short_body(response)
             if response.status != 200:  # noqa: PLR2004
                 raise self._auth_error(
-                    f"{url} answers {response.status}{_format_oauth_error(body)}", _LOGIN_REMEDY
+                    f"{url} returned {response.status}{_format_oauth_error(body)}", _LOGIN_REMEDY
                 )
         try:
             return msgspec.json.decode(body, type=_TokenResponse)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            raise self._auth_error(f"{url} does not answer as an issuer", "check it") from None
+            raise self._auth_error(
+                f"{url} returned an invalid token response", "check the issuer"
+            ) from None
 
     def _authenticate_client(
         self, form: dict[str, str], metadata: _ProviderMetadata

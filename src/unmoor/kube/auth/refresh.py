@@ -100,7 +100,7 @@ class RefreshingSource:
         task = self._fetch_task
         await asyncio.wait({task})  # cancelling one waiter must not cancel the fetch
         if task.cancelled():
-            raise AuthError("the client was closed: make another one")
+            raise AuthError("the client was closed; create a new one")
         return task.result()
 
     async def _run_fetch(self) -> IssuedCredentials:

@@ -15,7 +15,7 @@ from unmoor.kube.rest_config import RestConfig
 from unmoor.kube.secret import Secret
 from unmoor.runtime.ports import Clock
 
-PEM_REMEDY = "give PEM: lines between BEGIN CERTIFICATE and END CERTIFICATE"
+PEM_REMEDY = "provide a PEM certificate (BEGIN CERTIFICATE to END CERTIFICATE)"
 
 
 class TlsContextCache:
@@ -71,9 +71,7 @@ def new_verifying_context(
         # Bundles may have non-ASCII comments, which ssl rejects.
         context.load_verify_locations(cadata=ca_data.encode("ascii", "ignore").decode())
     except (ssl.SSLError, ValueError):
-        raise ConfigError(
-            origin, field, "it holds no certificate that can be read", PEM_REMEDY
-        ) from None
+        raise ConfigError(origin, field, "contains no valid certificate", PEM_REMEDY) from None
     return context
 
 
@@ -86,7 +84,7 @@ def load_client_certificate(
         raise ConfigError(
             origin,
             "client-key",
-            "it is protected by a passphrase, and nobody is here to type it",
+            "passphrase-protected keys are not supported",
             "remove the passphrase: openssl pkey -in old.key -out new.key",
         )
 
@@ -99,8 +97,8 @@ def load_client_certificate(
         raise ConfigError(
             origin,
             "client-certificate",
-            f"certificate and key do not make a pair ({error.reason or 'not PEM'})",
-            "give both in PEM, and the key that the certificate was made for",
+            f"certificate and key do not match ({error.reason or 'not PEM'})",
+            "provide the certificate and its matching key in PEM",
         ) from None
     finally:
         os.close(cert_fd)

@@ -113,14 +113,14 @@ def read_token(path: Path) -> str:
         token = read_small_file(path, "ascii").strip()
     except OSError as error:
         raise AuthError(
-            f"token file {path}: {error.strerror}: check the path and its mode"
+            f"token file {path}: {error.strerror}: check the path and permissions"
         ) from None
     except UnicodeDecodeError:
-        raise AuthError(f"token file {path}: not a token: it is not plain text") from None
+        raise AuthError(f"token file {path}: invalid token: must be ASCII text") from None
     if not token:
-        raise AuthError(f"token file {path}: it is empty: write a token into it")
+        raise AuthError(f"token file {path}: file is empty: write a token to it")
     if not is_valid_token(token):
-        raise AuthError(f"token file {path}: not a token: it has spaces or line breaks inside")
+        raise AuthError(f"token file {path}: invalid token: must not contain spaces or line breaks")
     return token
 
 

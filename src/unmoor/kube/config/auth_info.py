@@ -132,9 +132,9 @@ def parse_auth_info(
     certificate, key = reader.read_pem("client-certificate"), reader.read_pem("client-key")
     if bool(certificate.text) != bool(key.text):
         missing = "client-key" if certificate.text else "client-certificate"
-        reader.fail(missing, "it is missing", "a certificate needs its key")
+        reader.fail(missing, "not set", "set both client-certificate and client-key")
     if user.exec is not None and user.auth_provider is not None:
-        reader.fail("exec", "it contradicts auth-provider", "remove one of them; keep exec")
+        reader.fail("exec", "conflicts with auth-provider", "remove one of them; keep exec")
     auth = _parse_static_auth(user, reader)
     if user.exec is not None and auth == AnonymousAuth() and not certificate.text:
         auth = _parse_exec(user.exec, reader, cluster_info, environ)
@@ -160,7 +160,7 @@ def _parse_static_auth(user: _RawAuthInfo, reader: EntryReader) -> Auth:
     if user.token:
         token = user.token.strip()
         if not is_valid_token(token):
-            reader.fail("token", "it has spaces or odd characters inside", "copy it again")
+            reader.fail("token", "contains spaces or invalid characters", "copy the token again")
         return TokenAuth(Secret(token))
     if user.username:
         return BasicAuth(user.username, Secret(user.password or ""))
@@ -180,23 +180,23 @@ def _parse_exec(
     if version not in API_VERSIONS:
         reader.fail(
             "exec.apiVersion",
-            "it is not set" if not version else "no such version is spoken here",
-            f"write {' or '.join(API_VERSIONS)}, whichever the plugin speaks",
+            "not set" if not version else "unsupported version",
+            f"use {' or '.join(API_VERSIONS)}, whichever the plugin supports",
             version or None,
         )
     mode = plugin.interactive_mode or ("" if version.endswith("/v1") else "IfAvailable")
     if mode not in _INTERACTIVE_MODES:
         reader.fail(
             "exec.interactiveMode",
-            f"it is {'unknown' if mode else 'not set'}",
-            f"write one of {', '.join(_INTERACTIVE_MODES)}",
+            "unknown mode" if mode else "not set",
+            f"use one of {', '.join(_INTERACTIVE_MODES)}",
             mode or None,
         )
     for index, variable in enumerate(plugin.env or []):
         name = variable.name or ""
         if not name or "=" in name or "\0" in name + (variable.value or ""):
             reader.fail(
-                f"exec.env[{index}].name", "no variable can have it", "give it a name", name
+                f"exec.env[{index}].name", "invalid environment variable", "set a valid name", name
             )
     cluster = msgspec.json.encode(cluster_info, enc_hook=str).decode()  # str handles YAML dates
     return ExecAuth(
@@ -217,7 +217,7 @@ def _resolve_command(plugin: _ExecConfig, reader: EntryReader, environ: Mapping[
     """Resolve the plugin path relative to the kubeconfig, or a bare name on PATH."""
     configured = plugin.command or ""
     if not configured:
-        reader.fail("exec.command", "it is not set", "name the plugin's program")
+        reader.fail("exec.command", "not set", "set it to the plugin's name or path")
     path = reader.resolve_path("exec.command", configured)
     command = str(path.absolute()) if "/" in configured else configured
     executable = shutil.which(command, path=environ.get("PATH"))
@@ -225,9 +225,9 @@ def _resolve_command(plugin: _ExecConfig, reader: EntryReader, environ: Mapping[
         exists = "/" in configured and Path(command).exists()
         reader.fail(
             "exec.command",
-            "it may not be executed" if exists else "there is no such program",
+            "not executable" if exists else "executable not found",
             " ".join((plugin.install_hint or "").split())
-            or "install it, and put it on the PATH of unmoor",
+            or "install the plugin and add it to unmoor's PATH",
             configured,
         )
     return executable
@@ -243,25 +243,25 @@ def _parse_auth_provider(
     if name != "oidc":
         reader.fail(
             "auth-provider.name",
-            "this provider left Kubernetes in 1.26"
+            "provider was removed in Kubernetes 1.26"
             if name in _REMOVED_PROVIDERS
             else "unknown provider",
-            _REMOVED_PROVIDERS.get(name, "write oidc, or use an exec plugin"),
+            _REMOVED_PROVIDERS.get(name, "use oidc or an exec plugin"),
             name,
         )
     raw_config = msgspec.to_builtins(provider.config or _OidcConfig())
     config: dict[str, str] = {key: value for key, value in raw_config.items() if value}
     for key in ("idp-issuer-url", "client-id"):
         if key not in config:
-            reader.fail(
-                _PROVIDER_PREFIX + key, "it is not set", "the issuer's administrator knows it"
-            )
+            reader.fail(_PROVIDER_PREFIX + key, "not set", "get it from the issuer's administrator")
     id_token, refresh_token = config.get("id-token", ""), config.get("refresh-token", "")
     if id_token and (not is_valid_token(id_token) or parse_jwt_expiry(Secret(id_token)) is None):
-        reader.fail(f"{_PROVIDER_PREFIX}id-token", "it is not a JWT that expires", "log in again")
+        reader.fail(f"{_PROVIDER_PREFIX}id-token", "not a JWT with an exp claim", "log in again")
     if not id_token and not refresh_token:
         reader.fail(
-            f"{_PROVIDER_PREFIX}refresh-token", "neither it nor id-token is set", "log in first"
+            f"{_PROVIDER_PREFIX}refresh-token",
+            "neither refresh-token nor id-token is set",
+            "log in first",
         )
     issuer = _validate_issuer_url(config["idp-issuer-url"], reader)
     ca = reader.read_pem("idp-certificate-authority", config, _PROVIDER_PREFIX)
@@ -283,10 +283,7 @@ def _parse_auth_provider(
 def _validate_issuer_url(url: str, reader: EntryReader) -> str:
     if not _is_https(url) or "@" in url:
         reader.fail(
-            f"{_PROVIDER_PREFIX}idp-issuer-url",
-            "it is not an https URL",
-            "write https://issuer",
-            url,
+            f"{_PROVIDER_PREFIX}idp-issuer-url", "not an https URL", "use https://issuer", url
         )
     return url
 
@@ -313,10 +310,10 @@ def _parse_impersonation(user: _RawAuthInfo, reader: EntryReader) -> Impersonati
     }
     for field, values in values_by_field.items():
         if not user.as_user and any(values):
-            reader.fail(field, "it needs a user", "set as, too")
+            reader.fail(field, "requires a user to impersonate", "set as, too")
         for value in values:
             if not value.isprintable() or value != value.strip():
-                reader.fail(field, "it cannot stand in a header", "write plain text", value)
+                reader.fail(field, "not a valid header value", "use plain text", value)
     if not user.as_user:
         return None
     return Impersonation(

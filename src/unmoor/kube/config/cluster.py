@@ -58,14 +58,14 @@ def parse_cluster(reader: EntryReader, environ: Mapping[str, str]) -> Kubeconfig
     if ca.text and cluster.insecure_skip_tls_verify:
         reader.fail(
             "insecure-skip-tls-verify",
-            "it contradicts certificate-authority",
-            "remove one of them; keep the authority",
+            "conflicts with certificate-authority",
+            "remove one of them; keep certificate-authority",
             True,
         )
     name = cluster.tls_server_name or ""
     if name and not is_valid_host(name):
         reader.fail(
-            "tls-server-name", "it is not the name of a host", "write it without a port", name
+            "tls-server-name", "not a valid host name", "use a host name without a port", name
         )
     return KubeconfigCluster(
         server=server,
@@ -82,20 +82,20 @@ def parse_cluster(reader: EntryReader, environ: Mapping[str, str]) -> Kubeconfig
 
 
 def _validate_server_url(server: str, reader: EntryReader) -> str:
-    remedy = "write it as https://host:port"
+    remedy = "use https://host:port"
     if not server:
-        reader.fail("server", "it is not set", remedy)
+        reader.fail("server", "not set", remedy)
     if "@" in server:  # urlsplit finds no userinfo if the scheme is missing
-        reader.fail("server", "it has a user name in it", "move the credentials to the user")
+        reader.fail("server", "URL contains credentials", "move them to the user entry")
     try:
         parts = urlsplit(server)
         host, _ = parts.hostname, parts.port
     except ValueError:
-        reader.fail("server", "it is not a URL", remedy)
+        reader.fail("server", "not a URL", remedy)
     if parts.scheme not in {"https", "http"} or not host or not is_valid_host(host):
-        reader.fail("server", f"{server!r} is not a URL of an API server", remedy)
+        reader.fail("server", f"{server!r} is not a valid API server URL", remedy)
     if parts.query or parts.fragment:
-        reader.fail("server", "it has a query or a fragment", remedy)
+        reader.fail("server", "must not have a query or fragment", remedy)
     return server.rstrip("/")
 
 

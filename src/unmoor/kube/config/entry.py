@@ -91,8 +91,8 @@ class EntryReader:
         except (UnicodeEncodeError, RecursionError):
             self.fail(
                 self._entry.section,
-                "it refers to itself, or has half a character in it",
-                "write it anew",
+                "contains a recursive alias or invalid Unicode",
+                "rewrite the entry",
             )
         try:
             return msgspec.convert(self._entry.body, struct_type)
@@ -103,14 +103,14 @@ class EntryReader:
             return self.fail(
                 field or self._entry.section,
                 problem,
-                "put texts in quotes" if field else "write a mapping of its fields",
+                "put string values in quotes" if field else "use a mapping of fields",
                 _get_value_at(self._entry.body, field),
             )
 
     def resolve_path(self, field: str, raw_path: str) -> Path:
         """Resolve a path relative to the kubeconfig file."""
         if "\0" in raw_path:
-            self.fail(field, "no path has a NUL in it", "remove it")
+            self.fail(field, "path contains a NUL character", "remove it")
         return self._entry.file.parent / Path(raw_path)
 
     def read_pem(
@@ -129,15 +129,15 @@ class EntryReader:
         try:
             return base64.b64decode("".join(inline.split()), validate=True).decode()
         except (binascii.Error, ValueError):
-            self.fail(field, "it is not PEM in base64", "encode it: base64 -w0 file.pem")
+            self.fail(field, "not base64-encoded PEM", "encode it: base64 -w0 file.pem")
 
     def _read_file(self, field: str, path: Path) -> str:
         try:
             return read_small_file(path)
         except OSError as error:
-            self.fail(field, f"{path}: {error.strerror}", "check the path and its mode")
+            self.fail(field, f"{path}: {error.strerror}", "check the path and permissions")
         except UnicodeDecodeError:
-            self.fail(field, f"{path} is not PEM", "give a file in PEM")
+            self.fail(field, f"{path} is not PEM", "provide a PEM file")
 
 
 class PemData(msgspec.Struct, frozen=True):

@@ -50,7 +50,7 @@ def load(
     existing = [path for path in paths if must_exist or path.exists()]
     location = ", ".join(str(path) for path in paths)
     if not existing:
-        raise ConfigError(location, "KUBECONFIG", "no such file", "name a file that exists")
+        raise ConfigError(location, "KUBECONFIG", "no such file", "set it to an existing file")
     merged = _MergedConfig()
     for path in existing:
         _merge_file(merged, path)
@@ -59,21 +59,21 @@ def load(
         raise ConfigError(
             location,
             "current-context",
-            "it is not set",
+            "not set",
             f"choose one with --context: {_format_names(merged.contexts)}",
         )
     if name not in merged.contexts:
         raise ConfigError(
             location,
             "context" if context else "current-context",
-            f"there is no context {name!r}",
+            f"context {name!r} not found",
             f"choose one of: {_format_names(merged.contexts)}",
         )
     return _resolve_context(merged, merged.contexts[name], environ)
 
 
 def _format_names(names: Iterable[str]) -> str:
-    return ", ".join(sorted(names)) or "there are none"
+    return ", ".join(sorted(names)) or "(none defined)"
 
 
 # Parsing
@@ -90,14 +90,14 @@ def _merge_file(merged: _MergedConfig, path: Path) -> None:
         for entry in _iter_entries(path, section, document.get(section)):
             if entry.name in file_entries:
                 raise ConfigError(
-                    str(path), section, f"{entry.name!r} is there twice", "remove or rename one"
+                    str(path), section, f"duplicate name {entry.name!r}", "remove or rename one"
                 )
             file_entries[entry.name] = entry
         for name, entry in file_entries.items():
             entries.setdefault(name, entry)
     current = document.get("current-context") or ""
     if not isinstance(current, str):
-        raise ConfigError(str(path), "current-context", "it is not a text", "put it in quotes")
+        raise ConfigError(str(path), "current-context", "not a string", "put it in quotes")
     merged.current_context = merged.current_context or current
 
 
@@ -107,17 +107,17 @@ def _parse_file(path: Path) -> dict[str, Any]:
             text = file.read(MAX_KUBECONFIG_BYTES + 1)
     except OSError as error:
         raise ConfigError(
-            str(path), "kubeconfig", str(error.strerror), "check the path and its mode"
+            str(path), "kubeconfig", str(error.strerror), "check the path and permissions"
         ) from None
     if len(text) > MAX_KUBECONFIG_BYTES:
-        raise ConfigError(str(path), "kubeconfig", "it is too large", "is this the right file?")
+        raise ConfigError(str(path), "kubeconfig", "file is too large", "check the path")
     loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     try:
         document = yaml.load(text, loader)  # noqa: S506 - one of the two safe loaders
     except yaml.MarkedYAMLError as error:
         # Report only the position: the parser's message may quote a token.
         mark = error.problem_mark
-        position = f"line {mark.line + 1}, column {mark.column + 1}" if mark else "some line"
+        position = f"line {mark.line + 1}, column {mark.column + 1}" if mark else "unknown position"
         raise ConfigError(str(path), position, "not YAML", "correct the file") from None
     except (yaml.YAMLError, ValueError, RecursionError):
         raise ConfigError(str(path), "kubeconfig", "not YAML", "correct the file") from None
@@ -125,7 +125,7 @@ def _parse_file(path: Path) -> dict[str, Any]:
         return {}
     if not isinstance(document, dict) or document.get("kind", "Config") != "Config":
         raise ConfigError(
-            str(path), "kind", "this is no kubeconfig", "it must be a mapping of kind: Config"
+            str(path), "kind", "not a kubeconfig", "it must be a mapping of kind: Config"
         )
     return document
 
@@ -135,14 +135,12 @@ def _iter_entries(path: Path, section: str, entries: object) -> Iterable[Kubecon
     if entries is None:
         return
     if not isinstance(entries, list):
-        raise ConfigError(str(path), section, "not a list", "write a list of named entries")
+        raise ConfigError(str(path), section, "not a list", "use a list of named entries")
     for index, entry in enumerate(entries):
         name = entry.get("name") if isinstance(entry, dict) else None
         body = entry.get(section[:-1]) if isinstance(entry, dict) else None
         if not isinstance(name, str):
-            raise ConfigError(
-                str(path), f"{section}[{index}].name", "it is not a text", "give it a name"
-            )
+            raise ConfigError(str(path), f"{section}[{index}].name", "not a string", "set a name")
         yield KubeconfigEntry(path, section[:-1], name, {} if body is None else body)
 
 
@@ -189,14 +187,9 @@ def _find_entry(
     entries: dict[str, KubeconfigEntry], name: str | None, origin: str, field: str
 ) -> KubeconfigEntry:
     if not name:
-        raise ConfigError(
-            origin, field, "it is not set", f"choose one of: {_format_names(entries)}"
-        )
+        raise ConfigError(origin, field, "not set", f"choose one of: {_format_names(entries)}")
     if name not in entries:
         raise ConfigError(
-            origin,
-            field,
-            f"there is no {field} {name!r}",
-            f"choose one of: {_format_names(entries)}",
+            origin, field, f"{field} {name!r} not found", f"choose one of: {_format_names(entries)}"
         )
     return entries[name]

@@ -47,8 +47,8 @@ def load(
     raise ConfigError(
         "no cluster",
         "KUBECONFIG",
-        f"it is not set, {home} does not exist, and this is not a pod",
-        "name a file with --kubeconfig",
+        f"not set, {home} does not exist, and unmoor is not running in a pod",
+        "specify a file with --kubeconfig",
     )
 
 
@@ -62,8 +62,8 @@ def load_in_cluster(
         raise ConfigError(
             origin,
             "KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT",
-            "not both are set",
-            "the kubelet sets them in every pod; elsewhere use a kubeconfig",
+            "both must be set",
+            "the kubelet sets them in every pod; outside a pod, use a kubeconfig",
         )
     token = directory / "token"
     try:
@@ -95,7 +95,7 @@ def _read_ca(path: Path, origin: str) -> str:
             origin,
             "ca.crt",
             f"{path}: {error.strerror}",
-            "the config map kube-root-ca.crt of the namespace must exist",
+            "the ConfigMap kube-root-ca.crt must exist in the namespace",
         ) from None
 
 

@@ -50,7 +50,7 @@ def clean_up(view: View, moment: Moment) -> Step[Any]:
 
 
 def _delete_all(commands: Iterable[Disruption]) -> list[Delete]:
-    return [Delete(ref=object_ref(command), cause="the ledger is full") for command in commands]
+    return [Delete(ref=object_ref(command), cause="history limit exceeded") for command in commands]
 
 
 def _marked_nodes(view: View) -> list[Node]:
@@ -74,7 +74,7 @@ def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[
         subject=object_ref(node),
         method=Method.LIFECYCLE,
         reason=Reason.ROLLED_BACK,
-        message=f"node {node.name} is let go again: {cause}",
+        message=f"releasing node {node.name} from its disruption: {cause}",
         evidence={"disruption": node.disruption},
         is_refusal=False,
     )

@@ -223,7 +223,7 @@ def _report_circuit_breakers(
             subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
             method=Method.LIFECYCLE,
             reason=Reason.CIRCUIT_BREAKER_OPEN,
-            message=f"no node is made to go now: {cause}",
+            message=f"disruption is on hold: {cause}",
             event="DeprovisioningHeld",
             is_warning=True,
         )

@@ -36,13 +36,13 @@ def progress_verdict(command: Disruption, message: str) -> Verdict:
 
 def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload]) -> Verdict:
     """Report the workload that the command waits for."""
-    message = f"waits for moved pods: {owners[0]}"
+    message = f"waiting for evicted workloads to recover: {owners[0]}"
     return _command_verdict(command, Reason.WORKLOADS_RECOVERING, message, "DeprovisioningWaiting")
 
 
 def launching_verdict(command: Disruption, machines: Sequence[Machine]) -> Verdict:
     """Report the replacements that the command waits for."""
-    message = f"waits for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
+    message = f"waiting for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
 
@@ -51,8 +51,8 @@ def replacement_failed_verdict(command: Disruption, errors: Mapping[str, str]) -
     first = min(errors)
     more = f" and {len(errors) - 1} more" if len(errors) > 1 else ""
     message = (
-        f"nothing goes, as its replacement {first}{more} did not come up: {errors[first]}; the "
-        "nodes are let go, and it is tried again later"
+        f"replacement {first}{more} failed: {errors[first]}; uncordoning the nodes and retrying "
+        "later"
     )
     event = "ReplacementFailed"
     return _command_verdict(command, Reason.REPLACEMENT_FAILED, message, event, is_warning=True)
@@ -86,7 +86,7 @@ def partial_cancel_verdicts(
 ) -> tuple[Verdict, ...]:
     """Report the undeleted nodes that are kept because a user uncordoned some (R65)."""
     cause = (
-        f"{describe_uncordon(uncordoned_nodes)} while others of {command.name} were being deleted"
+        f"{describe_uncordon(uncordoned_nodes)} while {command.name} was deleting its other nodes"
     )
     return tuple(
         Verdict(
@@ -95,7 +95,7 @@ def partial_cancel_verdicts(
             reason=Reason.CANCELLED_BY_UNCORDON
             if node in uncordoned_nodes
             else Reason.VALIDATION_FAILED,
-            message=f"node {node.name} stays: {cause}; these go on",
+            message=f"keeping node {node.name}: {cause}; those deletions continue",
             evidence={"disruption": command.name},
             event="DeprovisioningCancelled",
         )
@@ -105,7 +105,7 @@ def partial_cancel_verdicts(
 
 def describe_uncordon(nodes: tuple[Node, ...]) -> str:
     """Describe which nodes a user uncordoned."""
-    return f"a person uncordoned {format_names(tuple(node.name for node in nodes))}"
+    return f"a user uncordoned {format_names(tuple(node.name for node in nodes))}"
 
 
 def uncordon_exclusion(node: Node) -> NodeExclusion:
@@ -132,14 +132,17 @@ def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, 
 
 def describe_no_candidates(command: Disruption) -> str:
     """Explain why a command has no nodes left, by its first excluded node."""
-    message = "no node was left in it"
+    message = "no candidates remain"
     excluded = command.status.excluded
     first = next((node for node in command.spec.nodes if node.name in excluded), None)
     if first is None:
         return message
     more = len(command.spec.nodes) - 1
-    others = f"; so it is with {more} more, each as its leftOut says" if more else ""
-    return f"{message}: {first.name} stays: {truncate_text(excluded[first.name].message)}{others}"
+    others = f"; see status.leftOut for {more} more" if more else ""
+    return (
+        f"{message}: {first.name} was excluded: "
+        f"{truncate_text(excluded[first.name].message)}{others}"
+    )
 
 
 _EXCLUSION_REASONS = {
@@ -158,8 +161,9 @@ def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) ->
         method=get_method(command),
         reason=Reason.WRITE_REFUSED,
         message=(
-            f"the API server refuses to change it ({problem.kind}): {error}; {command.name} goes "
-            "on without it; look at admission webhooks, policies, and our rights"
+            f"the API server rejected a write to the node ({problem.kind}): {error}; "
+            f"{command.name} continues without it; check admission webhooks, policies and unmoor's "
+            "RBAC"
         ),
         evidence={"disruption": command.name, "code": problem.code},
         event="WriteRefused",
@@ -173,7 +177,7 @@ def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Ver
         subject=object_ref(node),
         method=get_method(command),
         reason=Reason.REPLACEMENT_FAILED,
-        message=f"{command.name} goes on without it: {cause}",
+        message=f"{command.name} continues without this node: {cause}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
     )

@@ -100,7 +100,7 @@ def _savings(command: Disruption) -> float:
 
 def observed_events(command: Command) -> tuple[Publish, ...]:
     """Return events that describe the observed command on its nodes."""
-    message = f"observed only: {command.action} of {command.summary} would begin: {command.reason}"
+    message = f"observed only: would start {command.action} of {command.summary}: {command.reason}"
     return tuple(
         Publish(
             regarding=Ref(NODES.kind, node.name, uid=node.uid),
@@ -151,7 +151,7 @@ def _revalidate(
     for recorded in command.nodes:
         node = view.node(recorded.name)
         if node is None or node.uid != recorded.uid:
-            return f"node {recorded.name} is gone"
+            return f"node {recorded.name} no longer exists"
         result = methods_registry.revalidate_node(view, command, node, moment)
         if result.candidate is None:
             return result.verdict.message

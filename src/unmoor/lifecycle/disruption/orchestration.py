@@ -85,10 +85,10 @@ MAX_LATE_WORKLOADS = 2_000
 _STATUS_FIELDS = {
     "left_out": "leftOut",
     "launched": "launched",
-    "homeless": "homeless",
+    "unschedulable": "homeless",
     "moved": "moved",
     "actual": "actual",
-    "first": "evictFirst",
+    "evict_first": "evictFirst",
 }
 
 
@@ -174,7 +174,7 @@ def _reconcile_replacements(
             return join(report_step(verdict, wake_at=requeue_at), event_step)
         case TemporarilyBlocked(verdicts):
             progress = events.progress_verdict(
-                command, f"its replacements are ready: {verdicts[0].message}"
+                command, f"replacements are ready, but blocked: {verdicts[0].message}"
             )
             return report_step(progress, wake_at=requeue_at)
         case ReplacementsFailed():
@@ -210,7 +210,7 @@ def _transition(
                 metrics=metrics,
                 moved=moved,
                 actual=actual,
-                first=eviction_priorities,
+                evict_first=eviction_priorities,
             )
             return Step(effects=(patch,))
         case NoCandidatesLeft():
@@ -323,7 +323,7 @@ def _cordon_node(node: Node, command: Disruption) -> Patch:
 
 def _uncordon_node(node: Node, command: Disruption) -> Patch:
     was_uncordoned = node.uid in command.uncordoned_uids
-    cause = f"{command.name} goes on without it"
+    cause = f"excluded from {command.name}"
     return uncordon(node, was_uncordoned=was_uncordoned, cause=cause)
 
 
@@ -353,7 +353,8 @@ def _delete_nodes(
         effects.append(_delete_effect(node, view.identity.cluster, command))
         effects += events.terminating_events(node, by_name[node.name], command)
     verdict = events.progress_verdict(
-        command, f"nodes are still there ({len(phase.remaining)}): {phase.remaining[0].name}"
+        command,
+        f"waiting for nodes to terminate ({len(phase.remaining)} left): {phase.remaining[0].name}",
     )
     requeue_at = moment.after(view.settings.cadence.drain_poll_s)
     return join(report_step(verdict, wake_at=requeue_at), Step(effects=tuple(effects)))
@@ -369,7 +370,9 @@ def _delete_effect(node: Node, cluster: str, command: Disruption) -> AnyEffect:
 
 def _succeed(command: Disruption, phase: Completing, moment: Moment) -> Step[Memory]:
     succeeded, message = DisruptionPhase.SUCCEEDED, phase.message
-    patch = _patch_status(command, succeeded, moment, message=message, homeless=phase.unschedulable)
+    patch = _patch_status(
+        command, succeeded, moment, message=message, unschedulable=phase.unschedulable
+    )
     if not message:
         return Step(effects=(patch,))
     verdict = events.recovery_abandoned_verdict(command, message)

@@ -205,7 +205,7 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
     if not nodes:
         return NoCandidatesLeft()
     quiet_s = get_validation_delay_s(view, command)
-    message = "its nodes are cordoned"
+    message = "nodes are cordoned"
     failure = _validate(view, command, memory, _candidates(results), (quiet_s, message), moment)
     if failure is not None:
         return failure
@@ -244,7 +244,7 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
         return state
     if blocked:
         return TemporarilyBlocked(blocked)
-    message = "its replacements are ready"
+    message = "replacements are ready"
     failure = _validate(view, command, memory, _candidates(results), (0.0, message), moment)
     return failure or _start_deleting(view, command, memory, remaining, moment)
 
@@ -299,7 +299,7 @@ def _validate(
         again_at = offerings.get_refresh_time(view, instance_types)
         read_step = Step(effects=live_reads.cloud_queries_due(view, moment), wake_at=again_at)
         return AwaitingValidation(
-            since, read_step, f"{message}, and the cloud does not say what it sells"
+            since, read_step, f"{message}; waiting for the cloud to list instance types"
         )
     if instance_types.problem is not None:
         return ValidationFailed(
@@ -424,10 +424,10 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     stuck = [workload for workload in unrecovered if workload.unschedulable_pod]
     if stuck and waited_s >= view.settings.cadence.scheduler_retry_s:
         unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
-        return Completing(f"not waited for: {stuck[0]}", unschedulable)
+        return Completing(f"stopped waiting for recovery: {stuck[0]}", unschedulable)
     limit_s = view.settings.cadence.moved_pods_limit_s
     if waited_s >= limit_s:
-        return Completing(f"not waited for any longer after {limit_s:g} s: {unrecovered[0]}")
+        return Completing(f"stopped waiting for recovery after {limit_s:g}s: {unrecovered[0]}")
     return AwaitingRecovery(unrecovered)
 
 

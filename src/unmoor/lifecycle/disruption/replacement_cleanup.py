@@ -73,7 +73,7 @@ def _clean_up_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]
     if command.is_running:
         return Step()
     if command.phase is DisruptionPhase.SUCCEEDED:
-        return Step(effects=(_release(machine, f"{command.name} is over"),))
+        return Step(effects=(_release(machine, f"{command.name} succeeded"),))
     return _roll_back(view, machine, _describe_outcome(command), moment)
 
 
@@ -93,7 +93,7 @@ def _roll_back(view: View, machine: Machine, cause: str, moment: Moment) -> Step
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.ROLLED_BACK,
-        message=f"machine {machine.name} came for nothing and goes: {cause}, and nobody is on it",
+        message=f"deleting unused replacement machine {machine.name}: {cause}, and it has no pods",
         evidence={"disruption": machine.replacement_for},
         event="DeprovisioningCancelled",
         is_refusal=False,
@@ -114,10 +114,14 @@ def _describe_use(view: View, machine: Machine, moment: Moment) -> str:
     nominated = nomination.find_machine_nominee(view, machine, moment)
     for node in view.nodes_by_provider_id(machine.provider_id):
         if names.DO_NOT_DISRUPT in node.metadata.annotations:
-            return f'node {node.name} carries the annotation "{names.DO_NOT_DISRUPT}"'
+            return f'node {node.name} has the annotation "{names.DO_NOT_DISRUPT}"'
         if view.unreadable_pods_on(node.name):
-            return f"a pod on node {node.name} cannot be read"
+            return f"a pod on node {node.name} cannot be decoded"
         for pod in pods.filter_counted(view.pods_on(node.name), moment, timeouts):
             return f"pod {pod.namespace}/{pod.name} is on node {node.name}"
         nominated = nominated or nomination.find_nominated_pod(view, node, moment)
-    return "" if nominated is None else f"pod {nominated.namespace}/{nominated.name} is to go there"
+    return (
+        ""
+        if nominated is None
+        else f"pod {nominated.namespace}/{nominated.name} is nominated to it"
+    )

@@ -114,15 +114,15 @@ def _failure_cause(
         return _create_blocker(view, command, replacement, moment)
     if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
         hint = f"kubectl get events -A --field-selector involvedObject.name={replacement.name}"
-        return f"it is gone again; {hint} says why"
+        return f"the Machine was deleted; for the cause, run {hint}"
     if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
         return "its node is being deleted"
     if machine.replacement_for != command.name:
-        return "it is not the one that was made for this"
+        return "the Machine is not annotated as this command's replacement"
     drifted = machine.condition(MACHINE_DRIFTED)
     if drifted is not None and drifted.status == "True":
         # Otherwise it would be replaced next, in an endless loop.
-        return f"it has drifted itself before it was up: {drifted.reason}: {drifted.message}"
+        return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
     return ""
 
 
@@ -131,9 +131,9 @@ def describe_lost(view: View, command: Disruption) -> str:
     for replacement in command.spec.replacements:
         machine = view.machine(replacement.name)
         if machine is None or machine.is_deleting:
-            return f"its replacement {replacement.name} is gone again"
+            return f"replacement {replacement.name} was deleted"
         if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
-            return f"the node of its replacement {replacement.name} is being deleted"
+            return f"the node of replacement {replacement.name} is being deleted"
     return ""
 
 
@@ -143,20 +143,20 @@ def _create_blocker(
     """Return why the Machine cannot be created, or "" if nothing is known to prevent it."""
     provisioner = view.provisioner(replacement.provisioner)
     if provisioner is None or provisioner.is_deleting:
-        return f"provisioner {replacement.provisioner} is gone"
+        return f"provisioner {replacement.provisioner} was deleted"
     if errors := validate(provisioner):
-        return f"its provisioner is not valid: {errors[0]}"
+        return f"its provisioner is invalid: {errors[0]}"
     if not replacement.instance_types:
-        return "what is written of it names no type of instance"
+        return "replacement has no instance types"
     try:
         record.to_new_machine(command, replacement)
     except (RequirementError, QuantityError) as error:
-        return f"what is written of it means nothing: {error}"
+        return f"replacement has invalid requirements or requests: {error}"
     if message := _create_error(view, command, provisioner):
         return message
     hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
     if hold is not None and not hold.allows_probe:
-        return f"provisioner {replacement.provisioner} makes no machine now: {hold.message}"
+        return f"provisioner {replacement.provisioner} cannot launch machines: {hold.message}"
     return ""
 
 
@@ -172,7 +172,8 @@ def _create_error(view: View, command: Disruption, provisioner: Provisioner) -> 
     ):
         return ""
     return create_backoff.describe_rejection(
-        CreateBackoff(observation.problem, observation.at.mono, 1, observation.at.mono), "it"
+        CreateBackoff(observation.problem, observation.at.mono, 1, observation.at.mono),
+        "the Machine",
     )
 
 
@@ -240,7 +241,7 @@ def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[P
 
 def waiting_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
     """Return an event for each Machine that the command waits for."""
-    message = f"it is waited for until it is ready for pods ({command.name})"
+    message = f"waiting for the machine to become ready ({command.name})"
     return tuple(
         Publish(
             regarding=object_ref(machine), reason="DeprovisioningWaitingReadiness", message=message
@@ -279,14 +280,16 @@ def fail_on_timeout(
     """Fail the replacements that are not ready after ``limit_s``."""
     match state:
         case CreatingReplacements(pending):
-            errors = {replacement.name: "it could not be made" for replacement in pending}
+            errors = {
+                replacement.name: "the Machine could not be created" for replacement in pending
+            }
         case RecordingReplacements(machines) | AwaitingReplacements(machines):
             errors = {
-                machine.name: describe_not_ready(view, machine) or "it was not written down"
+                machine.name: describe_not_ready(view, machine) or "its UID was not recorded"
                 for machine in machines
             }
         case never:
             assert_never(never)
     return ReplacementsFailed(
-        {name: f"it was not ready after {limit_s:g} s: {error}" for name, error in errors.items()}
+        {name: f"not ready after {limit_s:g}s: {error}" for name, error in errors.items()}
     )

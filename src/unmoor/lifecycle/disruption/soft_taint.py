@@ -166,12 +166,12 @@ def _track_placements(
 
 
 def _add_taint(node: Node) -> Patch:
-    return _patch_taints(node, (*node.spec.taints, taint.SOFT_TAINT), "it is to go soon")
+    return _patch_taints(node, (*node.spec.taints, taint.SOFT_TAINT), "likely to be disrupted next")
 
 
 def _remove_taint(node: Node) -> Patch:
     kept = tuple(existing for existing in node.spec.taints if not taint.is_soft_taint(existing))
-    return _patch_taints(node, kept, "it is not to go soon any more")
+    return _patch_taints(node, kept, "no longer likely to be disrupted next")
 
 
 def _patch_taints(node: Node, taints: tuple[taint.Taint, ...], cause: str) -> Patch:

@@ -146,7 +146,13 @@ def _delete_if_stopped(
     provider_id = machine.provider_ids[0]
     observation = view.instance(provider_id)
     query_step = Step[Memory](
-        effects=(Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="has it stopped?"),)
+        effects=(
+            Observe(
+                kind=QueryKind.INSTANCE,
+                subject=provider_id,
+                cause="checking whether the instance has stopped",
+            ),
+        )
     )
     if observation is None or observation.requested_at < memory.first_seen_at:
         return query_step

@@ -177,9 +177,9 @@ def _check_duplicate_claim(view: View, key: str) -> Verdict | None:
                 method=Method.LIFECYCLE,
                 reason=Reason.CLAIMED_TWICE,
                 message=(
-                    f"machine {machine.name} stands for instance {provider_id}, and so does "
-                    f"{', '.join(other.name for other in others)}: delete the one that should not; "
-                    "the instance stays for as long as one of them does"
+                    f"machine {machine.name} and {', '.join(other.name for other in others)} claim "
+                    f"the same instance {provider_id}; delete the duplicate; the instance is kept "
+                    "while any Machine claims it"
                 ),
                 evidence={"provider_id": provider_id, "others": len(others)},
                 event="ClaimedTwice",
@@ -249,7 +249,9 @@ def _report_unmanaged(view: View, machine: Machine) -> Step[Memory]:
 
 
 def _add_termination_finalizer(machine: Machine) -> Step[Memory]:
-    patch = add_finalizer(machine, names.TERMINATION_FINALIZER, cause="it is ours")
+    patch = add_finalizer(
+        machine, names.TERMINATION_FINALIZER, cause="adding the termination finalizer"
+    )
     return Step(effects=(patch,))
 
 
@@ -303,20 +305,20 @@ def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[M
         method=Method.LIFECYCLE,
         reason=Reason.NEVER_REGISTERED,
         message=(
-            f"no node has joined for machine {machine.name} in {limit_min:g} min: it is given up; "
-            "look at the instance's console, its user data and its way to the API server"
-            f"{_usual_cause(view, machine)}{_describe_backoff(machine, failure)}"
+            f"deleting machine {machine.name}: no node registered within {limit_min:g}m; check the "
+            "instance's console output, user data and connectivity to the API "
+            f"server{_usual_cause(view, machine)}{_describe_backoff(machine, failure)}"
         ),
         evidence={"provider_id": machine.provider_id},
         event="NeverRegistered",
         is_warning=True,
     )
     step: Step[Memory] = delete_failed_machine(
-        machine, verdict, cause="no node has joined", metric_reason="liveness"
+        machine, verdict, cause="registration timed out", metric_reason="liveness"
     )
     if failure is None:
         return step
-    avoid = Avoid(subject=failure.subject, count=failure.attempts, cause="it did not come up")
+    avoid = Avoid(subject=failure.subject, count=failure.attempts, cause="registration timed out")
     return join(step, Step(effects=(avoid,)))
 
 
@@ -333,8 +335,8 @@ def _describe_backoff(machine: Machine, failure: RegistrationFailure | None) -> 
     """Describe the offering that is now avoided, if it is known."""
     if failure is None:
         return ""
-    streak = f", the {failure.attempts}. time in a row" if failure.attempts > 1 else ""
+    streak = f" ({failure.attempts} consecutive failures)" if failure.attempts > 1 else ""
     return (
-        f". Provisioner {machine.provisioner_name} does not ask for {failure.offering} for "
-        f"{failure.backoff_s / 60:g} min{streak}"
+        f". Provisioner {machine.provisioner_name} avoids {failure.offering} for "
+        f"{failure.backoff_s / 60:g}m{streak}"
     )

@@ -115,10 +115,10 @@ def _describe_ambiguous_node(view: View, machine: Machine) -> str:
     undecodable, name = view.decode_errors(NODES), machine.node_name
     for _, node_name in sorted(undecodable):
         if name in {"", node_name}:
-            return f"node {node_name} cannot be read ({undecodable['', node_name]}): mend it"
+            return f"node {node_name} cannot be decoded ({undecodable['', node_name]}); fix it"
     node = view.node(name)
     if node is not None and not node.provider_id:
-        return f"node {name} has no providerID yet: the cloud's controller must set it"
+        return f"node {name} has no providerID yet; wait for the cloud controller manager to set it"
     return ""
 
 
@@ -191,7 +191,11 @@ def reconcile(view: View, phase: Phase, moment: Moment) -> Step[Any]:
         case LaunchUnknown(machine):
             return _await_instance(view, machine, moment)
         case RemovingMachineFinalizer(machine):
-            return Step(effects=(_remove_termination_finalizer(machine, "its instance is going"),))
+            return Step(
+                effects=(
+                    _remove_termination_finalizer(machine, "its instance is terminating or gone"),
+                )
+            )
         case never:
             assert_never(never)
 
@@ -205,8 +209,9 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
         method=Method.LIFECYCLE,
         reason=Reason.CLAIMED_TWICE,
         message=(
-            f"machine {machine.name} goes alone: instance {phase.provider_id} and its node stay, "
-            f"as machine {other_names} stands for it as well; delete that one, too, to end it"
+            f"removing machine {machine.name} only: machine {other_names} also claims instance "
+            f"{phase.provider_id}, so the instance and its node are kept; delete that Machine too "
+            "to terminate them"
         ),
         evidence={"provider_id": phase.provider_id, "others": len(others)},
         event="ClaimedTwice",
@@ -224,7 +229,7 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
     if transfers:
         return Step(effects=transfers, verdicts=(verdict,))
     release = _remove_termination_finalizer(
-        machine, f"machine {other_names} stands for its instance"
+        machine, f"machine {other_names} also claims its instance"
     )
     return Step(effects=(release, *publish(verdict)), verdicts=(verdict,))
 
@@ -233,7 +238,11 @@ def _transfer_ownership(node: Node, machine: Machine, new_owners: tuple[Machine,
     leaving = {machine.uid, *(new_owner.uid for new_owner in new_owners)}
     kept = tuple(ref for ref in node.metadata.owner_references if ref.uid not in leaving)
     owners = (*kept, *(owner_reference(new_owner) for new_owner in new_owners))
-    return set_owners(node, owners, cause=f"its machine {machine.name} goes, and another stays")
+    return set_owners(
+        node,
+        owners,
+        cause=f"machine {machine.name} is being deleted, and another claims the instance",
+    )
 
 
 def _delete_nodes(
@@ -245,7 +254,7 @@ def _delete_nodes(
         method=Method.LIFECYCLE,
         reason=Reason.NODES_LEFT,
         message=(
-            f"machine {machine.name} waits for its nodes to be drained: "
+            f"machine {machine.name} is waiting for its nodes to drain: "
             f"{', '.join(node.name for node in nodes)}"
         ),
         evidence={"nodes": len(nodes)},
@@ -268,8 +277,8 @@ def _report_ambiguous_node(view: View, machine: Machine, cause: str, moment: Mom
         method=Method.LIFECYCLE,
         reason=Reason.NODE_AMBIGUOUS,
         message=(
-            f"machine {machine.name} is kept, and so is its instance, as there may be pods: "
-            f"{cause}, or delete it if it is another's"
+            f"keeping machine {machine.name} and its instance, which may still run pods: {cause}, "
+            "or delete the node if it belongs to another instance"
         ),
         event="NodeDoubtful",
         is_warning=True,
@@ -282,7 +291,7 @@ def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     timing, cluster = view.settings.cadence, view.identity.cluster
     listed = view.observation(QueryKind.INSTANCES, cluster)
     if listed is not None and listed.problem is not None:
-        cause = "did its launch create an instance?"
+        cause = "checking whether the launch created an instance"
         query = Observe(kind=QueryKind.INSTANCES, subject=cluster, cause=cause)
         verdict = live_reads.read_error_verdict(
             object_ref(machine), Method.LIFECYCLE, query, listed.problem

@@ -78,7 +78,7 @@ def check_expiration(
         return ConditionResult(MACHINE_EXPIRED, wake_at=moment.at(expires_at))
     # The message omits the current age, so that it does not cause repeated patches.
     message = (
-        f"at {rfc3339(expires_at)} it was {format_duration(ttl_s)} old (ttlSecondsUntilExpired)"
+        f"expired at {rfc3339(expires_at)}, after {format_duration(ttl_s)} (ttlSecondsUntilExpired)"
     )
     return ConditionResult(MACHINE_EXPIRED, conditions.true(MACHINE_EXPIRED, "TTLExpired", message))
 
@@ -179,7 +179,7 @@ def reconcile(
     if is_drift_enabled(view.settings, machine) and machine.is_launched:
         missing = get_missing_annotations(view, machine, provisioner)
         if missing and not view.identity.is_observing:
-            cause = "what it was made from is not written down as we would compare it"
+            cause = "drift hashes are missing or outdated"
             return Step(effects=(patch_metadata(machine, annotations=missing, cause=cause),))
         assumed = missing if memory is None or memory.keys() != missing.keys() else memory
     if view.identity.is_observing:
@@ -234,7 +234,7 @@ def _sync_node_annotation(
         return ()
     value = active[0] if active else None
     body = {"metadata": {"annotations": {names.VOLUNTARY_DISRUPTION: value}}}
-    cause = f"its machine is {value}" if value else f"its machine is not {current} any more"
+    cause = f"its machine is {value}" if value else f"its machine is no longer {current}"
     return (patch_if_unchanged(node, body, cause=cause),)
 
 

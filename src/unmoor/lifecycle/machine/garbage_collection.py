@@ -75,7 +75,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     effects: list[AnyEffect] = []
     if moment.mono >= due:
         cluster = view.identity.cluster
-        effects.append(Observe(kind=QueryKind.INSTANCES, subject=cluster, cause="what is there?"))
+        effects.append(
+            Observe(kind=QueryKind.INSTANCES, subject=cluster, cause="listing instances")
+        )
         state = Memory(state.rounds + 1, moment.mono)
         due = _next_list_at(view, state)
     verdicts: list[Verdict] = []
@@ -142,7 +144,7 @@ def _machines_without_instance(
             query = Observe(
                 kind=QueryKind.INSTANCE,
                 subject=machine.provider_id,
-                cause=f"machine {machine.name} has no instance in the list",
+                cause=f"the instance of machine {machine.name} is not listed",
             )
             steps.append(Step[Memory](effects=(query,)))
         elif is_missing_but_alive(view, machine.provider_id, moment):
@@ -152,7 +154,7 @@ def _machines_without_instance(
         ):
             steps.append(_collect_machine(machine, moment))
         elif observation.problem is not None and not observation.is_not_found:
-            cause = f"is instance {machine.provider_id} there?"
+            cause = f"checking whether instance {machine.provider_id} exists"
             query = Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id, cause=cause)
             verdict = live_reads.read_error_verdict(
                 object_ref(machine), Method.LIFECYCLE, query, observation.problem
@@ -177,7 +179,7 @@ def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
-        message=f"the instance {machine.provider_id} of machine {machine.name} is gone",
+        message=f"instance {machine.provider_id} of machine {machine.name} no longer exists",
         evidence={"provider_id": machine.provider_id, "age_s": round(_age_s(machine, moment))},
         event="InstanceMissing",
         is_warning=True,
@@ -197,10 +199,10 @@ def _report_missing_but_alive(
             method=Method.LIFECYCLE,
             reason=Reason.MACHINE_DISPUTED,
             message=(
-                f"the cloud knows no instance {machine.provider_id}, but "
-                f"{find_liveness_evidence(view, machine.provider_id, moment)}: machine "
-                f"{machine.name} is kept; look whether our credentials are those of the instance's "
-                "account and region"
+                f"keeping machine {machine.name}: the cloud cannot find instance "
+                f"{machine.provider_id}, but "
+                f"{find_liveness_evidence(view, machine.provider_id, moment)}; check that unmoor's "
+                "credentials are for the instance's account and region"
             ),
             evidence={"provider_id": machine.provider_id, "machines": len(still_alive)},
             event="MachineDisputed",
@@ -258,7 +260,9 @@ def _check_instance(
     if not is_known and not _is_abandoned_launch(view, instance):
         return Step(verdicts=(_unknown_provisioner_verdict(view, instance, provisioner),))
     query = Observe(
-        kind=QueryKind.INSTANCE, subject=instance.provider_id, cause="no machine stands for it"
+        kind=QueryKind.INSTANCE,
+        subject=instance.provider_id,
+        cause="confirming that the instance is orphaned",
     )
     observation = _observed_since_list(view, query, listed)
     if observation is None:
@@ -276,7 +280,12 @@ def _confirm_orphaned(
 ) -> Step[Memory] | None:
     """Read the Machine and nodes live, since a watch may lag. None once that is done."""
     ref = MACHINES.ref(instance.machine)
-    get_machine = Observe(kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is there none?")
+    get_machine = Observe(
+        kind=QueryKind.OBJECT,
+        subject=str(ref),
+        ref=ref,
+        cause="confirming that the Machine is gone",
+    )
     queries = (get_machine,) if instance.machine else ()
     if not view.nodes_by_provider_id(instance.provider_id):
         queries = (*queries, live_reads.LIST_NODES)
@@ -313,8 +322,8 @@ def _undecodable_verdict(view: View, name: str) -> Verdict:
         method=Method.LIFECYCLE,
         reason=Reason.INVALID,
         message=(
-            f"machine {name} cannot be read ({view.decode_errors(MACHINES)['', name]}): until it "
-            "is mended or deleted, no instance is collected"
+            f"machine {name} cannot be decoded ({view.decode_errors(MACHINES)['', name]}); "
+            "instance garbage collection is suspended until it is fixed or deleted"
         ),
         event="Invalid",
         is_warning=True,
@@ -327,8 +336,8 @@ def _unknown_provisioner_verdict(view: View, instance: CloudInstance, provisione
         view,
         instance,
         Reason.PROVISIONER_MISSING,
-        f"instance {instance.provider_id} has no machine, and its provisioner {provisioner} does "
-        "not exist: it is left alone; terminate it, or create the provisioner again",
+        f"instance {instance.provider_id} has no machine, but is kept because its provisioner "
+        f"{provisioner} does not exist; terminate it, or recreate the provisioner",
     )
 
 
@@ -338,7 +347,8 @@ def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> St
     if not nodes and (undecodable := sorted(view.decode_errors(NODES))):
         node_name = undecodable[0][1]
         message += (
-            f", but node {node_name} cannot be read, and may be its own: mend it, or delete it"
+            f", but node {node_name} cannot be decoded and may belong to it; fix or delete that "
+            "node"
         )
         return Step(verdicts=(_skipped_verdict(view, instance, Reason.NODE_AMBIGUOUS, message),))
     if not nodes:
@@ -351,7 +361,7 @@ def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> St
             effects=adoptions, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, message),)
         )
     if not all(is_managed_node(view, node) for node in nodes):
-        message += f", but node {nodes[0].name} is not ours: it is left alone"
+        message += f", but is kept because node {nodes[0].name} is not managed by unmoor"
         return Step(verdicts=(_skipped_verdict(view, instance, Reason.NOT_MANAGED, message),))
     cluster = view.identity.cluster
     deletions = tuple(
@@ -385,7 +395,7 @@ def _terminate(view: View, instance: CloudInstance, message: str, moment: Moment
         return Step(
             verdicts=(verdict, _attach_to_objects(view, instance, error_verdict)), wake_at=due
         )
-    terminate = Terminate(provider_id=instance.provider_id, cause="no machine stands for it")
+    terminate = Terminate(provider_id=instance.provider_id, cause="no Machine claims the instance")
     return Step(effects=(terminate,), verdicts=(verdict,))
 
 

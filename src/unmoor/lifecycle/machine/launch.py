@@ -197,7 +197,7 @@ def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment)
 
 def _record_attempt(machine: Machine, number: int) -> Patch:
     """Patch with a resourceVersion: reverting to an earlier number would relaunch it."""
-    cause = f"launch attempt {number} is written down before it is made"
+    cause = f"recording launch attempt {number}"
     return patch_metadata(machine, annotations={names.LAUNCH_ATTEMPT: str(number)}, cause=cause)
 
 
@@ -275,8 +275,8 @@ def _report_backoff(
         method=Method.LIFECYCLE,
         reason=Reason.LAUNCH_FAILED,
         message=(
-            f"machine {machine.name} was not launched ({problem.kind}): {message}; "
-            f"{'it fails until that is corrected' if needs_fix else 'it is tried again'}"
+            f"failed to launch machine {machine.name} ({problem.kind}): {message}; "
+            f"{'launches will fail until this is fixed' if needs_fix else 'retrying'}"
         ),
         evidence={
             "attempt": _attempt_number(machine),
@@ -308,12 +308,12 @@ def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSUFFICIENT_CAPACITY,
-        message=f"the cloud has no capacity for machine {machine.name}: {message}",
+        message=f"insufficient capacity for machine {machine.name}: {message}",
         evidence={"provisioner": machine.provisioner_name},
         event="InsufficientCapacityError",
         is_warning=True,
     )
-    cause = "the cloud has no capacity for it"
+    cause = "insufficient capacity"
     return delete_failed_machine(
         machine, verdict, cause=cause, metric_reason="insufficient_capacity"
     )
@@ -329,7 +329,7 @@ def _linked_instance_missing(machine: Machine, provider_id: str) -> Step[int]:
         event="InstanceMissing",
         is_warning=True,
     )
-    cause = "the instance that it is linked to does not exist"
+    cause = "its linked instance does not exist"
     return delete_failed_machine(machine, verdict, cause=cause, metric_reason="garbage_collected")
 
 
@@ -350,7 +350,7 @@ def _record_instance(machine: Machine, instance: CloudInstance, moment: Moment) 
     desired = merge_labels(machine, instance)
     missing = {key: value for key, value in desired.items() if key not in machine.metadata.labels}
     if missing:
-        annotations, cause = _price_annotations(instance), "what the cloud launched"
+        annotations, cause = _price_annotations(instance), "recording the launched instance"
         return Step(
             effects=(patch_metadata(machine, labels=missing, annotations=annotations, cause=cause),)
         )

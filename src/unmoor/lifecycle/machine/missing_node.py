@@ -66,9 +66,9 @@ def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     until = add_seconds(missing_since(machine, moment), view.settings.cadence.lost_node_limit_s)
     verdict = _node_lost_verdict(
         machine,
-        f"node {machine.node_name} of machine {machine.name} is gone, and nobody let it go: "
-        f"restart its kubelet, which brings it back; if no node joins until {rfc3339(until)} "
-        "(cadence.lostNodeLimit), the machine is given up and its instance ended",
+        f"node {machine.node_name} of machine {machine.name} was removed without being terminated; "
+        f"restart its kubelet to register it again; if no node registers by {rfc3339(until)} "
+        "(cadence.lostNodeLimit), the machine is deleted and its instance terminated",
     )
     return report_step(verdict)
 
@@ -88,8 +88,8 @@ def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     limit_min = view.settings.cadence.lost_node_limit_s / 60
     verdict = _node_lost_verdict(
         machine,
-        f"node {machine.node_name} of machine {machine.name} has been gone for {limit_min:g} min, "
-        "and none has joined: the machine is given up and its instance ended",
+        f"node {machine.node_name} of machine {machine.name} has been missing for {limit_min:g}m; "
+        "deleting the machine and terminating its instance",
     )
     return delete_failed_machine(
         machine, verdict, cause="its node did not come back", metric_reason="liveness"
@@ -108,9 +108,9 @@ def _wait_for_pods(
 ) -> Step[Any]:
     verdict = _node_lost_verdict(
         machine,
-        f"node {machine.node_name} of machine {machine.name} has been gone for too long "
-        f"(cadence.lostNodeLimit), but pod {pods[0]} is bound to it: the machine is kept until no "
-        "pod is; restart its kubelet, or delete the pods if they run no more",
+        f"node {machine.node_name} of machine {machine.name} has been missing for longer than "
+        f"cadence.lostNodeLimit, but pod {pods[0]} is still bound to it; keeping the machine until "
+        "no pod is bound; restart the kubelet, or delete the pods if they no longer run",
     )
     requeue_at = moment.after(view.settings.cadence.resync_s)
     with_count = msgspec.structs.replace(verdict, evidence={**verdict.evidence, "pods": len(pods)})

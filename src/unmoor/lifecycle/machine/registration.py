@@ -62,12 +62,12 @@ STARTUP_TAINTS_EXIST = "StartupTaintsExist"
 def find_node(view: View, machine: Machine) -> Node | PendingReason:
     """Return the Machine's only node, or the reason why there is none."""
     if not machine.is_launched:
-        return NOT_LAUNCHED, "the cloud has not said which instance it is"
+        return NOT_LAUNCHED, "the instance has not been launched"
     nodes = view.nodes_by_provider_id(machine.provider_id)
     if not nodes and machine.node_name:
-        return NODE_LOST, f"its node {machine.node_name} is gone"
+        return NODE_LOST, f"node {machine.node_name} no longer exists"
     if not nodes:
-        return NODE_NOT_FOUND, f"no node with providerID {machine.provider_id} has joined"
+        return NODE_NOT_FOUND, f"no node with providerID {machine.provider_id} has registered"
     if len(nodes) > 1:
         listed = ", ".join(node.name for node in nodes)
         return MULTIPLE_NODES, f"several nodes have providerID {machine.provider_id}: {listed}"
@@ -89,7 +89,7 @@ def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
         return Step(effects=(registration_patch(machine, node),))
     if not node.metadata.is_owned_by(machine.uid) and is_managed_node(view, node):
         # Another Machine registered it first. With both as owners, deleting one keeps the node.
-        cause = f"machine {machine.name} stands for it as well"
+        cause = f"machine {machine.name} also claims its instance"
         return Step(effects=(set_owners(node, _owners(machine, node), cause=cause),))
     metrics = (MetricSample("machines_registered", {"provisioner": machine.provisioner_name}),)
     return Step(
@@ -130,7 +130,7 @@ def registration_patch(machine: Machine, node: Node) -> Patch:
         # A linked node keeps its own annotations, but needs managed-by.
         metadata["annotations"] = {names.MANAGED_BY: machine.managed_by}
     metrics = () if machine.linked_to else (_created_metric(machine),)
-    cause = f"it is the node of machine {machine.name}"
+    cause = f"registering the node of machine {machine.name}"
     return patch_if_unchanged(node, body, cause=cause, metrics=metrics)
 
 
@@ -169,7 +169,7 @@ def restore_registration(view: View, machine: Machine) -> Step[Any]:
     ):
         return Step(effects=(registration_patch(machine, machine_node),))
     effects = tuple(
-        set_labels(node, {names.REGISTERED: names.TRUE}, cause="it is registered")
+        set_labels(node, {names.REGISTERED: names.TRUE}, cause="restoring the registered label")
         for node in view.nodes_by_provider_id(machine.provider_id)
         if not node.is_deleting and node.metadata.labels.get(names.REGISTERED) != names.TRUE
     )
@@ -192,7 +192,7 @@ def reinitialize(view: View, machine: Machine) -> Step[Any]:
 
 
 def _initialized_patch(node: Node) -> Patch:
-    return set_labels(node, {names.INITIALIZED: names.TRUE}, cause="it has all that was promised")
+    return set_labels(node, {names.INITIALIZED: names.TRUE}, cause="node is initialized")
 
 
 def initialize(view: View, machine: Machine, moment: Moment) -> Step[Any]:
@@ -239,14 +239,17 @@ def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None
     for startup_taint in machine.spec.startup_taints:
         if taint.has(node.spec.taints, startup_taint):
             return STARTUP_TAINTS_EXIST, (
-                f"node {node.name} still has the startup taint {startup_taint.identity_text}: "
-                "whatever it waits for must remove it"
+                f"node {node.name} still has the startup taint {startup_taint.identity_text}; "
+                "check the component that should remove it"
             )
     for key, effect in names.EPHEMERAL_TAINTS:
         if taint.has(node.spec.taints, Taint(key=key, effect=effect)):
-            return "KnownEphemeralTaintsExist", (
-                f"node {node.name} still has the taint {key}:{effect}: the cloud's controller or "
-                "the node controller must remove it"  # T146
+            return (
+                "KnownEphemeralTaintsExist",
+                (
+                    f"node {node.name} still has the taint {key}:{effect}; the cloud "
+                    "controller manager or the node controller must remove it"  # T146
+                ),
             )
     return _unregistered_resource(machine, node)
 
@@ -260,7 +263,7 @@ def _unregistered_resource(machine: Machine, node: Node) -> PendingReason | None
             return "ResourceNotRegistered", f"resource {name}: {error}"
         if is_requested and not is_reported:
             return "ResourceNotRegistered", (
-                f"node {node.name} reports no {name}, which was asked for: look at the device "
-                "plugin that should report it"
+                f"node {node.name} does not report the requested resource {name}; check its device "
+                "plugin"
             )
     return None

@@ -370,6 +370,4 @@ def _nominate(placements: dict[Key, Ref], displaced: dict[str, Key]) -> Iterator
     if by_target:
         nominations = {target: tuple(pods) for target, pods in by_target.items()}
         destinations = {uid: placements[pod] for uid, pod in displaced.items() if pod in placements}
-        yield Nominate(
-            nominations=nominations, destinations=destinations, cause="pods are planned onto them"
-        )
+        yield Nominate(nominations=nominations, destinations=destinations, cause="nominating pods")

@@ -61,11 +61,11 @@ def update_backoffs(
     return backoffs, tuple(verdicts)
 
 
-def describe_rejection(backoff: CreateBackoff, subject: str = "its machines") -> str:
+def describe_rejection(backoff: CreateBackoff, subject: str = "its Machines") -> str:
     """Describe the API server's error."""
     problem = backoff.problem
-    detail = problem.message or "it does not say why"
-    return f"the server refuses {subject} ({problem.kind}): {detail}"
+    detail = problem.message or "no details given"
+    return f"the API server rejected {subject} ({problem.kind}): {detail}"
 
 
 def _backoff_s(view: View, count: int) -> float:
@@ -78,14 +78,14 @@ def _backoff_s(view: View, count: int) -> float:
 
 def _verdict(provisioner: Provisioner, backoff: CreateBackoff, moment: Moment) -> Verdict:
     """Publish an event for each new error, and none while waiting."""
-    message = describe_rejection(backoff, f"the machines of provisioner {provisioner.name}")
+    message = describe_rejection(backoff, f"the Machines of provisioner {provisioner.name}")
     return Verdict(
         subject=object_ref(provisioner),
         method=Method.PROVISIONING,
         reason=Reason.CREATION_REFUSED,
         message=(
-            f"{message}; its rights, admission webhooks and quotas decide; one machine is tried "
-            "again from time to time"
+            f"{message}; check unmoor's RBAC, admission webhooks and quotas; retrying one Machine "
+            "with backoff"
         ),
         evidence={
             "kind": backoff.problem.kind,

@@ -190,12 +190,12 @@ class _OverdueTaints:
         untolerated = taint.first_untolerated(pod.spec.tolerations, taints)
         if untolerated is None:
             return ""
-        kind, remover = "startup taint", "whatever it waits for"
+        kind, remover = "startup taint", "the component that it waits for"
         if untolerated.identity in names.EPHEMERAL_TAINTS:
-            kind, remover = "taint", "the cloud's controller or the node controller"
+            kind, remover = "taint", "the cloud controller manager or the node controller"
         return (
-            f"it is to run on node {target.name}, which still has the {kind} "
-            f"{untolerated.identity_text}: {remover} must remove it"
+            f"pod is nominated to node {target.name}, which still has the {kind} "
+            f"{untolerated.identity_text}; {remover} must remove it"
         )
 
     def _find_overdue(self, name: str) -> tuple[Taint, ...]:
@@ -239,9 +239,8 @@ def types_unknown_verdict(pod: Pod, problem: Problem) -> Verdict:
         method=Method.PROVISIONING,
         reason=Reason.TYPES_UNKNOWN,
         message=(
-            f"no machine can be chosen for pod {pod.namespace}/{pod.name}, nor for any other: the "
-            f"cloud does not say what it sells ({problem.kind}): {problem.message}; it is asked "
-            "again"
+            f"cannot provision for pod {pod.namespace}/{pod.name} or any other pod: listing "
+            f"instance types failed ({problem.kind}): {problem.message}; retrying"
         ),
         evidence={"kind": problem.kind},
         event=FAILED_SCHEDULING,
@@ -270,8 +269,8 @@ def _created_verdicts(result: ProvisioningResult) -> Iterator[Verdict]:
             method=Method.PROVISIONING,
             reason=Reason.PLANNED,
             message=(
-                f"{pluralize(pods, 'pod')} without a place{format_to_evict(counts.to_evict)}: "
-                f"provisioner {name} makes {pluralize(machines, 'machine')}"
+                f"provisioner {name} is creating {pluralize(machines, 'machine')} for "
+                f"{pluralize(pods, 'unschedulable pod')}{format_to_evict(counts.to_evict)}"
             ),
             evidence={"pods": pods, "machines": machines},
             is_refusal=False,
@@ -283,11 +282,11 @@ def _pending_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verd
         yield _verdict(
             pod,
             Reason.MAY_HINDER_CONSOLIDATION,
-            f"pod {_name(pod)} {constraint}: that may keep consolidation from removing its node",
+            f"pod {_name(pod)} {constraint}, which may prevent consolidation of its node",
             is_refusal=False,
         )
     for preference in result.plan.relaxed.get(pod.key, ()):
-        message = f"pod {_name(pod)} is placed without what it would prefer: {preference}"
+        message = f"relaxed a scheduling preference of pod {_name(pod)}: {preference}"
         yield _verdict(pod, Reason.PREFERENCE_RELAXED, message)
     yield from _unschedulable_verdicts(pod, result)
 
@@ -300,11 +299,11 @@ def _evicted_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verd
 
 def _unschedulable_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verdict]:
     failures = result.plan.unschedulable.get(pod.key)
-    message = f"there is no place for pod {_name(pod)}, nor can one be made"
+    message = f"pod {_name(pod)} is unschedulable on existing and new nodes"
     if failures:
         yield _failed_scheduling(pod, f"{message}: {_format_failures(failures)}")
     elif failures is not None:
-        yield _verdict(pod, Reason.UNPLACEABLE, f"{message}; a later look says why")
+        yield _verdict(pod, Reason.UNPLACEABLE, f"{message}; a later pass reports the cause")
 
 
 def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
@@ -323,7 +322,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
             targets_by_message.setdefault(message, []).append(group[0].destination)
     parts = [_with_targets(message, targets) for message, targets in targets_by_message.items()]
     if others := format_names(tuple(group[0].destination for group in misconfigured[1:])):
-        parts.append(f"not in order either, as kubectl describe provisioner says: {others}")
+        parts.append(f"also misconfigured (see kubectl describe provisioner): {others}")
     more = len(usable) - MAX_LISTED_TARGETS
     return "; ".join(parts) + (f"; and {pluralize(more, 'more provisioner')}" if more > 0 else "")
 
@@ -382,8 +381,8 @@ def _startup_taint_event(pod: Pod, message: str) -> Publish:
 
 
 def _nominated_event(pod: Pod, target: Ref) -> Publish:
-    suffix = ", which is coming up" if target.kind == MACHINES.kind else ""
-    message = f"it is to run on {target.kind.lower()} {target.name}{suffix}"
+    suffix = ", which is launching" if target.kind == MACHINES.kind else ""
+    message = f"pod should schedule on {target.kind.lower()} {target.name}{suffix}"
     return Publish(regarding=object_ref(pod), reason=NOMINATED, message=message)
 
 

@@ -53,9 +53,9 @@ def _provisioner_holds(
     for provisioner in view.sorted(PROVISIONERS):
         if shortage := offerings.get_recent_capacity_error(view, provisioner, moment):
             error = truncate_message(shortage.message)
-            message = f"the cloud had no capacity for its last machine: {error}"
+            message = f"its last launch failed with insufficient capacity: {error}"
             holds[provisioner.name] = ProvisionerHold(
-                f"{message}; one is tried at a time", allows_probe=True
+                f"{message}; launching one machine at a time", allows_probe=True
             )
     for name, backoff in backoffs.items():
         holds[name] = ProvisionerHold(
@@ -65,7 +65,7 @@ def _provisioner_holds(
         if message := _describe_exceeded_limits(provisioner):
             holds[provisioner.name] = ProvisionerHold(message)
     for name, pause in get_provisioner_backoffs(view, unready_nodes, moment).items():
-        holds[name] = ProvisionerHold(f"it pauses: {pause}")
+        holds[name] = ProvisionerHold(f"launches are paused: {pause}")
     return holds
 
 

@@ -86,7 +86,7 @@ def _pending_verdict(node: Node, volume: str) -> Verdict:
         reason=Reason.FORCED_DETACH_PENDING,
         message=(
             f"volume {volume} is still mounted on node {node.name}, which is not Ready: Kubernetes "
-            "detaches it by force 6 minutes after its pod went (unless "
+            "force-detaches it 6 minutes after its pod was deleted (unless "
             "disable-force-detach-on-timeout is set), at the risk of data corruption; power the "
             f"machine off and run `{format_rescue_command(node)}`"
         ),

@@ -155,7 +155,7 @@ def handle_result(
         case CallDone(LogindCall("inhibit"), int(lock)):
             return watch(replace(release(conn, out), lock=lock))
         case _:
-            return fail(conn, f"unexpected answer from logind: {outcome}", moment, out)
+            return fail(conn, f"unexpected response from logind: {outcome}", moment, out)
 
 
 def _describe_failure(failure: CallFailed) -> str:

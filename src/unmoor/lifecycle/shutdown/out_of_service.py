@@ -40,8 +40,8 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 _REMOVAL_MESSAGES = {
     "recovered": "its kubelet is back, and its old pods and volumes are gone",
-    "expired": "it has been Ready for cadence.detachLimit, though old pods or volumes are left",
-    "powered-on": "its machine is powered on again, and old pods or volumes are left",
+    "expired": "it has been Ready for cadence.detachLimit, although old pods or volumes remain",
+    "powered-on": "its machine is powered on again, and old pods or volumes remain",
 }
 
 
@@ -99,7 +99,7 @@ def _decide(view: View, node: Node, state: Memory, moment: Moment) -> Step[Memor
         # After its next boot the agent would mistake a user's later cordon for its own.
         body = {"metadata": {"annotations": {names.CORDONED: None}}}
         return Step(
-            effects=(patch_if_unchanged(node, body, cause="the agent's cordon was lifted"),)
+            effects=(patch_if_unchanged(node, body, cause="the agent's cordon was removed"),)
         )
     if (own_taint := out_of_service_taint.get_managed_taint(view, node)) is not None:
         return _reconcile_own_taint(view, node, own_taint, state, moment)
@@ -171,7 +171,7 @@ def _report(view: View, node: Node, situation: LostNodeStatus, moment: Moment) -
     cause = (
         record.proof
         if record
-        else "; ".join(("a person set the taint", *describe_next_steps(situation)))
+        else "; ".join(("a user set the taint", *describe_next_steps(situation)))
     )
     verdict = Verdict(
         subject=object_ref(node),
@@ -240,7 +240,7 @@ def _removed_verdict(node: Node, reason: str) -> Verdict:
         subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.BACK_IN_SERVICE,
-        message=f"the out-of-service taint of node {node.name} is removed: {cause}",
+        message=f"removed the out-of-service taint from node {node.name}: {cause}",
         evidence={"reason": reason},
         event="BackInService",
         is_warning=reason != "recovered",

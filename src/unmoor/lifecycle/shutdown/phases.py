@@ -302,7 +302,7 @@ def _timeout_effects(run: ShutdownRun) -> list[Effect]:
         case AwaitingUnmount(call=CheckVolumes() as check):
             return [replace(check, is_last=True)]
         case FlushingStatuses():
-            return [Log("warning", "No time is left to wait for statuses to reach the API server")]
+            return [Log("warning", "Timed out waiting for pod statuses to reach the API server")]
         case _:
             return []
 

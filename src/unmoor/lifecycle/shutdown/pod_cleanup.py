@@ -50,7 +50,7 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     metrics = (MetricSample("shutdown_pods_deleted_total"),)
     effects = tuple(
         delete_if_unchanged(
-            pod, cause="a node shutdown ended it, and it is replaced", metrics=metrics
+            pod, cause="terminated by a node shutdown and already replaced", metrics=metrics
         )
         for pod in _filter_replaced(view, surplus, pods)
         if not pod.metadata.finalizers

@@ -171,7 +171,7 @@ def _after_taint(
         )
     if checks[-1].result != "ok":
         return moving
-    detail = "the node is not Ready and its kubelet is silent, so the taint stays"
+    detail = "the node is not Ready and its Lease is stale, so the taint stays"
     last = RescueCheck("node-recovered", "failed" if request.removes_taint else "waiting", detail)
     state = RescueState.REFUSED if request.removes_taint else RescueState.MOVED
     return RescueProgress(state, (*checks, last), (), moving.notes)
@@ -223,7 +223,7 @@ def _check_pods_moved(
     if unready and is_back:
         unready, ready_detail = (
             (),
-            f"not waited for: {format_items(unready, 'workload')} may need this node",
+            f"skipped: {format_items(unready, 'workload')} may need this node",
         )
     checks = []
     for name, remaining, noun, ok_detail in (

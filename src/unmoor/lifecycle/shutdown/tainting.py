@@ -44,7 +44,7 @@ def query_power_state(view: View, node: Node, since: float, moment: Moment) -> S
         if moment.mono < due:
             wake_at = min(wake_at, due)
         else:
-            cause = f"is node {node.name} powered off?"
+            cause = f"checking whether node {node.name} is powered off"
             effects.append(Observe(kind=kind, subject=subject, ref=object_ref(node), cause=cause))
     return Step(effects=tuple(effects), wake_at=wake_at)
 

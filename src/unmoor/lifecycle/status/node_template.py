@@ -94,9 +94,7 @@ def _sync_status(
         view.identity.is_observing or annotations.items() <= template.metadata.annotations.items()
     )
     if not is_hash_current:
-        patch = patch_metadata(
-            template, annotations=annotations, cause="what is static in it has changed"
-        )
+        patch = patch_metadata(template, annotations=annotations, cause="static fields changed")
         return Step(effects=(patch,), memory=memory, wake_at=refresh_at)
     selection = observation.result or Selection()
     if observation.problem is not None:
@@ -121,7 +119,7 @@ def _sync_status(
         subnets=selection.subnets, security_groups=selection.security_groups, amis=selection.images
     )
     body = {"status": msgspec.to_builtins(status)}
-    cause = "what its selectors find has changed"
+    cause = "selector results changed"
     patch = patch_if_unchanged(template, body, subresource="status", cause=cause)
     return replace(
         step,
@@ -170,8 +168,8 @@ def _describe_empty(template: AWSNodeTemplate, path: str) -> str:
     }[path]
     shown = msgspec.json.encode(value, order="sorted").decode()
     return (
-        f"{path} finds nothing for {shown}; {remedy}; "
-        "no machine can be launched, and machines do not drift by it while this lasts"
+        f"{path} matches nothing for {shown}; {remedy}; until then no machine can be launched, and "
+        "this selector causes no drift"
     )
 
 

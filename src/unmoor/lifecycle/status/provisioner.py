@@ -195,7 +195,7 @@ def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
     ]
     more = len(errors) - len(shown)
     return conditions.false(
-        ACTIVE, "Invalid", ". ".join([*shown, f"{more} more fields are wrong"] if more else shown)
+        ACTIVE, "Invalid", ". ".join([*shown, f"{more} more fields are invalid"] if more else shown)
     )
 
 
@@ -247,7 +247,7 @@ def _next_patch(
         if moment.mono < retry_at:
             return (), synced, retry_at
     if not is_hash_current:
-        cause = "what is static in it has changed"
+        cause = "static fields changed"
         return (
             (patch_metadata(provisioner, annotations=_hash_annotation(desired), cause=cause),),
             None,
@@ -267,9 +267,7 @@ def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Mome
     if desired.last_scale_time is not None:
         status["lastScaleTime"] = msgspec.to_builtins(desired.last_scale_time)
     after = with_condition(before.conditions, desired.active, moment.wall)
-    cause = (
-        conditions.describe_changes(before.conditions, after) or "what its nodes and machines have"
-    )
+    cause = conditions.describe_changes(before.conditions, after) or "resource usage changed"
     return set_conditions(provisioner, after, status, cause=cause)
 
 
@@ -283,7 +281,10 @@ def _verdicts(provisioner: Provisioner, errors: tuple[FieldError, ...]) -> tuple
     )
     more = len(errors) - MAX_REPORTED_ERRORS
     if more > 0:
-        message = f"provisioner/{provisioner.name}: {more} more fields are wrong; mend these first"
+        message = (
+            f"provisioner/{provisioner.name}: {more} more fields are invalid; fix the reported "
+            "ones first"
+        )
         verdicts += (_warning(provisioner, message, {}),)
     return verdicts
 

@@ -37,8 +37,8 @@ def _warning(resource: Resource[Any], name: str, problem: str) -> Verdict:
         method=Method.LIFECYCLE,
         reason=Reason.INVALID,
         message=(
-            f"{ref} cannot be read: {problem}; write the field as "
-            f'"kubectl explain {resource.plural} --recursive" has it, until then it is left alone'
+            f'{ref} cannot be decoded: {problem}; it is ignored until the field matches "kubectl '
+            f'explain {resource.plural} --recursive"'
         ),
         event="Invalid",
         is_warning=True,

@@ -141,7 +141,7 @@ def determine_phase(view: View, key: str, memory: Memory | None, moment: Moment)
             if volume_detach.pending_volumes(view, node)
             else None
         )
-        return waiting or RemovingNodeFinalizer(node, "its machine was told to go")
+        return waiting or RemovingNodeFinalizer(node, "its instance is terminating")
     progress = drain.reconcile(view, node, drain_options(view, node), memory, moment)
     if not progress.is_drained:
         return DrainingNode(node, progress)
@@ -170,14 +170,12 @@ def _when_drained(view: View, node: Node, progress: drain.DrainProgress, moment:
     if others := [
         other.name for other in view.nodes_by_provider_id(node.provider_id) if other.uid != node.uid
     ]:
-        return RemovingNodeFinalizer(
-            node, f"the last node of its machine ends it, and {others[0]} is left"
-        )
+        return RemovingNodeFinalizer(node, f"node {others[0]} still uses its instance")
     if instance_status.is_missing_but_alive(view, node.provider_id, moment):
         return InstanceMissingButAlive(node, progress)
     if node.provider_id:
         return TerminatingNode(node, progress)
-    return RemovingNodeFinalizer(node, "it has no machine")
+    return RemovingNodeFinalizer(node, "it has no instance")
 
 
 def _detaching_since(progress: drain.DrainProgress, moment: Moment) -> float:
@@ -258,10 +256,10 @@ def _missing_but_alive_verdict(node: Node, evidence: str) -> Verdict:
         method=Method.TERMINATION,
         reason=Reason.MACHINE_DISPUTED,
         message=(
-            f"the cloud knows no machine {node.provider_id}, but {evidence}: "
-            "the node is drained, and stays until the cloud finds the "
-            "machine or the node falls silent; look whether our credentials are those of the "
-            "machine's account and region, or end the machine yourself"
+            f"the cloud cannot find instance {node.provider_id}, but {evidence}; the node is "
+            "drained and then kept until the instance is found or the node's heartbeat stops; "
+            "check that unmoor's credentials are for the instance's account and region, or "
+            "terminate the instance manually"
         ),
         evidence={"provider_id": node.provider_id},
         event="MachineDisputed",
@@ -278,7 +276,11 @@ def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
     due = moment.mono if observation is None else observation.retry_at(interval_s)
     if moment.mono < due:
         return Step(wake_at=due)
-    query = Observe(kind=QueryKind.INSTANCE, subject=node.provider_id, cause="is it still there?")
+    query = Observe(
+        kind=QueryKind.INSTANCE,
+        subject=node.provider_id,
+        cause="checking whether the instance still exists",
+    )
     return Step(effects=(query,), wake_at=moment.after(interval_s))
 
 
@@ -290,9 +292,9 @@ def _wait_for_detach(view: View, phase: AwaitingDetach, moment: Moment) -> Step[
         method=Method.TERMINATION,
         reason=Reason.VOLUMES_ATTACHED,
         message=(
-            f"{pluralize(len(volumes), 'volume')} of evicted pods still attached "
-            f"({', '.join(volumes[:3])}): the machine goes when they are detached, or "
-            f"{view.settings.cadence.detach_limit_s:g} s after its pods (cadence.detachLimit)"
+            f"waiting up to {view.settings.cadence.detach_limit_s:g}s (cadence.detachLimit) for "
+            f"{pluralize(len(volumes), 'volume')} of evicted pods to detach before terminating the "
+            f"instance: {', '.join(volumes[:3])}"
         ),
         evidence={"volumes": len(volumes), "left_s": round(phase.until - moment.mono)},
         event="AwaitingVolumeDetachment",
@@ -317,8 +319,8 @@ def _wait_for_out_of_service(
         method=Method.TERMINATION,
         reason=Reason.VOLUMES_ATTACHED,
         message=(
-            f"node {node.name} outlives its machine until the out-of-service taint has freed "
-            f"{volumes}, for {timing.detach_limit_s:g} s at most (cadence.detachLimit)"
+            f"keeping node {node.name} for up to {timing.detach_limit_s:g}s (cadence.detachLimit) "
+            f"after its instance, until the out-of-service taint has freed {volumes}"
         ),
         evidence={"volumes": len(phase.volumes)},
         event="AwaitingVolumeDetachment",
@@ -326,7 +328,7 @@ def _wait_for_out_of_service(
     state = msgspec.structs.replace(
         memory_for_node(node, memory, moment), instance_gone_at=phase.since
     )
-    cordon_patch = cordon(node, claim=Method.TERMINATION.value, cause="its machine is gone")
+    cordon_patch = cordon(node, claim=Method.TERMINATION.value, cause="its instance is gone")
     waiting = Step[Memory](
         effects=() if node.is_cordoned else (cordon_patch,),
         wake_at=min(moment.after(timing.power_poll_s), phase.since + timing.detach_limit_s),
@@ -367,11 +369,11 @@ def _handle_instance_gone(
         subject=object_ref(node),
         method=Method.TERMINATION,
         reason=Reason.MACHINE_GONE,
-        message=f"the machine {node.provider_id} of node {node.name} does not exist any more",
+        message=f"instance {node.provider_id} of node {node.name} no longer exists",
         evidence={"provider_id": node.provider_id},
         is_refusal=False,
     )
-    release = _remove_termination_finalizer(node, "its machine does not exist any more", moment)
+    release = _remove_termination_finalizer(node, "its instance no longer exists", moment)
     return join(
         _delete_machines(view, node), Step(effects=(release,), memory=memory, verdicts=(verdict,))
     )

@@ -226,7 +226,7 @@ def _reconcile_phase(
                 node,
                 claim="" if options.method is Method.DRAIN else options.method,
                 labels=missing_labels(node, options),
-                cause=f"{options.method}: no new pods",
+                cause=f"{options.method}: cordoning before the drain",
             )
             return _to_progress(Step(effects=(patch,)), observed)
         case AwaitingLoadBalancers(until):
@@ -322,17 +322,17 @@ def _enforce_deadline(
     shortened_s = drain.get_shortened_grace_s(left_s)
     deletions: list[tuple[AnyEffect, Verdict]] = []
     for pod in (*plan.to_shorten, *plan.to_force_delete)[:MAX_DELETIONS_PER_STEP]:
-        pdb_note = "" if pod.is_deleting else "; it is deleted past its disruption budget"
+        pdb_note = "" if pod.is_deleting else "; deleting it regardless of its PDB"
         verdict = events.drain_warning(
             pod,
             options.method,
             Reason.CUT_OFF,
-            f"pod {pod.namespace}/{pod.name} gets {shortened_s} s of its {pod.grace_s} s of "
-            f"grace: the drain of its node ends at {options.deadline.at:%H:%M:%S} UTC{pdb_note}",
+            f"grace period of pod {pod.namespace}/{pod.name} shortened from {pod.grace_s}s to "
+            f"{shortened_s}s: the drain deadline is {options.deadline.at:%H:%M:%S} UTC{pdb_note}",
             grace_s=shortened_s,
             asked_s=pod.grace_s,
         )
-        cause = f"the deadline leaves {shortened_s} s of {pod.grace_s} s"
+        cause = f"the deadline shortens the grace period from {pod.grace_s}s to {shortened_s}s"
         deletions.append((Delete(ref=object_ref(pod), grace_s=shortened_s, cause=cause), verdict))
     return deletions
 

@@ -46,8 +46,8 @@ def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
         method=method,
         reason=Reason.LOAD_BALANCER,
         message=(
-            f"node {node.name}: evictions begin when load balancers have had {wait_s:g} s to take "
-            "it out (unmoor.loadBalancerWait)"
+            f"node {node.name}: waiting {wait_s:g}s for load balancers to deregister it before "
+            "evicting pods (unmoor.loadBalancerWait)"
         ),
         evidence={"wait_s": wait_s},
         event="AwaitingLoadBalancers",
@@ -65,7 +65,7 @@ def remaining_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[
         node,
         method,
         Reason.PODS_LEFT,
-        f"{pluralize(count, 'pod')} still to go: {pod_names}{priority_note}",
+        f"{pluralize(count, 'pod')} remaining: {pod_names}{priority_note}",
         pods=count,
         terminating=sum(pod.is_deleting for pod in plan.waiting),
         asked_now=len(plan.to_evict),
@@ -76,8 +76,8 @@ def remaining_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[
 def describe_eviction_priority(owner: EvictionPriority) -> str:
     """Explain why other evictable pods wait for this owner's pods."""
     return (
-        f"the pods of {owner.kind} {owner.namespace}/{owner.name} go first, since others could "
-        "take the only room that they have"
+        f"evicting the pods of {owner.kind} {owner.namespace}/{owner.name} first, since other pods "
+        "could take the only capacity that fits them"
     )
 
 
@@ -114,8 +114,9 @@ def stuck_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verd
 def describe_stuck_pod(pod: Pod) -> str:
     """Describe a pod that is stuck terminating, and what to check."""
     return (
-        f"pod {pod.namespace}/{pod.name} should have been gone at {pod.gone_by:%H:%M:%S} UTC and "
-        "is not waited for any longer: look at its finalizers, and whether the node still answers"
+        f"pod {pod.namespace}/{pod.name} has been stuck terminating since {pod.gone_by:%H:%M:%S} "
+        "UTC and no longer blocks the drain; check its finalizers and whether the node is "
+        "responsive"
     )
 
 
@@ -126,8 +127,8 @@ def recent_cordon_verdict(node: Node, method: Method, quiet_s: float) -> Verdict
         method=method,
         reason=Reason.RECENT_CORDON,
         message=(
-            f"no pod is waited for on node {node.name}, which is drained once its cordon is "
-            f"{quiet_s:g} s old: pods that were bound just before it may still appear"
+            f"node {node.name} has no pods to evict; waiting until its cordon is {quiet_s:g}s old, "
+            "since pods bound just before it may still appear"
         ),
         evidence={"quiet_s": quiet_s},
         event="AwaitingScheduler",
@@ -143,7 +144,7 @@ def drained_verdict(
     """
     if not cut_off:
         suffix = (
-            f", but for {pluralize(len(skipped), 'pod')} given up before: {format_names(skipped)}"
+            f", except for {pluralize(len(skipped), 'skipped pod')}: {format_names(skipped)}"
             if skipped
             else ""
         )
@@ -158,8 +159,8 @@ def drained_verdict(
         node,
         method,
         Reason.CUT_OFF,
-        f"the drain of node {node.name} was cut off at its deadline: "
-        f"{pluralize(len(cut_off), 'pod')} still there: {format_names(cut_off)}",
+        f"the drain of node {node.name} was cut off at its deadline with "
+        f"{pluralize(len(cut_off), 'pod')} remaining: {format_names(cut_off)}",
         pods=len(cut_off),
     )
 
@@ -168,7 +169,7 @@ def invalid_deadline_verdicts(node: Node, method: Method, deadline: DrainDeadlin
     """Report a malformed deadline."""
     if not deadline.problem:
         return []
-    message = f"node {node.name}: {deadline.problem}; it is ignored"
+    message = f"node {node.name}: {deadline.problem}; ignoring it"
     return [drain_warning(node, method, Reason.INVALID, message)]
 
 
@@ -187,8 +188,8 @@ def eviction_error_verdict(
     else:
         reason = Reason.EVICTION_REFUSED
         message = (
-            f"the eviction of pod {pod.namespace}/{pod.name} was refused "
-            f"({problem.kind}): {problem.message}; it is asked again"
+            f"eviction of pod {pod.namespace}/{pod.name} failed ({problem.kind}): "
+            f"{problem.message}; retrying"
         )
     verdict = drain_warning(
         node,

@@ -217,9 +217,10 @@ def _returning_verdicts(
             node,
             method,
             Reason.RETURNING_PODS,
-            f"pods of {workload} came back to this node {pluralize(rounds, 'time')} although it is "
-            "cordoned: they are not waited for once they are evicted again; remove the toleration "
-            "of node.kubernetes.io/unschedulable, or run it as a DaemonSet",
+            f"pods of {workload} were scheduled back onto this cordoned node "
+            f"{pluralize(rounds, 'time')}; the drain skips them after one more eviction; remove "
+            "the toleration of node.kubernetes.io/unschedulable, or run the workload as a "
+            "DaemonSet",
             owner=workload,
             rounds=rounds,
         )

@@ -27,7 +27,7 @@ MIN_PRICE_USD_PER_H = 1e-6
 MAX_PRICE_USD_PER_H = 100_000.0
 """Over a hundred times the price of the most expensive EC2 type."""
 COLUMNS = ("type", "zone", "capacity type", "usd per hour")
-JSON_FORMAT_HINT = 'write {type: {zone or "*": {capacity type: USD per hour}}}'
+JSON_FORMAT_HINT = 'use the format {type: {zone or "*": {capacity type: USD per hour}}}'
 FORMATS = (".json", ".csv")
 
 _NUMBER = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,4})?")
@@ -48,22 +48,20 @@ def read(file: str, data: bytes, *, fallback_factor: float | None = None) -> Pri
     ``fallback_factor``: see PriceBook. Raises PriceError naming file, location, value and remedy.
     """
     if len(data) > MAX_BYTES:
-        raise _error(
-            file, "", "", f"it has more than {MAX_BYTES:,} bytes", "split it, or shorten it"
-        )
+        raise _error(file, "", "", f"larger than {MAX_BYTES:,} bytes", "split it, or shorten it")
     try:
         text = data.decode("utf-8-sig")
     except UnicodeDecodeError as error:
         location = f"byte {error.start}"
-        raise _error(file, location, "", "this is no UTF-8", "save it as UTF-8") from None
+        raise _error(file, location, "", "invalid UTF-8", "save it as UTF-8") from None
     lowered = file.lower()
     if lowered.endswith(".json"):
         entries = _json_entries(file, text)
     elif lowered.endswith(".csv"):
         entries = _csv_entries(file, text)
     else:
-        remedy = f"name it {' or '.join(FORMATS)}, as what it is"
-        raise _error(file, "", "", "its name does not say what it is", remedy)
+        remedy = f"use {' or '.join(FORMATS)}"
+        raise _error(file, "", "", "unknown file extension", remedy)
     return PriceBook(
         name=file, listed=_collect_prices(file, entries), fallback_factor=fallback_factor
     )
@@ -75,15 +73,15 @@ def _collect_prices(file: str, entries: Iterator[_Entry]) -> dict[tuple[str, str
     for location, key, value in entries:
         _check_names(file, location, key)
         if key in locations:
-            problem = f"this price stands in {locations[key]} already"
+            problem = f"duplicates the price in {locations[key]}"
             raise _error(file, location, " ".join(key), problem, "remove one of them")
         if len(prices) >= MAX_PRICES:
-            remedy = f'leave out what you do not use, or write "{ANY_ZONE}" for all zones'
-            raise _error(file, location, "", f"it has more than {MAX_PRICES:,} prices", remedy)
+            remedy = f'remove unused entries, or use "{ANY_ZONE}" for all zones'
+            raise _error(file, location, "", f"more than {MAX_PRICES:,} prices", remedy)
         prices[key] = _check_price(file, location, value)
         locations[key] = location
     if not prices:
-        raise _error(file, "", "", "it holds no price", "name at least one")
+        raise _error(file, "", "", "contains no prices", "add at least one")
     return prices
 
 
@@ -92,31 +90,31 @@ def _check_names(file: str, location: str, key: tuple[str, str, str]) -> None:
     for column, name in (("type", instance_type), ("zone", zone)):
         if column == "zone" and name == ANY_ZONE:
             continue
-        problem = names.check_label_value(name) if name else "it is empty"
+        problem = names.check_label_value(name) if name else "must not be empty"
         if problem:
             wildcard_hint = f', or "{ANY_ZONE}" for every zone' if column == "zone" else ""
-            remedy = f"write the {column} as a node's label has it{wildcard_hint}"
+            remedy = f"use the {column} as it appears in node labels{wildcard_hint}"
             raise _error(file, f"{location}, {column}", name, problem, remedy)
     if capacity_type not in CAPACITY_TYPES:
         remedy = f"use {' or '.join(CAPACITY_TYPES)}"
         cell = f"{location}, capacity type"
-        raise _error(file, cell, capacity_type, "it is no capacity type", remedy)
+        raise _error(file, cell, capacity_type, "unknown capacity type", remedy)
 
 
 def _check_price(file: str, location: str, value: object) -> float:
     """Validate a JSON value or CSV cell as a price in USD per hour."""
     if not isinstance(value, float):  # JSON integers are parsed as floats too
-        problem, remedy = "it is no number", "write USD per hour as a number, as in 0.096"
+        problem, remedy = "not a number", "specify USD per hour as a number, e.g. 0.096"
     elif not isfinite(value):
-        problem, remedy = "it is no price", "leave it out if nobody knows it"
+        problem, remedy = "not a finite number", "omit the entry if the price is unknown"
     elif value < 0:
-        problem, remedy = "it is negative", "write what an hour costs"
+        problem, remedy = "must not be negative", "specify the hourly cost"
     elif value < MIN_PRICE_USD_PER_H:
-        problem = "nothing is free to run"
-        remedy = f"write its share of the bill, at least {MIN_PRICE_USD_PER_H:f}, or leave it out"
+        problem = "zero or near-zero price"
+        remedy = f"specify its amortized cost, at least {MIN_PRICE_USD_PER_H:f}, or omit it"
     elif value > MAX_PRICE_USD_PER_H:
-        problem = f"it is above {MAX_PRICE_USD_PER_H:,.0f} USD per hour"
-        remedy = "write USD per hour, not per month or year"
+        problem = f"exceeds {MAX_PRICE_USD_PER_H:,.0f} USD per hour"
+        remedy = "specify USD per hour, not per month or year"
     else:
         return value
     raise _error(file, location, value, problem, remedy)
@@ -137,22 +135,20 @@ def _parse_json(file: str, text: str) -> object:
         parsed: object = json.loads(text, object_pairs_hook=_Object, parse_int=float)
     except json.JSONDecodeError as error:
         location = f"line {error.lineno}, column {error.colno}"
-        raise _error(
-            file, location, "", f"this is no JSON: {error.msg}", JSON_FORMAT_HINT
-        ) from None
+        raise _error(file, location, "", f"invalid JSON: {error.msg}", JSON_FORMAT_HINT) from None
     except RecursionError:
-        raise _error(file, "", "", "it is nested too deeply", JSON_FORMAT_HINT) from None
+        raise _error(file, "", "", "nested too deeply", JSON_FORMAT_HINT) from None
     return parsed
 
 
 def _members(file: str, path: str, value: object) -> _Object:
     if not isinstance(value, _Object):
-        raise _error(file, path or "the whole", value, "it is no JSON object", JSON_FORMAT_HINT)
+        raise _error(file, path or "top level", value, "not a JSON object", JSON_FORMAT_HINT)
     keys = set()
     for key, _ in value:
         if key in keys:
             location = f"{truncate_text(path)}/{truncate_text(key)}" if path else truncate_text(key)
-            raise _error(file, location, "", "it stands there twice", "remove one of them")
+            raise _error(file, location, "", "duplicate key", "remove one of them")
         keys.add(key)
     return value
 
@@ -170,24 +166,24 @@ def _csv_entries(file: str, text: str) -> Iterator[_Entry]:
                 order = _parse_header(file, location, cells)
                 continue
             if len(cells) != len(COLUMNS):
-                problem = f"it has {len(cells)} cells, not {len(COLUMNS)}"
-                remedy = "separate cells by commas, and write a price with a point"
+                problem = f"has {len(cells)} cells, expected {len(COLUMNS)}"
+                remedy = "separate cells with commas, and use a decimal point in prices"
                 raise _error(file, location, ",".join(cells), problem, remedy)
             instance_type, zone, capacity_type, price = (cells[index] for index in order)
             value = float(price) if _NUMBER.fullmatch(price) else price
             yield location, (instance_type, zone, capacity_type), value
     except csv.Error as error:
-        remedy = "close what is quoted, and separate cells by commas"
+        remedy = "close all quotes, and separate cells with commas"
         bad_row = f"row {rows.line_num}"
-        raise _error(file, bad_row, "", f"this is no CSV: {error}", remedy) from None
+        raise _error(file, bad_row, "", f"invalid CSV: {error}", remedy) from None
 
 
 def _parse_header(file: str, location: str, cells: list[str]) -> list[int]:
     """Return the index of each column; accepts ``capacity-type`` and ``USD_per_hour``."""
     header = [_SEPARATORS.sub(" ", cell).lower() for cell in cells]
     if sorted(header) != sorted(COLUMNS):
-        remedy = "begin with the line type,zone,capacity type,USD per hour"
-        raise _error(file, location, ",".join(cells), "these are not the four columns", remedy)
+        remedy = "start with the line type,zone,capacity type,USD per hour"
+        raise _error(file, location, ",".join(cells), "invalid header", remedy)
     return [header.index(column) for column in COLUMNS]
 
 

@@ -105,11 +105,11 @@ def adjusted_book(name: str, text: str, spot_note: str = "") -> PriceBook:
     match = _PERCENTAGE.fullmatch(text.strip())
     if match is None:
         raise PriceError(
-            f"{truncate_text(text)!r} is no percentage; write it with a sign, as in +10% or -25%"
+            f"{truncate_text(text)!r} is not a valid percentage; include a sign, e.g. +10% or -25%"
         )
     percent = float(match[1])
     if not MIN_PERCENT <= percent <= MAX_PERCENT:
         remedy = f"use {MIN_PERCENT:+g}% to {MAX_PERCENT:+g}%"
-        raise PriceError(f"{truncate_text(text)!r} leaves no price that can be compared; {remedy}")
+        raise PriceError(f"{truncate_text(text)!r} is out of range; {remedy}")
     factor = (100 + percent) / 100
     return PriceBook(name=f"{name} {percent:+g} %", fallback_factor=factor, spot_note=spot_note)

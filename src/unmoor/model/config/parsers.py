@@ -33,7 +33,7 @@ def parse_bool(raw: str) -> bool:
     """Parse a boolean as Go's strconv.ParseBool does."""
     if raw in _TRUE or raw in _FALSE:
         return raw in _TRUE
-    raise ValueError("write true or false")
+    raise ValueError("use true or false")
 
 
 def duration_parser(min_s: float) -> Callable[[str], float]:
@@ -43,7 +43,7 @@ def duration_parser(min_s: float) -> Callable[[str], float]:
         try:
             seconds = duration.parse(raw)
         except duration.DurationError:
-            raise ValueError("write a duration, as in 1h30m or 300ms") from None
+            raise ValueError("use a duration, e.g. 1h30m or 300ms") from None
         if seconds < min_s:
             raise ValueError(f"use at least {duration.format_duration(min_s)}")
         return seconds
@@ -66,7 +66,7 @@ def int_parser(minimum: int) -> Callable[[str], int]:
 
     def parse_int(raw: str) -> int:
         if not _WHOLE_NUMBER.fullmatch(raw) or int(raw) < minimum:
-            raise ValueError(f"write a whole number, at least {minimum}")
+            raise ValueError(f"use an integer of at least {minimum}")
         return int(raw)
 
     return parse_int
@@ -87,14 +87,14 @@ def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
 def parse_decimal(raw: str) -> float:
     """Parse a non-negative decimal number."""
     if not _DECIMAL_NUMBER.fullmatch(raw):
-        raise ValueError("write a decimal number that is not negative, as in 0.075")
+        raise ValueError("use a non-negative decimal number, e.g. 0.075")
     return float(raw)
 
 
 def parse_ratio(raw: str) -> float:
     """Parse a ratio from 0 to 1; a larger value is probably a percentage."""
     if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > 1:
-        raise ValueError("write a share of 1, as in 0.3 for 30 %")
+        raise ValueError("use a ratio from 0 to 1, e.g. 0.3 for 30%")
     return float(raw)
 
 
@@ -103,7 +103,7 @@ def parse_factor(raw: str) -> float | None:
     if raw == OFF:
         return None
     if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) <= 0:
-        raise ValueError(f"write a decimal number above zero, as in 2, or {OFF}")
+        raise ValueError(f"use a positive decimal number, e.g. 2, or {OFF}")
     return float(raw)
 
 
@@ -112,7 +112,7 @@ def choice_parser(allowed: tuple[str, ...]) -> Callable[[str], str]:
 
     def parse_choice(raw: str) -> str:
         if raw not in allowed:
-            raise ValueError(f"write {' or '.join(allowed)}")
+            raise ValueError(f"use {' or '.join(allowed)}")
         return raw
 
     return parse_choice
@@ -126,8 +126,8 @@ def choices_parser(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]
         if chosen == {ALL}:
             return allowed
         if not chosen <= set(allowed):
-            options = f"{', '.join(allowed)}, with commas, or {ALL}, or nothing"
-            raise ValueError(f"write some of {options}")
+            options = f"{', '.join(allowed)}, or {ALL}, or leave it empty"
+            raise ValueError(f"use a comma-separated list of {options}")
         return tuple(choice for choice in allowed if choice in chosen)
 
     return parse_choices
@@ -136,7 +136,7 @@ def choices_parser(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]
 def parse_url(raw: str) -> str:
     """Parse an absolute URL, which may be empty."""
     if raw and not _ABSOLUTE_URL.fullmatch(raw):
-        raise ValueError("write an absolute URL, as in https://example.org, or nothing")
+        raise ValueError("use an absolute URL, e.g. https://example.org, or leave it empty")
     return raw
 
 
@@ -145,8 +145,8 @@ def parse_tags(raw: str) -> dict[str, str]:
     try:
         tags = msgspec.json.decode(raw, type=dict[str, str])
     except msgspec.MsgspecError:
-        raise ValueError('write a JSON object of texts, as in {"team": "shop"}') from None
+        raise ValueError('use a JSON object of strings, e.g. {"team": "shop"}') from None
     for key in tags:
         if names.is_restricted_tag(key):
-            raise ValueError(f"remove the tag {key}: instances are found by it")
+            raise ValueError(f"remove the tag {key}, which is reserved for identifying instances")
     return tags

@@ -26,33 +26,37 @@ MIN_ASSUME_ROLE_S = 15 * MINUTE
 class AWSSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The ``aws.*`` keys."""
 
-    assume_role_arn: Annotated[str, Meta(description="the role to act as")] = ""
+    assume_role_arn: Annotated[str, Meta(description="IAM role to assume")] = ""
     assume_role_duration_s: Annotated[
-        float, Meta(description="how long a session of that role lasts; at least 15m")
+        float, Meta(description="session duration of the assumed role; at least 15m")
     ] = MIN_ASSUME_ROLE_S
-    cluster_ca_bundle: Annotated[str, Meta(description="given to nodes that join")] = ""
-    cluster_name: Annotated[str, Meta(description="marks instances as this cluster's")] = ""
+    cluster_ca_bundle: Annotated[
+        str, Meta(description="CA bundle for nodes that join the cluster")
+    ] = ""
+    cluster_name: Annotated[str, Meta(description="cluster name, used to tag instances")] = ""
     cluster_endpoint: Annotated[
-        str, Meta(description="where nodes find the API server; empty, or an absolute URL")
+        str, Meta(description="API server endpoint for nodes; empty, or an absolute URL")
     ] = ""
     default_instance_profile: Annotated[
-        str, Meta(description="for node templates that name none")
+        str, Meta(description="instance profile for node templates that set none")
     ] = ""
-    enable_pod_eni: Annotated[bool, Meta(description="count pod network interfaces")] = False
+    enable_pod_eni: Annotated[bool, Meta(description="advertise the pod ENI resource")] = False
     enable_eni_limited_pod_density: Annotated[
-        bool, Meta(description="a node takes as many pods as it has addresses")
+        bool, Meta(description="limit pods per node by ENI addresses")
     ] = True
     isolated_vpc: Annotated[bool, Meta(description="do not refresh on-demand prices")] = False
     vm_memory_overhead_percent: Annotated[
-        float, Meta(description="the share of memory that a machine keeps for itself")
+        float, Meta(description="fraction of memory lost to VM overhead")
     ] = 0.075
     interruption_queue_name: Annotated[
-        str, Meta(description="where interruptions are announced; empty: nowhere")
+        str, Meta(description="SQS queue with interruption notices; empty: disabled")
     ] = ""
     tags: Annotated[
         dict[str, str], Meta(description="tags for every instance, as a JSON object")
     ] = msgspec.field(default_factory=dict)
-    reserved_enis: Annotated[int, Meta(description="network interfaces that are not for pods")] = 0
+    reserved_enis: Annotated[
+        int, Meta(description="network interfaces that are not used for pods")
+    ] = 0
 
 
 CONFIG_MAP_NAME = "karpenter-global-settings"
@@ -78,97 +82,143 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """All settings, validated. Durations are in seconds."""
 
     batch_max_duration_s: Annotated[
-        float, Meta(description="the longest wait for more pending pods; at least 1s")
+        float, Meta(description="maximum length of a pending pod batch; at least 1s")
     ] = 10.0
     batch_idle_duration_s: Annotated[
-        float, Meta(description="no new pending pod for this long ends the wait; at least 1s")
+        float,
+        Meta(description="a batch ends after this long without a new pending pod; at least 1s"),
     ] = 1.0
     drift_enabled: Annotated[
         bool | None,
-        Meta(description="false: no drift; true: adopted machines, too; unset: only our own"),
+        Meta(
+            description=(
+                "false: drift is off; true: includes adopted Machines; unset: only Machines that "
+                "unmoor created"
+            )
+        ),
     ] = None
     drain_deadline_s: Annotated[
-        float | None, Meta(description="a drain ends by force after this long; off: never")
+        float | None, Meta(description="a drain is forced after this long; off: never")
     ] = None
     load_balancer_wait_s: Annotated[
-        float, Meta(description="from leaving the load balancers to the first eviction")
+        float, Meta(description="delay between load balancer exclusion and the first eviction")
     ] = 0.0
     returning_pods_rounds: Annotated[
-        int, Meta(description="how often pods may return to a draining node until we report it")
+        int, Meta(description="how often pods may return to a draining node before it is reported")
     ] = 3
     kept_disruptions: Annotated[
-        int, Meta(description="how many finished Disruptions are kept as the ledger")
+        int, Meta(description="number of finished Disruptions to keep as history")
     ] = 100
     paused: Annotated[
-        str, Meta(description="no method makes a node go: by=..., until=..., reason=..., or true")
+        str,
+        Meta(description="pauses all disruption methods: by=..., until=..., reason=..., or true"),
     ] = ""
     observe: Annotated[
         tuple[str, ...],
-        Meta(description="methods that are recorded and not carried out, with commas; or all"),
+        Meta(
+            description=(
+                "methods whose commands are recorded but not executed; comma-separated, or all"
+            )
+        ),
     ] = ()
     quiet_after_start_s: Annotated[
-        float, Meta(description="no method acts until unmoor has looked on for so long")
+        float, Meta(description="disruption is on hold for this long after controller startup")
     ] = 0.0
     not_ready_share_most: Annotated[
-        float, Meta(description="no method acts while a larger share of the nodes is not ready")
+        float, Meta(description="disruption stops while a larger fraction of nodes is NotReady")
     ] = 0.45
     failed_commands_most: Annotated[
-        int, Meta(description="after so many failed commands in a row a person is asked; 0: never")
+        int,
+        Meta(
+            description=(
+                "consecutive failed commands after which disruption waits for an operator; 0: never"
+            )
+        ),
     ] = 5
     nodes_going_most: Annotated[
-        int | None, Meta(description="so many nodes may be going at once; off: any number")
+        int | None, Meta(description="maximum number of nodes disrupted at once; off: unlimited")
     ] = None
     nodes_going_most_of_one: Annotated[
         int | None,
-        Meta(description="so many nodes of one Provisioner may be going at once; off: any number"),
+        Meta(
+            description="maximum number of nodes disrupted at once per Provisioner; off: unlimited"
+        ),
     ] = None
     consolidation_order: Annotated[
-        str, Meta(description="which nodes are consolidated first: fewest-pods or least-cost (R8)")
+        str, Meta(description="order of consolidation candidates: fewest-pods or least-cost (R8)")
     ] = FEWEST_PODS
     apply_only: Annotated[
-        bool, Meta(description="no command is started but those that unmoor apply submits")
+        bool, Meta(description="run only the commands that unmoor apply submits")
     ] = False
     spot_to_spot: Annotated[
-        bool, Meta(description="a spot node may be replaced by a cheaper spot node (R9)")
+        bool, Meta(description="allow replacing a spot node with a cheaper spot node (R9)")
     ] = False
     least_saving: Annotated[
-        float, Meta(description="the share of its price that a replacement must save; 0: any")
+        float,
+        Meta(description="minimum fraction of the price that a replacement must save; 0: any"),
     ] = 0.1
     moved_workload_respect_s: Annotated[
         float,
-        Meta(description="no replacement moves a workload again that was moved this recently"),
+        Meta(description="cooldown before a replacement may move the same workload again"),
     ] = 30 * MINUTE
     balanced_factor: Annotated[
         float | None,
-        Meta(description="a command must save its share of what it disturbs over this (R9); off"),
+        Meta(
+            description=(
+                "a command's share of cost saved must be at least its share of disruption divided "
+                "by this (R9); or off"
+            )
+        ),
     ] = None
     moved_workload_respect_deletions: Annotated[
-        bool, Meta(description="a deletion does not move such a workload again either")
+        bool, Meta(description="apply the workload cooldown to delete commands too")
     ] = False
     replaced_type_respect_s: Annotated[
         float,
-        Meta(description="no node that replaced a type is replaced by that type so soon; 0s: any"),
+        Meta(
+            description=(
+                "cooldown before a node may be replaced by the instance type that it replaced; 0s: "
+                "none"
+            )
+        ),
     ] = 6 * HOUR
     drift_share_most: Annotated[
         float,
-        Meta(description="drift is held while a larger share of a provisioner has drifted; 1: off"),
+        Meta(
+            description=(
+                "drift is on hold while a larger fraction of a Provisioner's nodes has drifted; 1: "
+                "off"
+            )
+        ),
     ] = 1.0
     steering: Annotated[
-        bool, Meta(description="pods that move are kept off nodes that are to go soon, by a taint")
+        bool,
+        Meta(description="soft-taint likely next candidates, so that replacement pods avoid them"),
     ] = True
     rehearsal: Annotated[
         bool,
-        Meta(description="commands count on a scheduler that spreads; off for one that packs"),
+        Meta(
+            description=(
+                "simulate drains with kube-scheduler's default scoring; disable for a bin-packing "
+                "scheduler"
+            )
+        ),
     ] = True
     instance_gc_start_rounds: Annotated[
-        int, Meta(description="how many of the searches for lost instances are the quick ones")
+        int,
+        Meta(
+            description="number of instance garbage collections that use the short startup interval"
+        ),
     ] = 20
     out_of_service: Annotated[
-        bool, Meta(description="a lost node that is proven powered off is tainted out-of-service")
+        bool,
+        Meta(
+            description="taint an unreachable node out-of-service once it is confirmed powered off"
+        ),
     ] = False
     kept_shutdown_pods: Annotated[
         int | None,
-        Meta(description="how many pods ended by a node shutdown each owner keeps; off: all"),
+        Meta(description="number of pods terminated by node shutdown to keep per owner; off: all"),
     ] = None
     aws: AWSSettings = AWSSettings()
     cadence: Timing = Timing()
@@ -243,7 +293,7 @@ def read(
             value = setting.value(DEFAULTS) if raw is None else setting.parse(raw)
         except ValueError as error:
             value = setting.value(fallback)
-            problem = f"it cannot be used, so it stays {setting.text(fallback) or 'unset'}"
+            problem = f"invalid value, keeping {setting.text(fallback) or 'it unset'}"
             errors.append(FieldError("", f"data[{setting.key}]", raw or "", problem, str(error)))
         values[setting.group][setting.attribute] = value
     errors += _check_unknown_keys(data)
@@ -276,7 +326,7 @@ def _check_unknown_keys(data: Mapping[str, str]) -> list[FieldError]:
         if key.startswith(_OWN_PREFIXES) and key not in keys:
             suggestion = names.closest_match(key, keys)
             remedy = f"did you mean {suggestion}?" if suggestion else "remove it"
-            errors.append(FieldError("", f"data[{key}]", value, "there is no such key", remedy))
+            errors.append(FieldError("", f"data[{key}]", value, "unknown key", remedy))
     return errors
 
 
@@ -293,7 +343,7 @@ def _enforce_ordering(settings: Settings, fallback: Settings) -> tuple[Settings,
         timing = msgspec.structs.replace(settings.cadence, **previous)
         settings = msgspec.structs.replace(settings, cadence=timing)
         remedy = f"keep {' <= '.join(f'cadence.{key}' for key in keys)}"
-        problem = "the values contradict each other, the last good ones stay"
+        problem = "conflicting values, keeping the last valid ones"
         errors.append(FieldError("", f"data[cadence.{keys[0]}]", shown, problem, remedy))
     return settings, errors
 

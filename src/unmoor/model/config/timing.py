@@ -21,316 +21,369 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     # Deprovisioning
     deprovisioning_poll_s: Annotated[
         float,
-        Meta(description="between two searches for a command, at multiples on the wall clock"),
+        Meta(description="interval between disruption passes, aligned to the wall clock"),
     ] = 10.0
     deprovisioning_again_s: Annotated[
-        float, Meta(description="until the next search, after one that found something")
+        float, Meta(description="delay before the next pass, after one that found a command")
     ] = 0.001
     unsynced_wait_s: Annotated[
         float,
-        Meta(description="until the next look, while the picture of the cluster is incomplete"),
+        Meta(description="retry interval while the cluster state is not synced"),
     ] = 1.0
     consolidation_validation_s: Annotated[
-        float, Meta(description="a consolidation must still be right after this long")
+        float, Meta(description="delay before a consolidation command is validated")
     ] = 15.0
     multi_consolidation_limit_s: Annotated[
-        float, Meta(description="the longest search for several machines to consolidate at once")
+        float, Meta(description="timeout of the multi-node consolidation search")
     ] = 1 * MINUTE
     single_consolidation_limit_s: Annotated[
-        float, Meta(description="the longest search for one machine to consolidate")
+        float, Meta(description="timeout of the single-node consolidation search")
     ] = 3 * MINUTE
     consolidation_memory_s: Annotated[
-        float, Meta(description="an unchanged cluster is searched again after this long")
+        float,
+        Meta(
+            description="an unchanged cluster is searched for consolidation again after this long"
+        ),
     ] = 5 * MINUTE
     replacement_poll_s: Annotated[
-        float, Meta(description="between the first looks at a replacement that is coming up")
+        float, Meta(description="initial interval between checks of a launching replacement")
     ] = 2.0
-    replacement_poll_most_s: Annotated[float, Meta(description="between the later looks at it")] = (
-        10.0
-    )
+    replacement_poll_most_s: Annotated[
+        float, Meta(description="maximum interval between those checks")
+    ] = 10.0
     replacement_limit_s: Annotated[
-        float, Meta(description="a replacement that is not ready by then is given up")
+        float, Meta(description="timeout for a replacement to become ready")
     ] = 9.5 * MINUTE
     replacement_backoff_s: Annotated[
         float,
-        Meta(
-            description="a node whose replacement has failed is left alone for this long, at first"
-        ),
+        Meta(description="initial backoff for a node whose replacement failed"),
     ] = 1 * MINUTE
     replacement_backoff_most_s: Annotated[
-        float, Meta(description="and for this long after many such failures")
+        float, Meta(description="maximum backoff after repeated replacement failures")
     ] = 30 * MINUTE
     not_found_grace_s: Annotated[
-        float, Meta(description="what was just created may be missing from the cache for this long")
+        float, Meta(description="how long a new object may be missing from the cache")
     ] = 5.0
     nomination_least_s: Annotated[
-        float, Meta(description="a node picked for a pod is kept for it at least this long")
+        float, Meta(description="minimum time for which a node stays nominated for a pod")
     ] = 10.0
     moved_pods_limit_s: Annotated[
-        float, Meta(description="the next command stops waiting for the pods of the last one (R3)")
+        float,
+        Meta(description="how long the next command waits for evicted workloads to recover (R3)"),
     ] = 10 * MINUTE
     scheduler_retry_s: Annotated[
         float,
-        Meta(description="a moved pod still Unschedulable this long after the drain fits nowhere"),
+        Meta(
+            description=(
+                "a replacement pod still Unschedulable this long after the drain is considered not "
+                "to fit"
+            )
+        ),
     ] = 15.0
     steering_linger_s: Annotated[
         float,
-        Meta(description="the taint of a node that is to go soon stays after a command this long"),
+        Meta(description="how long soft taints stay after a command"),
     ] = 1 * MINUTE
     refused_write_limit_s: Annotated[
         float,
         Meta(
-            description="a command goes on without a node that the server has refused to change "
-            "for this long"
+            description=(
+                "a command drops a node whose updates the API server has rejected for this long"
+            )
         ),
     ] = 1 * MINUTE
     # Provisioning
     pending_pod_retry_s: Annotated[
-        float, Meta(description="until a pod that is still pending is looked at again")
+        float, Meta(description="retry interval for a pod that is still pending")
     ] = 10.0
     creation_backoff_most_s: Annotated[
         float,
-        Meta(
-            description="the longest wait until the server is asked again for a machine of a "
-            "provisioner, of which it has refused some"
-        ),
+        Meta(description="maximum backoff after the API server rejects a Provisioner's Machines"),
     ] = 5 * MINUTE
     unready_node_limit_s: Annotated[
         float,
         Meta(
-            description="a node that was up and is not ready is expected back for this long; then "
-            "pods that wait get another place"
+            description=(
+                "how long a NotReady node is expected to recover before pending pods get other "
+                "capacity"
+            )
         ),
     ] = 5 * MINUTE
     startup_taint_patience_s: Annotated[
         float,
         Meta(
-            description="a node that is ready may have startup taints for this long; then the pods "
-            "that are to run there are told"
+            description=(
+                "how long a Ready node may keep startup taints before its nominated pods get an "
+                "event"
+            )
         ),
     ] = 2 * MINUTE
     # Caches and resync
     watch_retry_s: Annotated[
-        float, Meta(description="after a failed list or watch, until the next attempt; doubles")
+        float, Meta(description="initial backoff after a failed list or watch; doubles")
     ] = 0.2
     watch_retry_most_s: Annotated[
-        float, Meta(description="the longest wait between two such attempts")
+        float, Meta(description="maximum backoff after a failed list or watch")
     ] = 10.0
     watch_silence_s: Annotated[
-        float, Meta(description="a watch that says nothing for this long is opened again")
+        float, Meta(description="a watch without events for this long is reopened")
     ] = 3 * MINUTE
     absence_memory_s: Annotated[
-        float, Meta(description="how long the server's word that an object is missing is believed")
+        float, Meta(description="how long a NotFound response from the API server is cached")
     ] = 1 * MINUTE
     lease_gc_grace_s: Annotated[
-        float, Meta(description="a lease without a node that is younger than this is left alone")
+        float, Meta(description="minimum age before a Lease without a node is deleted")
     ] = 1 * MINUTE
     resync_s: Annotated[
-        float, Meta(description="until an object is looked at again although nothing happened")
+        float, Meta(description="interval at which unchanged objects are reconciled again")
     ] = 1 * MINUTE
     consistency_scan_s: Annotated[
-        float, Meta(description="between two comparisons of a machine with its node")
+        float, Meta(description="interval between consistency checks of a Machine and its node")
     ] = 10 * MINUTE
     drift_poll_s: Annotated[
-        float, Meta(description="between two looks at whether a machine has drifted")
+        float, Meta(description="interval between drift checks of a Machine")
     ] = 2 * MINUTE
     nominated_poll_s: Annotated[
-        float, Meta(description="until a node that pods are coming to is looked at for emptiness")
+        float,
+        Meta(description="delay before a node with nominated pods is checked for emptiness again"),
     ] = 30.0
     # Machines and instances
     machine_gc_s: Annotated[
-        float, Meta(description="between two searches for machines whose instance is gone")
+        float,
+        Meta(description="interval between garbage collections of Machines whose instance is gone"),
     ] = 2 * MINUTE
     machine_gc_grace_s: Annotated[
-        float, Meta(description="a machine launched less than this ago is not looked for")
+        float, Meta(description="minimum time since launch before a Machine is garbage collected")
     ] = 10.0
     instance_gc_start_s: Annotated[
-        float, Meta(description="between the first searches for instances without a machine")
+        float,
+        Meta(
+            description=(
+                "interval between the first garbage collections of instances without a Machine"
+            )
+        ),
     ] = 10.0
-    instance_gc_s: Annotated[float, Meta(description="between the later searches for them")] = (
-        2 * MINUTE
-    )
+    instance_gc_s: Annotated[
+        float, Meta(description="interval between later instance garbage collections")
+    ] = 2 * MINUTE
     instance_gc_grace_s: Annotated[
-        float, Meta(description="an instance younger than this is left alone")
+        float, Meta(description="minimum age before an instance is garbage collected")
     ] = 30.0
     instance_visibility_s: Annotated[
         float,
         Meta(
-            description="the cloud may not find an instance for this long after its launch, so "
-            "only then does not-found mean that it is gone"
+            description=(
+                "eventual consistency window after a launch, during which not-found does not mean "
+                "that an instance is gone"
+            )
         ),
     ] = 5 * MINUTE
     registration_limit_s: Annotated[
-        float, Meta(description="a machine whose node has not joined by then is given up")
+        float, Meta(description="timeout for a Machine's node to register")
     ] = 15 * MINUTE
     lost_node_limit_s: Annotated[
         float,
         Meta(
-            description="a machine whose node is gone, though nobody let it go, is given up when "
-            "none has joined by then"
+            description=(
+                "how long a Machine whose node disappeared unexpectedly waits for it to register "
+                "again"
+            )
         ),
     ] = 1 * HOUR
     launch_memory_s: Annotated[
-        float, Meta(description="how long the result of a launch is remembered")
+        float, Meta(description="how long the result of a launch is cached")
     ] = 1 * MINUTE
     launch_backoff_s: Annotated[
-        float, Meta(description="after a lost launch, until it is asked for again; doubles")
+        float, Meta(description="initial backoff after a launch with an unknown outcome; doubles")
     ] = 1.0
     launch_backoff_most_s: Annotated[
-        float, Meta(description="the longest wait between two such attempts")
+        float, Meta(description="maximum backoff between launch attempts")
     ] = 1 * MINUTE
     link_again_s: Annotated[
-        float, Meta(description="until an instance that could not be found is asked for again")
+        float, Meta(description="retry interval for linking an instance that was not found")
     ] = 10.0
     heartbeat_s: Annotated[
         float,
         Meta(
-            description="a node whose lease was renewed this lately is alive, though the "
-            "cloud may know no machine of it"
+            description=(
+                "a node whose Lease was renewed this recently is alive, even if the cloud reports "
+                "no instance"
+            )
         ),
     ] = 2 * MINUTE
     instance_look_s: Annotated[
-        float, Meta(description="while its node drains, how often an instance is looked for")
+        float, Meta(description="interval between instance checks while its node drains")
     ] = 5.0
     terminate_again_s: Annotated[
-        float, Meta(description="after a refused or lost termination, until the next attempt")
+        float, Meta(description="retry interval after a failed or uncertain instance termination")
     ] = 5.0
     power_poll_s: Annotated[
-        float, Meta(description="between two looks at a lost node and its machine's power state")
+        float, Meta(description="interval between power state checks of an unreachable node")
     ] = 10.0
     power_proof_s: Annotated[
-        float, Meta(description="a report that a machine is off is proof this long after asking")
+        float, Meta(description="how long after the query a powered-off report counts as proof")
     ] = 15.0
     reboot_limit_s: Annotated[
-        float, Meta(description="a node that is not Ready after its agent's shutdown stays so long")
+        float,
+        Meta(description="how long a NotReady node is kept after its agent announced a shutdown"),
     ] = 15 * MINUTE
     # Draining
     cordon_quiet_s: Annotated[
         float,
-        Meta(description="a cordon this young is not relied on: a scheduler may not know of it"),
+        Meta(description="time for a cordon to reach the scheduler before it is relied on"),
     ] = 5.0
     drain_poll_s: Annotated[
-        float, Meta(description="between two looks at a node that is being drained")
+        float, Meta(description="interval between checks of a draining node")
     ] = 1.0
     pods_memory_s: Annotated[
-        float, Meta(description="how long the server's word on a node's pods is believed")
+        float, Meta(description="how long a live list of a node's pods is cached")
     ] = 10.0
     stuck_terminating_s: Annotated[
-        float, Meta(description="a pod still terminating this long past its grace is stuck")
+        float, Meta(description="a pod still terminating this long after its grace period is stuck")
     ] = 1 * MINUTE
     eviction_backoff_s: Annotated[
-        float, Meta(description="until the second attempt to evict a pod; it doubles each time")
+        float, Meta(description="initial backoff between eviction attempts; doubles")
     ] = 0.1
     eviction_backoff_most_s: Annotated[
-        float, Meta(description="the longest wait between two attempts")
+        float, Meta(description="maximum backoff between eviction attempts")
     ] = 10.0
     returning_retry_s: Annotated[
         float,
-        Meta(description="between evictions of returning pods that a budget lets go only in turn"),
+        Meta(
+            description=(
+                "interval between evictions of returning pods that a PDB releases only one after "
+                "another"
+            )
+        ),
     ] = 600.0
     admitted_wait_s: Annotated[
-        float, Meta(description="an evicted pod that does not terminate by then is asked again")
+        float,
+        Meta(
+            description=(
+                "an accepted eviction is repeated if the pod is not terminating after this long"
+            )
+        ),
     ] = 10.0
     drain_cut_off_s: Annotated[
-        float, Meta(description="this long after a drain deadline, what is left is left")
+        float,
+        Meta(description="remaining pods are no longer awaited this long after a drain deadline"),
     ] = 10.0
     deadline_least_s: Annotated[
         float,
         Meta(
-            description="a longer drain deadline never passes sooner after it was first seen, "
-            "whatever the clocks of the server and of unmoor say"
+            description=(
+                "minimum time from first seeing a longer drain deadline until it expires, despite "
+                "clock skew"
+            )
         ),
     ] = 5 * MINUTE
     detach_limit_s: Annotated[
-        float, Meta(description="volumes of evicted pods are waited for at most this long")
+        float, Meta(description="timeout for the volumes of evicted pods to detach")
     ] = 6 * MINUTE
     uncordon_respect_s: Annotated[
         float,
         Meta(
-            description="a node that a person took from a command, or that the server refused to "
-            "change, is left alone so long"
+            description=(
+                "cooldown for a node that a user uncordoned, or whose update the API server "
+                "rejected"
+            )
         ),
     ] = 15 * MINUTE
     # Cloud provider
     node_template_refresh_s: Annotated[
-        float, Meta(description="between two resolutions of a node template's selectors")
+        float, Meta(description="interval between resolutions of a node template's selectors")
     ] = 1 * MINUTE
     discovery_memory_s: Annotated[
-        float, Meta(description="how long the cloud's answer to a selector is remembered")
+        float, Meta(description="how long the cloud's result for a selector is cached")
     ] = 1 * MINUTE
     instance_types_memory_s: Annotated[
-        float, Meta(description="how long the list of instance types is remembered")
+        float, Meta(description="how long the list of instance types is cached")
     ] = 5 * MINUTE
     stock_out_memory_s: Annotated[
         float,
         Meta(
-            description="how long an offering that was out of stock is not tried; doubles with "
-            "each in a row"
+            description=(
+                "how long an offering is skipped after insufficient capacity; doubles with each "
+                "consecutive error"
+            )
         ),
     ] = 3 * MINUTE
     stock_out_memory_most_s: Annotated[
-        float, Meta(description="the longest time for which it is not tried")
+        float, Meta(description="maximum time for which an unavailable offering is skipped")
     ] = 15 * MINUTE
     no_show_memory_s: Annotated[
         float,
         Meta(
-            description="how long a provisioner does not ask for an offering of which its machine "
-            "has not come up; doubles with each in a row"
+            description=(
+                "how long a Provisioner skips an offering whose Machine did not come up; doubles "
+                "with each consecutive failure"
+            )
         ),
     ] = 15 * MINUTE
     no_show_memory_most_s: Annotated[
         float,
         Meta(
-            description="the longest time for which it does not ask for it, and for which it "
-            "pauses because its nodes do not become ready"
+            description=(
+                "maximum time for which it skips that offering, or pauses because its nodes do not "
+                "become ready"
+            )
         ),
     ] = 4 * HOUR
-    pricing_refresh_s: Annotated[float, Meta(description="between two price lists")] = 12 * HOUR
+    pricing_refresh_s: Annotated[float, Meta(description="interval between price refreshes")] = (
+        12 * HOUR
+    )
     interruption_wait_s: Annotated[
-        float, Meta(description="how long one request to the interruption queue waits")
+        float, Meta(description="long-poll time of a request to the interruption queue")
     ] = 20.0
     interruption_visibility_s: Annotated[
-        float, Meta(description="how long a message taken from it is hidden from others")
+        float, Meta(description="visibility timeout of a received interruption message")
     ] = 20.0
     scheduled_events_poll_s: Annotated[
-        float, Meta(description="between two polls for the cloud's scheduled maintenance events")
+        float, Meta(description="interval between polls for scheduled maintenance events")
     ] = 1 * MINUTE
     # Metrics, events and logs
-    node_metrics_s: Annotated[float, Meta(description="between two measurements of the nodes")] = (
-        5.0
-    )
+    node_metrics_s: Annotated[float, Meta(description="interval between node metric updates")] = 5.0
     provisioner_metrics_s: Annotated[
-        float, Meta(description="between two measurements of the provisioners")
+        float, Meta(description="interval between Provisioner metric updates")
     ] = 5 * MINUTE
     provisioner_status_s: Annotated[
         float,
-        Meta(description="what a provisioner has is not counted again within this time"),
+        Meta(description="minimum interval between updates of a Provisioner's resource usage"),
     ] = 1.0
-    event_dedupe_s: Annotated[
-        float, Meta(description="the same event is not repeated within this time")
-    ] = 2 * MINUTE
+    event_dedupe_s: Annotated[float, Meta(description="deduplication window of events")] = (
+        2 * MINUTE
+    )
     unconsolidatable_dedupe_s: Annotated[
-        float, Meta(description="the event Unconsolidatable is not repeated within this time (R10)")
+        float, Meta(description="deduplication window of Unconsolidatable events (R10)")
     ] = 15 * MINUTE
     failed_scheduling_dedupe_s: Annotated[
-        float, Meta(description="the event FailedScheduling is not repeated within this time")
+        float, Meta(description="deduplication window of FailedScheduling events")
     ] = 5 * MINUTE
     log_dedupe_s: Annotated[
-        float, Meta(description="an unchanged observation is not logged again within this time")
+        float, Meta(description="deduplication window of unchanged log messages")
     ] = 24 * HOUR
     # Leader election
     lease_duration_s: Annotated[
-        float, Meta(description="how long a leader that is not heard of is still waited for")
+        float,
+        Meta(
+            description=(
+                "how long other replicas wait before taking over a Lease that is not renewed"
+            )
+        ),
     ] = 15.0
     lease_renew_limit_s: Annotated[
         float,
         Meta(
-            description="a leader that could not renew for this long stops; at most leaseDuration"
+            description=(
+                "the leader stops after failing to renew for this long; at most leaseDuration"
+            )
         ),
     ] = 10.0
     lease_retry_s: Annotated[
         float,
         Meta(
-            description="between two attempts to take or renew the lease; at most leaseRenewLimit"
+            description=(
+                "interval between attempts to acquire or renew the Lease; at most leaseRenewLimit"
+            )
         ),
     ] = 2.0

@@ -105,7 +105,7 @@ def _matches_expression(expression: LabelSelectorRequirement, labels: Mapping[st
     if expression.operator in (IN, NOT_IN):
         if not values:
             raise SelectorError(
-                f"operator {expression.operator} on {key!r} has no values: name at least one"
+                f"operator {expression.operator} on {key!r} has no values: specify at least one"
             )
         is_in = key in labels and labels[key] in values
         return is_in if expression.operator == IN else not is_in
@@ -116,7 +116,7 @@ def _matches_expression(expression: LabelSelectorRequirement, labels: Mapping[st
             )
         return (key in labels) == (expression.operator == EXISTS)
     raise SelectorError(
-        f"{expression.operator!r} on {key!r} is no operator: use one of {', '.join(OPERATORS)}"
+        f"invalid operator {expression.operator!r} on {key!r}: use one of {', '.join(OPERATORS)}"
     )
 
 
@@ -143,7 +143,7 @@ def parse(text: str) -> LabelSelector:
         if tokens[-1]:
             _expect(tokens, ",", text)
             if not tokens[-1]:
-                raise SelectorError(f"{text!r} is no label selector: it ends with ','")
+                raise SelectorError(f"invalid label selector {text!r}: trailing ','")
     return LabelSelector(match_labels=labels, match_expressions=tuple(expressions))
 
 
@@ -153,7 +153,7 @@ def _tokenize(text: str) -> list[str]:
     while position < len(text.rstrip()):
         match = _TOKEN.match(text, position)
         if match is None:
-            raise SelectorError(f"{text!r} is no label selector: what is {text[position:]!r}?")
+            raise SelectorError(f"invalid label selector {text!r}: unexpected {text[position:]!r}")
         tokens.append(match.group("word") or match.group("mark"))
         position = match.end()
     return ["", *reversed(tokens)]
@@ -167,14 +167,16 @@ def _expect(tokens: list[str], expected: str, text: str) -> None:
     token = tokens[-1]
     if token != expected:
         actual = repr(token) if token else "the end"
-        raise SelectorError(f"{text!r} is no label selector: expected {expected!r}, found {actual}")
+        raise SelectorError(
+            f"invalid label selector {text!r}: expected {expected!r}, found {actual}"
+        )
     tokens.pop()
 
 
 def _parse_key(tokens: list[str], text: str) -> str:
     if not _is_word(tokens[-1]):
         actual = repr(tokens[-1]) if tokens[-1] else "the end"
-        raise SelectorError(f"{text!r} is no label selector: expected a key, found {actual}")
+        raise SelectorError(f"invalid label selector {text!r}: expected a key, found {actual}")
     return tokens.pop()
 
 
@@ -240,7 +242,7 @@ def parse_fields(text: str) -> tuple[FieldRequirement, ...]:
             continue
         match = _FIELD.fullmatch(part.strip())
         if match is None:
-            raise SelectorError(f"{part!r} is no field selector: write path=value or path!=value")
+            raise SelectorError(f"invalid field selector {part!r}: use path=value or path!=value")
         requirements.append(
             FieldRequirement(
                 path=match.group("path").strip(),

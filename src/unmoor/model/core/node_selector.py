@@ -82,7 +82,8 @@ def _matches_label(req: NodeSelectorRequirement, value: str | None) -> bool:
 def _matches_field(req: NodeSelectorRequirement, name: str) -> bool:
     if req.key != FIELD_NAME or req.operator not in {"In", "NotIn"} or len(req.values) != 1:
         raise SelectorError(
-            f"node selector field {req}: only {FIELD_NAME}, In or NotIn, with one value is possible"
+            f"node selector field {req}: only {FIELD_NAME} with In or NotIn and one value is "
+            "supported"
         )
     return (name == req.values[0]) == (req.operator == "In")
 
@@ -91,9 +92,9 @@ def _describe_invalid(req: NodeSelectorRequirement) -> str:
     if req.operator in {"Exists", "DoesNotExist"}:
         return "remove the values"
     if req.operator in {"In", "NotIn"}:
-        return "name at least one value"
+        return "specify at least one value"
     try:
         Requirement.parse(req.key, req.operator, req.values)
     except RequirementError as error:
         return str(error)
-    return "the Kubernetes API has no such operator"
+    return "the Kubernetes API does not support this operator"

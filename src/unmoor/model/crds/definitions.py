@@ -18,42 +18,43 @@ CONDITION_PATH = '.status.conditions[?(@.type=="%s")].status'
 def provisioner_crd() -> JSON:
     """Return the CRD of ``karpenter.sh/v1alpha5`` Provisioner."""
     spec = schema.object_type(
-        annotations=schema.map_type(schema.string(), "Put on every node."),
+        annotations=schema.map_type(schema.string(), "Annotations applied to every node."),
         labels=schema.map_type(
-            schema.string(), "Put on every node; each is a requirement as well."
+            schema.string(), "Labels applied to every node; each is also a requirement."
         ),
-        taints=schema.taints("Put on every node; pods must tolerate them."),
-        startupTaints=schema.taints("Put on every new node and removed by someone else."),
-        requirements=schema.requirements(
-            "What the nodes must be, as requirements on their labels."
+        taints=schema.taints("Taints applied to every node; pods must tolerate them."),
+        startupTaints=schema.taints(
+            "Taints applied to new nodes and removed by another component."
         ),
-        kubeletConfiguration=schema.kubelet("Arguments of the kubelet."),
-        provider=schema.free_form(
-            "Deprecated: the node template, written in place. See providerRef."
-        ),
-        providerRef=schema.reference("The node template."),
+        requirements=schema.requirements("Requirements on the labels of its nodes."),
+        kubeletConfiguration=schema.kubelet("Kubelet configuration."),
+        provider=schema.free_form("Deprecated: an inline node template. Use providerRef."),
+        providerRef=schema.reference("Reference to the node template."),
         ttlSecondsAfterEmpty=schema.integer(
-            "Seconds after which an empty node goes; unset: it stays. Not with consolidation.",
+            "Seconds until an empty node is removed; unset: never. Cannot be combined with "
+            "consolidation.",
             minimum=0,
             maximum=MAX_TTL_S,
         ),
         ttlSecondsUntilExpired=schema.integer(
-            "Seconds after which a node goes; unset: it stays.", minimum=0, maximum=MAX_TTL_S
+            "Seconds until a node expires; unset: never.", minimum=0, maximum=MAX_TTL_S
         ),
         limits=schema.object_type(
-            "How much capacity all nodes together may have. A machine that is not launched yet "
-            "counts as the largest that it may become.",
-            resources=schema.quantities("By resource, as in cpu; what is not named has no limit."),
+            "Limits on the total capacity of its nodes. A Machine that is not launched yet counts "
+            "as its largest possible instance type.",
+            resources=schema.quantities(
+                "Limits by resource, e.g. cpu; other resources are unlimited."
+            ),
         ),
         weight=schema.integer(
             "Provisioners with a higher weight are tried first.", bits=32, minimum=1, maximum=100
         ),
         consolidation=schema.object_type(
-            "Whether nodes are removed or replaced when that is cheaper.", enabled=schema.boolean()
+            "Whether nodes are removed or replaced to reduce cost.", enabled=schema.boolean()
         ),
     )
     status = schema.object_type(
-        resources=schema.quantities("The capacity of all nodes together."),
+        resources=schema.quantities("Total capacity of its nodes."),
         lastScaleTime=schema.time(),
         conditions=schema.conditions(),
     )
@@ -61,7 +62,7 @@ def provisioner_crd() -> JSON:
         f"{names.KARPENTER_GROUP}/v1alpha5",
         "Provisioner",
         schema=schema.schema(
-            "Which nodes there may be, and when they may go.",
+            "Defines which nodes may be launched and when they are removed.",
             validation_rules.add_provisioner_rules(spec),
             status,
         ),
@@ -77,18 +78,20 @@ def provisioner_crd() -> JSON:
 def machine_crd() -> JSON:
     """Return the CRD of ``karpenter.sh/v1alpha5`` Machine."""
     spec = schema.object_type(
-        taints=schema.taints("Put on the node."),
-        startupTaints=schema.taints("Put on the new node and removed by someone else."),
-        requirements=schema.requirements("What the instance must be."),
-        resources=schema.object_type(
-            "What the node must have room for.", requests=schema.quantities()
+        taints=schema.taints("Taints applied to the node."),
+        startupTaints=schema.taints(
+            "Taints applied to the new node and removed by another component."
         ),
-        kubelet=schema.kubelet("Arguments of the kubelet."),
-        machineTemplateRef=schema.reference("The node template."),
+        requirements=schema.requirements("Requirements that the instance must satisfy."),
+        resources=schema.object_type(
+            "Minimum resources that the node must provide.", requests=schema.quantities()
+        ),
+        kubelet=schema.kubelet("Kubelet configuration."),
+        machineTemplateRef=schema.reference("Reference to the node template."),
     )
     status = schema.object_type(
-        nodeName=schema.string("The node that has joined for it."),
-        providerID=schema.string("The instance."),
+        nodeName=schema.string("Name of the registered node."),
+        providerID=schema.string("Provider ID of the instance."),
         capacity=schema.quantities(),
         allocatable=schema.quantities(),
         conditions=schema.conditions(),
@@ -96,7 +99,9 @@ def machine_crd() -> JSON:
     return schema.definition(
         f"{names.KARPENTER_GROUP}/v1alpha5",
         "Machine",
-        schema=schema.schema("A node from the launch of its instance to its end.", spec, status),
+        schema=schema.schema(
+            "Tracks an instance and its node from launch to termination.", spec, status
+        ),
         columns=[
             schema.column("Type", schema.label_path(names.INSTANCE_TYPE)),
             schema.column("Zone", schema.label_path(names.ZONE)),
@@ -127,10 +132,10 @@ def node_template_crd() -> JSON:
         volumeType=schema.string(),
     )
     spec = schema.object_type(
-        amiFamily=schema.string("The kind of image; AL2 when unset."),
-        userData=schema.string("Given to the instance when it starts."),
-        context=schema.string("The context of the fleet request."),
-        instanceProfile=schema.string("The role of the instance."),
+        amiFamily=schema.string("AMI family; AL2 when unset."),
+        userData=schema.string("User data passed to the instance at boot."),
+        context=schema.string("Context field of the EC2 Fleet request."),
+        instanceProfile=schema.string("IAM instance profile."),
         tags=schema.map_type(schema.string(), "Tags of the instance."),
         metadataOptions=schema.object_type(
             "Access to the instance metadata service.",
@@ -140,16 +145,17 @@ def node_template_crd() -> JSON:
             httpTokens=schema.string(),
         ),
         blockDeviceMappings=schema.array_type(
-            schema.object_type(deviceName=schema.string(), ebs=volume), "Its volumes."
+            schema.object_type(deviceName=schema.string(), ebs=volume),
+            "Block device mappings of the instance.",
         ),
-        detailedMonitoring=schema.boolean("Whether it is measured every minute."),
+        detailedMonitoring=schema.boolean("Enables one-minute CloudWatch monitoring."),
         subnetSelector=schema.map_type(schema.string(), "Subnets by tag, or by aws-ids."),
         securityGroupSelector=schema.map_type(
             schema.string(), "Security groups by tag, or by aws-ids."
         ),
         amiSelector=schema.map_type(schema.string(), "Images by tag, name, owner, or by aws-ids."),
         launchTemplate=schema.string(
-            "A launch template of your own, instead of most of the above."
+            "Name of a user-managed launch template, which replaces most other fields."
         ),
     )
     image = schema.object_type(
@@ -168,7 +174,9 @@ def node_template_crd() -> JSON:
         f"{names.AWS_GROUP}/v1alpha1",
         "AWSNodeTemplate",
         schema=schema.schema(
-            "How AWS instances are made.", validation_rules.add_node_template_rules(spec), status
+            "Configures how AWS instances are launched.",
+            validation_rules.add_node_template_rules(spec),
+            status,
         ),
         columns=[],
     )
@@ -189,37 +197,35 @@ def _disruption_spec() -> JSON:
     )
     replacement = schema.object_type(
         required=("name",),
-        name=schema.string("Of the Machine."),
+        name=schema.string("Name of the Machine."),
         provisioner=schema.string(),
         requirements=schema.requirements(),
         instanceTypes=schema.array_type(schema.string()),
         requests=schema.quantities(),
-        priceUSDPerHour=schema.string("What it was to cost; empty when nobody knew."),
-        priceBook=schema.string("The name of the prices that this one is of."),
+        priceUSDPerHour=schema.string("Expected hourly price; empty if unknown."),
+        priceBook=schema.string("Name of the price book."),
     )
     return schema.object_type(
-        "What was decided. Never edited afterwards.",
-        method=schema.string(
-            "Which way of deprovisioning: expiration, drift, emptiness and so on."
-        ),
-        action=schema.string("Whether the nodes are deleted, or replaced by other machines first."),
-        reason=schema.string("Why, in a sentence."),
-        observed=schema.boolean("True: it is recorded, and not carried out."),
-        summary=schema.string("The nodes that go, for a person: some by name, the rest counted."),
-        nodes=schema.array_type(node, "The nodes that go, by identity."),
-        replacementSummary=schema.string("The machines that come in their stead, for a person."),
+        "The decision. Immutable after creation.",
+        method=schema.string("Disruption method: expiration, drift, emptiness and so on."),
+        action=schema.string("Whether the nodes are deleted, or replaced first."),
+        reason=schema.string("Human-readable reason."),
+        observed=schema.boolean("If true, the command is recorded but not executed."),
+        summary=schema.string("Abbreviated list of the nodes, for display."),
+        nodes=schema.array_type(node, "The nodes to remove, with their UIDs."),
+        replacementSummary=schema.string("Abbreviated list of the replacements, for display."),
         replacements=schema.array_type(
-            replacement, "The machines that are to be up before a node goes."
+            replacement, "Machines that must be initialized before a node is removed."
         ),
-        savingPerHour=schema.string("What is paid less afterwards, in USD; empty when unknown."),
-        movedPods=schema.integer("How many pods were to be moved."),
+        savingPerHour=schema.string("Expected savings in USD per hour; empty if unknown."),
+        movedPods=schema.integer("Number of pods to evict."),
         moves=schema.map_type(
             schema.array_type(schema.string()),
-            "Where they were expected to go: node or machine to pods.",
+            "Expected placements: pods by target node or Machine.",
         ),
         moved=schema.array_type(
             _owner_schema(ready=schema.integer()),
-            "Who owns the pods that move, and how many of them were ready.",
+            "Owners of the pods to evict, with their number of ready pods.",
         ),
     )
 
@@ -228,46 +234,42 @@ def disruption_crd() -> JSON:
     """Return the CRD of ``unmoor.dev/v1alpha1`` Disruption."""
     exclusion = schema.object_type(
         required=("reason",),
-        reason=schema.string("Why, in a word.")
+        reason=schema.string("Machine-readable reason.")
         | {"enum": [item.value for item in ExclusionReason]},
-        message=schema.string("The same in a sentence."),
+        message=schema.string("Human-readable explanation."),
     )
     priced = schema.object_type(
-        "A node or a machine.",
+        "A node or a Machine.",
         required=("name",),
-        name=schema.string("Its name."),
-        priceUSDPerHour=schema.string("What it cost then; absent when unknown."),
-        pods=schema.integer("How many pods had to move from it."),
+        name=schema.string("Name of the node or Machine."),
+        priceUSDPerHour=schema.string("Hourly price at that time; absent if unknown."),
+        pods=schema.integer("Number of pods to evict from it."),
     )
     actual = schema.object_type(
-        "What went and what had come for it, recorded when the deletion began.",
-        nodes=schema.array_type(priced, "The nodes that were to be deleted."),
+        "The removed nodes and their replacements, recorded when deletion began.",
+        nodes=schema.array_type(priced, "The nodes to delete."),
         replacements=schema.array_type(priced, "The replacements, as the cloud launched them."),
     )
     status = schema.object_type(
-        "What has become of it.",
-        phase=schema.string("How far it has come.")
+        "Progress of the command.",
+        phase=schema.string("Current phase.")
         | {"enum": [phase.value for phase in DisruptionPhase]},
-        phaseSince=schema.time("When that phase began."),
-        message=schema.string("Why it ended so, in a sentence."),
-        leftOut=schema.map_type(exclusion, "Nodes that were let go again, by name."),
-        launched=schema.map_type(
-            schema.string(), "Replacements that have been there, by name: uids."
-        ),
+        phaseSince=schema.time("When the current phase began."),
+        message=schema.string("Human-readable explanation of the outcome."),
+        leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
+        launched=schema.map_type(schema.string(), "UIDs of the created replacements, by name."),
         moved=schema.array_type(
             _owner_schema(ready=schema.integer()),
-            "Who owns pods that came to its nodes before its last look.",
+            "Owners of pods that were bound to the nodes between creation and validation.",
         ),
-        homeless=schema.map_type(
-            schema.string(), "Moved pods without a place, by their owner's uid."
-        ),
+        homeless=schema.map_type(schema.string(), "Unschedulable replacement pods, by owner UID."),
         evictFirst=schema.array_type(
             _owner_schema(turn=schema.integer()),
-            "Whose pods are evicted first, the lowest turn foremost.",
+            "Owners whose pods are evicted first, in ascending order of turn.",
         ),
         actual=actual,
-        startedAt=schema.time("When its nodes were marked first."),
-        finishedAt=schema.time("When it was over."),
+        startedAt=schema.time("When its nodes were first marked for disruption."),
+        finishedAt=schema.time("When it finished."),
     )
     return schema.definition(
         f"{names.UNMOOR_GROUP}/v1alpha1",
@@ -296,9 +298,9 @@ def instance_crd() -> JSON:
         f"{names.SIM_GROUP}/v1alpha1",
         "Instance",
         schema=schema.schema(
-            "A machine of the simulated cloud.",
-            schema.free_form("What was asked for."),
-            schema.free_form("What has become of it."),
+            "An instance of the simulated cloud.",
+            schema.free_form("Launch parameters."),
+            schema.free_form("Observed state."),
         ),
         columns=[
             schema.column("Type", ".spec.instanceType"),

@@ -15,16 +15,16 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter import kubelet, node_template
 
 CODE_ONLY_CHECKS = (
-    ("any", "a missing `spec`", "an older object without one could not even be let go any more"),
+    ("any", "a missing `spec`", "an existing object without one could no longer be deleted"),
     (
         "Provisioner",
         "the fields of `spec.provider`",
-        "a rule cannot look into a field without types",
+        "a CEL rule cannot inspect an untyped field",
     ),
     (
         "Provisioner",
-        "a quantity beyond what can be counted, a duration beyond 292 years",
-        "a pattern sees the notation, not the sum",
+        "a quantity too large for 64 bits, a duration beyond 292 years",
+        "a pattern checks only the syntax, not the value",
     ),
     (
         "Provisioner",
@@ -34,7 +34,7 @@ CODE_ONLY_CHECKS = (
     (
         "Machine",
         "everything",
-        "people do not write Machines; what makes no sense is reported on them",
+        "users do not write Machines; errors are reported on the Machine",
     ),
 )
 """(kind, what only the controller validates, why)."""
@@ -53,7 +53,7 @@ THRESHOLD = rf"^({_AMOUNT}|(0*100(\.0*)?|0*[0-9]{{1,2}}(\.[0-9]*)?|\.[0-9]+)%)$"
 DURATION = rf"^\+?(0|({_NUMBER}(ns|[u{_MICRO}]s|ms|s|m|h))+)$"
 
 MAX_KEY_CHARS = names.MAX_PREFIX_CHARS + 1 + names.MAX_NAME_CHARS
-_DOMAIN_REMEDY = "use a label of your own domain, or node-restriction.kubernetes.io"
+_DOMAIN_REMEDY = "use a label in your own domain, or in node-restriction.kubernetes.io"
 
 
 def add_provisioner_rules(spec: JSON) -> JSON:
@@ -131,7 +131,7 @@ _PROVISIONER_RULES = (
     _rule(
         "!has(self.ttlSecondsAfterEmpty) || !has(self.consolidation)"
         " || !has(self.consolidation.enabled) || !self.consolidation.enabled",
-        "consolidation.enabled is true as well, and consolidation removes empty nodes",
+        "conflicts with consolidation.enabled, which also removes empty nodes",
         "remove ttlSecondsAfterEmpty, or set consolidation.enabled to false",
         at=".ttlSecondsAfterEmpty",
     ),
@@ -144,13 +144,13 @@ _PROVISIONER_RULES = (
     _rule(
         "has(self.provider) || has(self.providerRef)",
         "missing one of provider and providerRef",
-        "name a node template",
+        "reference a node template",
         at=".providerRef",
     ),
     *(
         _rule(
             f"!has(self.{name}) || self.{name}.all(a, self.{name}.exists_one(b, {_SAME_TAINT}))",
-            "the same key and effect stand there twice",
+            "duplicate key and effect",
             "remove one of them",
             at=f".{name}",
         )
@@ -159,7 +159,7 @@ _PROVISIONER_RULES = (
     _rule(
         "!has(self.taints) || !has(self.startupTaints)"
         f" || self.taints.all(a, !self.startupTaints.exists(b, {_SAME_TAINT}))",
-        "the same key and effect stand in taints",
+        "duplicates a key and effect in taints",
         "remove one of them",
         at=".startupTaints",
     ),
@@ -176,18 +176,18 @@ def _add_label_rules(schema: JSON) -> None:
         schema,
         _rule(
             f"!({_cel_string(names.PROVISIONER_NAME)} in self)",
-            f"{names.PROVISIONER_NAME} is set by the system",
+            f"{names.PROVISIONER_NAME} is set automatically",
             "remove it",
         ),
         _rule(
             f"self.all(k, k.matches({_cel_string(QUALIFIED_NAME)}))",
-            "a key is not a qualified name, as in team or example.com/team",
+            "a key is not a qualified name, e.g. team or example.com/team",
             "rename the key",
         ),
         _rule(
             "self.all(k, "
             f"{_cel_unrestricted('k', allowed=tuple(sorted(names.WELL_KNOWN_LABELS)))})",
-            f"a label is in a domain kept for the system ({', '.join(names.RESTRICTED_DOMAINS)})",
+            f"a label is in a restricted domain ({', '.join(names.RESTRICTED_DOMAINS)})",
             _DOMAIN_REMEDY,
         ),
     )
@@ -212,27 +212,27 @@ def _add_requirement_rules(schema: JSON) -> None:
         schema["items"],
         _rule(
             f"self.key != {_cel_string(names.PROVISIONER_NAME)}",
-            "this label is set by the system",
+            "this label is set automatically",
             "remove it",
             at=".key",
         ),
         _rule(
             _cel_unrestricted("self.key", allowed=allowed),
-            f"the label is in a domain kept for the system ({', '.join(names.RESTRICTED_DOMAINS)})",
+            f"the label is in a restricted domain ({', '.join(names.RESTRICTED_DOMAINS)})",
             _DOMAIN_REMEDY,
             at=".key",
         ),
         _rule(
             "self.operator != 'In' || has(self.values) && self.values.size() > 0",
             "In has no values",
-            "name at least one",
+            "specify at least one",
             at=".values",
         ),
         _rule(
             "!(self.operator in ['Gt', 'Lt']) || has(self.values) && self.values.size() == 1"
             f" && self.values[0].matches('^{validation.BOUND_PATTERN}$')",
-            f"Gt and Lt compare with {validation.BOUND_DESCRIPTION}",
-            "give exactly one, as in [8]",
+            f"Gt and Lt require {validation.BOUND_DESCRIPTION}",
+            "specify exactly one, e.g. [8]",
             at=".values",
         ),
     )
@@ -256,9 +256,7 @@ def _add_kubelet_rules(schema: JSON) -> None:
     for name in ("evictionHard", "evictionSoft", "evictionSoftGracePeriod"):
         pattern = DURATION if name == "evictionSoftGracePeriod" else THRESHOLD
         fields[name]["additionalProperties"]["pattern"] = pattern
-        signal_rule = _allowed_keys_rule(
-            kubelet.EVICTION_SIGNALS, "the kubelet does not know a signal"
-        )
+        signal_rule = _allowed_keys_rule(kubelet.EVICTION_SIGNALS, "unknown eviction signal")
         _set_rules(fields[name], signal_rule)
     _set_rules(schema, *_KUBELET_RULES)
 
@@ -272,7 +270,7 @@ def _allowed_keys_rule(allowed: tuple[str, ...], problem: str) -> JSON:
 def _subset_rule(name: str, other: str) -> JSON:
     return _rule(
         f"!has(self.{name}) || self.{name}.all(k, has(self.{other}) && k in self.{other})",
-        f"{other} lacks a signal",
+        f"a signal is missing from {other}",
         "set both, or remove this",
         at=f".{name}",
     )
@@ -284,8 +282,8 @@ _KUBELET_RULES = (
     _rule(
         "!has(self.imageGCHighThresholdPercent) || !has(self.imageGCLowThresholdPercent)"
         " || self.imageGCHighThresholdPercent >= self.imageGCLowThresholdPercent",
-        "it is below imageGCLowThresholdPercent",
-        "raise it, or lower that",
+        "must not be below imageGCLowThresholdPercent",
+        "raise it, or lower the low threshold",
         at=".imageGCHighThresholdPercent",
     ),
 )
@@ -306,21 +304,21 @@ _TEMPLATE_RULES = (
     _rule(
         "has(self.launchTemplate)"
         " || has(self.securityGroupSelector) && self.securityGroupSelector.size() > 0",
-        "it is missing",
-        "select security groups by tag or id, or name a launchTemplate",
+        "required",
+        "select security groups by tag or ID, or set launchTemplate",
         at=".securityGroupSelector",
     ),
     _rule(
         f"!has(self.amiFamily) || self.amiFamily != {_cel_string(node_template.CUSTOM_AMI_FAMILY)}"
         " || has(self.amiSelector) && self.amiSelector.size() > 0",
-        "amiFamily Custom has no image of its own",
-        "select one",
+        "amiFamily Custom has no default image",
+        "set amiSelector",
         at=".amiSelector",
     ),
     *(
         _rule(
             f"!has(self.launchTemplate) || !has(self.{name})" + (f" || {exempt}" if exempt else ""),
-            "launchTemplate is set, and it decides this",
+            "cannot be combined with launchTemplate",
             f"remove {name}, or launchTemplate",
             at=f".{name}",
         )
@@ -328,12 +326,12 @@ _TEMPLATE_RULES = (
     ),
 )
 _TAG_RULES = (
-    _rule("!('' in self)", "a key is empty", "name the tag"),
+    _rule("!('' in self)", "a key is empty", "specify a key"),
     _rule(
         f"{_cel_list(tuple(sorted(names.RESTRICTED_TAGS)))}.all(k, !(k in self))"
         f" && !self.exists(k, k.startsWith({_cel_string(names.RESTRICTED_TAG_PREFIX)}))",
-        "instances are found by a tag that the system sets"
-        f" ({', '.join(sorted(names.RESTRICTED_TAGS))}, {names.RESTRICTED_TAG_PREFIX}...)",
+        f"a tag is reserved for identifying instances ({', '.join(sorted(names.RESTRICTED_TAGS))}, "
+        f"{names.RESTRICTED_TAG_PREFIX}...)",
         "remove it",
     ),
 )
@@ -347,18 +345,18 @@ def _add_selector_rules(schema: JSON, id_re: str) -> None:
         _rule(
             "self.all(k, k != '' && self[k] != '')",
             "a key or a value is empty",
-            "give both; '*' selects any value of a tag",
+            "specify both; '*' selects any value of a tag",
         ),
         _rule(
             f"self.size() < 2 || {ids}.all(k, !(k in self))",
-            "ids stand beside other keys",
-            "use the ids alone, or none",
+            "IDs cannot be combined with other keys",
+            "use either IDs or other keys",
         ),
         _rule(
             f"{ids}.all(k, !(k in self) || self[k] == '' || "
             f"self[k].matches({_cel_string(list_re)}))",
-            "a listed id is none",
-            f"ids begin with {id_re.partition('[')[0]}",
+            "invalid ID",
+            f"IDs begin with {id_re.partition('[')[0]}",
         ),
     )
 
@@ -381,14 +379,14 @@ def _add_volume_rules(schema: JSON) -> None:
         volume,
         _rule(
             "has(self.volumeSize) || has(self.snapshotID) && self.snapshotID != ''",
-            "neither a size nor a snapshotID is given",
-            "give one of them",
+            "volumeSize or snapshotID is required",
+            "set one of them",
             at=".volumeSize",
         ),
         _rule(
             "!has(self.volumeSize) || !isQuantity(string(self.volumeSize))"
             f" || {size}.compareTo({min_size}) >= 0 && {size}.compareTo({max_size}) <= 0",
-            "EBS has no such volumes",
+            "outside the EBS size range",
             f"use {node_template.MIN_VOLUME_SIZE} to {node_template.MAX_VOLUME_SIZE}",
             at=".volumeSize",
         ),

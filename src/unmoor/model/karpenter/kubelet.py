@@ -74,18 +74,18 @@ def _check_thresholds(errs: ErrorList, path: str, thresholds: dict[str, str]) ->
         _check_signal(errs, path, signal, value)
         if value.endswith("%"):
             if not is_percentage(value):
-                errs.add(f"{path}.{signal}", value, "it is no percentage", "use 0% to 100%")
+                errs.add(f"{path}.{signal}", value, "invalid percentage", "use 0% to 100%")
         elif not quantity.is_quantity(value):
-            remedy = "write a percentage or a quantity, as in 5% or 100Mi"
-            errs.add(f"{path}.{signal}", value, "it is no threshold", remedy)
+            remedy = "use a percentage or a quantity, e.g. 5% or 100Mi"
+            errs.add(f"{path}.{signal}", value, "invalid threshold", remedy)
         elif quantity.parse(value) < 0:
-            errs.add(f"{path}.{signal}", value, "it is negative", "use zero or more")
+            errs.add(f"{path}.{signal}", value, "must not be negative", "use zero or more")
 
 
 def _check_signal(errs: ErrorList, path: str, signal: str, value: str) -> None:
     if signal not in EVICTION_SIGNALS:
         remedy = f"use only {', '.join(EVICTION_SIGNALS)}"
-        errs.add(f"{path}.{signal}", value, "the kubelet knows no such signal", remedy)
+        errs.add(f"{path}.{signal}", value, "unknown eviction signal", remedy)
 
 
 def is_percentage(value: str) -> bool:
@@ -107,10 +107,12 @@ def _check_soft_eviction(errs: ErrorList, path: str, kubelet: KubeletConfigurati
         errs.check_duration(f"{grace_path}.{signal}", value)
         if signal not in soft:
             remedy = "set both, or remove this"
-            errs.add(f"{grace_path}.{signal}", value, "evictionSoft has no such signal", remedy)
+            errs.add(
+                f"{grace_path}.{signal}", value, "this signal is missing from evictionSoft", remedy
+            )
     for signal, value in soft.items():
         if signal not in grace:
-            problem = "evictionSoftGracePeriod has no such signal"
+            problem = "this signal is missing from evictionSoftGracePeriod"
             errs.add(f"{path}.evictionSoft.{signal}", value, problem, "set both, or remove this")
 
 
@@ -119,5 +121,10 @@ def _check_image_gc(errs: ErrorList, path: str, kubelet: KubeletConfiguration) -
     errs.check_range(f"{path}.imageGCHighThresholdPercent", high, 0, MAX_PERCENT)
     errs.check_range(f"{path}.imageGCLowThresholdPercent", low, 0, MAX_PERCENT)
     if high is not None and low is not None and high < low:
-        problem = f"it is below imageGCLowThresholdPercent ({low})"
-        errs.add(f"{path}.imageGCHighThresholdPercent", high, problem, "raise it, or lower that")
+        problem = f"must not be below imageGCLowThresholdPercent ({low})"
+        errs.add(
+            f"{path}.imageGCHighThresholdPercent",
+            high,
+            problem,
+            "raise it, or lower the low threshold",
+        )

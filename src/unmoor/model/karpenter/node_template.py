@@ -138,8 +138,8 @@ def check(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
         _check_launch_template(errs, path, spec)
     errs.check_enum(f"{path}.amiFamily", spec.ami_family, AMI_FAMILIES)
     if spec.ami_family == CUSTOM_AMI_FAMILY and not spec.ami_selector:
-        problem = "amiFamily Custom has no image of its own"
-        errs.add(f"{path}.amiSelector", "", problem, "select one")
+        problem = "amiFamily Custom has no default image"
+        errs.add(f"{path}.amiSelector", "", problem, "set amiSelector")
     if spec.metadata_options is not None:
         _check_metadata_options(errs, f"{path}.metadataOptions", spec.metadata_options)
     mappings = spec.block_device_mappings
@@ -149,18 +149,18 @@ def check(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
     for key, value in spec.tags.items():
         field_path = f"{path}.tags[{key}]"
         if not key:
-            errs.add(field_path, value, "the key is empty", "name the tag")
+            errs.add(field_path, value, "the key is empty", "specify a key")
         elif names.is_restricted_tag(key):
-            problem = "instances are found by this tag, so the system sets it"
+            problem = "this tag is reserved for identifying instances"
             errs.add(field_path, value, problem, "remove it")
 
 
 def _check_selectors(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
     if not spec.subnet_selector:
-        errs.add(f"{path}.subnetSelector", "", "it is missing", "select subnets by tag or id")
+        errs.add(f"{path}.subnetSelector", "", "required", "select subnets by tag or ID")
     if not spec.security_group_selector and spec.launch_template is None:
-        remedy = "select security groups by tag or id, or name a launchTemplate"
-        errs.add(f"{path}.securityGroupSelector", "", "it is missing", remedy)
+        remedy = "select security groups by tag or ID, or set launchTemplate"
+        errs.add(f"{path}.securityGroupSelector", "", "required", remedy)
     _check_selector(errs, path, "subnetSelector", spec.subnet_selector)
     _check_selector(errs, path, "securityGroupSelector", spec.security_group_selector)
     _check_selector(errs, path, "amiSelector", spec.ami_selector)
@@ -170,17 +170,22 @@ def _check_selector(errs: ErrorList, path: str, name: str, selector: dict[str, s
     for key, value in selector.items():
         field_path = f"{path}.{name}[{key}]"
         if not key or not value:
-            remedy = "give both; '*' selects any value of a tag"
+            remedy = "specify both; '*' selects any value of a tag"
             errs.add(field_path, value, "a key or a value is empty", remedy)
         if key not in ID_FILTERS:
             continue
         if len(selector) > 1:
             others = ", ".join(sorted(set(selector) - {key}))
-            errs.add(field_path, value, f"ids stand beside {others}", "use the ids alone, or none")
+            errs.add(
+                field_path,
+                value,
+                f"IDs cannot be combined with {others}",
+                "use either IDs or other keys",
+            )
         for item in value.split(","):
             if value and not ID_FORMATS[name].fullmatch(item.strip()):
                 expected = ID_FORMATS[name].pattern.partition("[")[0]
-                errs.add(field_path, item, "it is not an id", f"ids begin with {expected}")
+                errs.add(field_path, item, "invalid ID", f"IDs begin with {expected}")
 
 
 def _check_launch_template(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
@@ -196,7 +201,7 @@ def _check_launch_template(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec
     }
     for name, is_set in excluded.items():
         if is_set:
-            problem = "launchTemplate is set, and it decides this"
+            problem = "cannot be combined with launchTemplate"
             errs.add(f"{path}.{name}", "", problem, f"remove {name}, or launchTemplate")
 
 
@@ -210,22 +215,22 @@ def _check_metadata_options(errs: ErrorList, path: str, options: MetadataOptions
 
 def _check_mapping(errs: ErrorList, path: str, mapping: BlockDeviceMapping) -> None:
     if not mapping.device_name:
-        errs.add(f"{path}.deviceName", "", "it is missing", "name it, as in /dev/xvda")
+        errs.add(f"{path}.deviceName", "", "required", "set it, e.g. to /dev/xvda")
     if mapping.ebs is None:
-        errs.add(f"{path}.ebs", "", "it is missing", "describe the volume")
+        errs.add(f"{path}.ebs", "", "required", "describe the volume")
         return
     errs.check_enum(f"{path}.ebs.volumeType", mapping.ebs.volume_type, VOLUME_TYPES)
     size = mapping.ebs.volume_size
     if size is None:
         if not mapping.ebs.snapshot_id:
-            problem = "neither a size nor a snapshotID is given"
-            errs.add(f"{path}.ebs.volumeSize", "", problem, "give one of them")
+            problem = "volumeSize or snapshotID is required"
+            errs.add(f"{path}.ebs.volumeSize", "", problem, "set one of them")
         return
     try:
         nano = quantity.parse(size)
     except quantity.QuantityError as error:
-        errs.add(f"{path}.ebs.volumeSize", size, "it is not a quantity", error.hint)
+        errs.add(f"{path}.ebs.volumeSize", size, "invalid quantity", error.hint)
         return
     if not quantity.parse(MIN_VOLUME_SIZE) <= nano <= quantity.parse(MAX_VOLUME_SIZE):
         remedy = f"use {MIN_VOLUME_SIZE} to {MAX_VOLUME_SIZE}"
-        errs.add(f"{path}.ebs.volumeSize", size, "EBS has no such volumes", remedy)
+        errs.add(f"{path}.ebs.volumeSize", size, "outside the EBS size range", remedy)

@@ -207,11 +207,11 @@ def validate(provisioner: Provisioner) -> tuple[FieldError, ...]:
     return errs.errors
 
 
-_TTL_REMEDY = f"use at most {MAX_TTL_S}, or remove it to switch this off"
+_TTL_REMEDY = f"use at most {MAX_TTL_S}, or remove it to disable the TTL"
 
 
 def _check_deprovisioning(errs: ErrorList, spec: ProvisionerSpec) -> None:
-    remedy = "use zero or more, or remove it to switch this off"
+    remedy = "use zero or more, or remove it to disable the TTL"
     expired, empty = spec.ttl_seconds_until_expired, spec.ttl_seconds_after_empty
     errs.check_min("spec.ttlSecondsUntilExpired", expired, 0, remedy)
     errs.check_min("spec.ttlSecondsAfterEmpty", empty, 0, remedy)
@@ -220,10 +220,10 @@ def _check_deprovisioning(errs: ErrorList, spec: ProvisionerSpec) -> None:
         ("spec.ttlSecondsAfterEmpty", empty),
     ):
         if ttl_s is not None and ttl_s > MAX_TTL_S:
-            errs.add(path, ttl_s, "it is longer than 292 years", _TTL_REMEDY)
+            errs.add(path, ttl_s, "longer than 292 years", _TTL_REMEDY)
     is_consolidated = spec.consolidation is not None and spec.consolidation.enabled
     if empty is not None and is_consolidated:
-        problem = "consolidation.enabled is true as well, and consolidation removes empty nodes"
+        problem = "conflicts with consolidation.enabled, which also removes empty nodes"
         remedy = "remove ttlSecondsAfterEmpty, or set consolidation.enabled to false"
         errs.add("spec.ttlSecondsAfterEmpty, spec.consolidation.enabled", empty, problem, remedy)
 
@@ -235,13 +235,13 @@ def _check_provider(errs: ErrorList, provisioner: Provisioner) -> None:
         errs.add("spec.provider, spec.providerRef", "", problem, "remove spec.provider")
     elif spec.provider is None and spec.provider_ref is None:
         problem = "missing one of them"
-        errs.add("spec.provider, spec.providerRef", "", problem, "name a node template")
+        errs.add("spec.provider, spec.providerRef", "", problem, "reference a node template")
     if spec.provider_ref is not None and not spec.provider_ref.name:
-        errs.add("spec.providerRef.name", "", "it is empty", "name a node template")
+        errs.add("spec.providerRef.name", "", "must not be empty", "reference a node template")
     if spec.provider is not None:
         try:
             inline = msgspec.convert(spec.provider, node_template.AWSNodeTemplateSpec)
         except msgspec.ValidationError as error:
-            errs.add("spec.provider", "", str(error), "write it as in an AWSNodeTemplate")
+            errs.add("spec.provider", "", str(error), "use the format of an AWSNodeTemplate spec")
         else:
             node_template.check(errs, "spec.provider", inline)

@@ -406,7 +406,7 @@ class View:
 
 
 def _as_live(table: AnyTable[K, V]) -> VersionedTable[K, V]:
-    assert isinstance(table, VersionedTable), "a frozen view does not change"
+    assert isinstance(table, VersionedTable), "a frozen view is read-only"
     return table
 
 

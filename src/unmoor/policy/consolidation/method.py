@@ -57,7 +57,7 @@ METHOD = Method.CONSOLIDATION
 UNCONSOLIDATABLE = "Unconsolidatable"
 CAPACITY_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NEEDS_MACHINES, Reason.NOT_CHEAPER})
 """Reasons that may clear once a starting node is initialized (T022)."""
-UNINITIALIZED_HINT = "its pods would fit onto a node that is not initialized yet"
+UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
@@ -67,11 +67,13 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         message = f"provisioner {provisioner.name} does not set consolidation.enabled"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
-        message = f'it carries the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow this'
+        message = (
+            f'it has the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow consolidation'
+        )
         return _to_event_verdict(candidate, RemovalRejection(Reason.DO_NOT_CONSOLIDATE, message))
     if (waiting := do_not_disrupt.check_consolidate_after(candidate, METHOD, moment)) is not None:
         return waiting
-    message = f"node {node.name} may be consolidated"
+    message = f"node {node.name} is eligible for consolidation"
     return accept_candidate(candidate, Method.CONSOLIDATION, Reason.UNDERUTILIZED, message)
 
 
@@ -144,7 +146,7 @@ def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
         tolerating, ctx.candidate_cache.get_pdbs
     ).items():
         message = (
-            f"the drain might never end: {pdb_deadlock.describe_returning_pods(pdb_key, needed)}"
+            f"the drain might never finish: {pdb_deadlock.describe_returning_pods(pdb_key, needed)}"
         )
         return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
     return check_backoff(ctx, removal, METHOD) or unschedulable_check.check_reschedulable(
@@ -183,7 +185,7 @@ def validate(
     cheaper_types = {name for machine in removal.plan.machines for name in machine.instance_types}
     for name in (name for machine in command.spec.replacements for name in machine.instance_types):
         if name not in cheaper_types:
-            message = f"a machine of type {name} may come for it, which is not cheaper any more"
+            message = f"its replacement may launch as {name}, which is no longer cheaper"
             return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
     return None
 
@@ -206,8 +208,8 @@ def validate_savings(
     if price is not None and all(prices) and price > costs:
         return None
     message = (
-        f"of its {pluralize(len(command.spec.nodes), 'node')} only {len(nodes)} would go, which "
-        f"cost {format_usd_per_h(price)}; what came for them costs "
+        f"only {len(nodes)} of its {pluralize(len(command.spec.nodes), 'node')} would be removed, "
+        f"saving {format_usd_per_h(price)}; the replacements cost "
         f"{format_usd_per_h(costs if all(prices) else None)}"
     )
     return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))

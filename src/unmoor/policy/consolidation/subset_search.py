@@ -65,7 +65,7 @@ def find_best_subsets(
 ) -> Iterator[Removal]:
     """Yield the best removal without a replacement, then the best per zone with one."""
     simulation = ctx.simulation
-    assert simulation is not None, "without a simulation nothing is searched"
+    assert simulation is not None, "the search requires a simulation"
     unremovable = simulation.find_unremovable([candidate.node.name for candidate in candidates])
     viable = [candidate for candidate in candidates if candidate.node.name not in unremovable]
     ordered = _rank_candidates(simulation, precheck, viable)

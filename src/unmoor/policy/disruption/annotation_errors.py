@@ -42,8 +42,8 @@ def validate_annotations(provisioner: Provisioner) -> tuple[FieldError, ...]:
 def _check_observe(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
     value = provisioner.metadata.annotations.get(names.OBSERVE, "")
     if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
-        remedy = f"write {names.TRUE}, or {names.FALSE} to have its nodes go"
-        yield names.OBSERVE, value, f"it is taken for {names.TRUE}", remedy
+        remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
+        yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
 
 
 def _check_pause(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
@@ -61,4 +61,4 @@ def _check_misspelled(provisioner: Provisioner) -> Iterator[tuple[str, str, str,
             and key not in KNOWN_ANNOTATIONS
             and (suggestion := names.closest_match(key, KNOWN_ANNOTATIONS))
         ):
-            yield key, value, "there is no such annotation", f"did you mean {suggestion}?"
+            yield key, value, "unknown annotation", f"did you mean {suggestion}?"

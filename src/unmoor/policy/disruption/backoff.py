@@ -53,9 +53,9 @@ def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRej
         if retry_at is not None:
             last = failed[-1]
             message = (
-                f"machines of provisioner {provisioner} did not come up for {len(failed)} "
-                f"commands, one after the other, at last for {last.name}: {last.status.message}; "
-                f"it is asked for one again at {rfc3339(retry_at)}"
+                f"replacements from provisioner {provisioner} failed in {len(failed)} consecutive "
+                f"commands, most recently {last.name}: {last.status.message}; trying again at "
+                f"{rfc3339(retry_at)}"
             )
             return RemovalRejection(Reason.REPLACEMENT_FAILED, message)
     return None
@@ -98,8 +98,8 @@ def check_validation_backoff(
         return None
     last = max(failures, key=lambda failure: (failure[0], failure[1].name))[1]
     message = (
-        f"the same was withdrawn {pluralize(len(failures), 'time')} lately, at last in "
-        f"{last.name}: {last.status.message}; it is tried again at {rfc3339(retry_at)}"
+        f"the same command was recently cancelled {pluralize(len(failures), 'time')}, most "
+        f"recently as {last.name}: {last.status.message}; trying again at {rfc3339(retry_at)}"
     )
     return RemovalRejection(Reason.VALIDATION_BACKOFF, message)
 

@@ -49,9 +49,9 @@ def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: fl
         ratio = compute_balance_score(pool_saving, weight.disruption, total)
         if ratio * factor < 1 - EPSILON:
             return (
-                f"it would save {pool_saving / (total.price or 1):.1%} of what provisioner {name} "
-                f"costs and disturb {weight.disruption / (total.disruption or 1):.1%} of it: "
-                f"less than unmoor.balanced ({factor:g}) asks for"
+                f"it would save {pool_saving / (total.price or 1):.1%} of the cost of provisioner "
+                f"{name} and disrupt {weight.disruption / (total.disruption or 1):.1%} of its "
+                f"pods, which is below the ratio that unmoor.balanced ({factor:g}) requires"
             )
     return ""
 

@@ -160,9 +160,7 @@ class _BudgetTracker:
         if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
             if not allowed.max_nodes:
                 return Reason.BUDGET_EXHAUSTED, allowed.message
-            message = (
-                f"{allowed.message}, and {counts.unavailable[name]} are; others of it come first"
-            )
+            message = f"{allowed.message}; {counts.unavailable[name]} in use"
             return Reason.BUDGET_EXHAUSTED, message
         limits = (
             (
@@ -175,10 +173,10 @@ class _BudgetTracker:
         )
         for limit, disrupting, scope, key in limits:
             if limit is not None and disrupting >= limit:
-                message = f"{key} lets {pluralize(limit, 'node')}{scope} go at once"
+                message = f"{key} allows disrupting {pluralize(limit, 'node')}{scope} at once"
                 if not limit:
                     return Reason.AT_LIMIT, message
-                return Reason.AT_LIMIT, f"{message}, and {disrupting} go; others come first"
+                return Reason.AT_LIMIT, f"{message}; {disrupting} in use"
         return None
 
     def get_remaining(self, provisioner: Provisioner, reason: str) -> int | None:
@@ -229,7 +227,7 @@ def _check_mode(
 ) -> Verdict | None:
     """Return a verdict if the node is outside this pass's observe mode."""
     if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
-        message = f"node {candidate.node.name} would be gone by now: that is recorded already"
+        message = f"node {candidate.node.name} is already part of an observed command"
         return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
     observe_reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.provisioner)
     if bool(observe_reason) is ctx.is_observing:

@@ -78,8 +78,8 @@ def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[F
     try:
         parsed = msgspec.json.decode(text, type=tuple[Budget, ...])
     except msgspec.MsgspecError as error:
-        remedy = f'write a JSON list, as in [{{"nodes": "10%"}}]: {error}'
-        return (), (_build_error(provisioner, "", text, "it cannot be read", remedy),)
+        remedy = f'use a JSON list such as [{{"nodes": "10%"}}]: {error}'
+        return (), (_build_error(provisioner, "", text, "it cannot be parsed", remedy),)
     if len(parsed) > MAX_BUDGETS:
         remedy = f"use at most {MAX_BUDGETS} budgets"
         return (), (_build_error(provisioner, "", str(len(parsed)), "there are too many", remedy),)
@@ -102,7 +102,7 @@ def get_allowed(
     """Return how many of the provisioner's ``nodes`` may be disrupted for this reason."""
     parsed, errors = parse_budgets(provisioner)
     if errors:
-        return AllowedDisruptions(0, f"nothing goes until a budget is mended: {errors[0]}")
+        return AllowedDisruptions(0, f"disruption is blocked by an invalid budget: {errors[0]}")
     return get_most_restrictive(parsed, reason, nodes, now)
 
 
@@ -114,10 +114,11 @@ def get_most_restrictive(
     if not active:
         return AllowedDisruptions()
     tightest = min(active, key=lambda budget: get_node_limit(budget, nodes))
-    window = f" within the window of {tightest.schedule}" if tightest.schedule else ""
+    window = f" during the window {tightest.schedule}" if tightest.schedule else ""
     return AllowedDisruptions(
         get_node_limit(tightest, nodes),
-        f"a budget allows {tightest.nodes} of {nodes} nodes to be going{window}",
+        f"disruption budget {tightest.nodes} ({get_node_limit(tightest, nodes)} of {nodes} "
+        f"nodes){window}",
     )
 
 
@@ -185,49 +186,54 @@ def _validate_budget(budget: Budget) -> Iterable[tuple[str, object, str, str]]:
     percent = _PERCENT.fullmatch(text)
     is_percent = percent is not None and int(percent[1]) <= MAX_PERCENT
     if not is_percent and not _COUNT.fullmatch(text):
-        yield "nodes", text, "it is no number of nodes", 'write 0 or more, or a share as in "10%"'
+        yield (
+            "nodes",
+            text,
+            "it is not a node count or percentage",
+            'use 0 or more, or a percentage such as "10%"',
+        )
     if (budget.schedule is None) != (budget.duration is None):
         missing = "duration" if budget.duration is None else "schedule"
-        yield missing, "", "schedule and duration go together", "write both, or neither"
+        yield missing, "", "schedule and duration must be set together", "set both or neither"
     if budget.schedule is not None and (problem := _check_schedule(budget.schedule)):
         remedy = (
-            'write five fields of cron, as in "0 9 * * mon-fri", or @daily; what goes past the end '
-            'of a week, a day or a year is a list, as in "0 0 * * sat,sun"'
+            'use five cron fields such as "0 9 * * mon-fri", or @daily; for a range that wraps '
+            'around a day, week or year, use a list such as "0 0 * * sat,sun"'
         )
         yield "schedule", truncate_text(budget.schedule), problem, remedy
     if budget.duration is not None and (problem := _check_duration(budget.duration)):
-        yield "duration", truncate_text(budget.duration), problem, 'write hours or minutes: "8h"'
+        yield (
+            "duration",
+            truncate_text(budget.duration),
+            problem,
+            'use hours or minutes, such as "8h"',
+        )
     elif budget.duration is not None and not duration.parse(budget.duration):
-        remedy = 'write how long the window is open; all day is "24h" from "@daily" on'
+        remedy = 'set the length of the window; for all day, use "24h" with "@daily"'
         yield "duration", budget.duration, "the window is never open", remedy
     for reason in budget.reasons or ():
         if reason not in REASONS:
-            yield (
-                "reasons",
-                truncate_text(reason),
-                "there is no such reason",
-                f"use {', '.join(REASONS)}",
-            )
+            yield "reasons", truncate_text(reason), "unknown reason", f"use {', '.join(REASONS)}"
 
 
 def _check_duration(text: str) -> str:
     if not _WHOLE_MINUTES.fullmatch(text):
-        return "it is no duration"
+        return "it is not a valid duration"
     try:
         duration.parse(text)
     except duration.DurationError:
-        return "it is longer than anybody waits"
+        return "it is too long"
     return ""
 
 
 def _check_schedule(schedule: str) -> str:
     fields = _expand_macro(schedule)
     if len(fields.split()) != CRON_FIELDS:
-        return "it is no schedule"
+        return "it is not a valid schedule"
     try:
         CronSim(fields, datetime(2000, 1, 1))  # noqa: DTZ001 - any day will do
     except CronSimError as error:
-        return f"it is no schedule ({error})"
+        return f"it is not a valid schedule ({error})"
     return ""
 
 

@@ -148,7 +148,7 @@ def _check_eligibility(
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is not None and provisioner.is_deleting:
         # Cascading deletion removes its nodes, so no method selects them (T07).
-        message = f"provisioner {provisioner.name} is being deleted, and its nodes with it"
+        message = f"provisioner {provisioner.name} is being deleted, together with its nodes"
         return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
     return None
 
@@ -158,11 +158,11 @@ def _check_eligibility(
 
 def _check_node_metadata(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
     if annotation := do_not_disrupt.get_node_protection(node, machine):
-        message = f'it carries the annotation "{annotation}"; remove it to allow this'
+        message = f'it has the annotation "{annotation}"; remove it to allow disruption'
         yield _blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
     for label in REQUIRED_LABELS:
         if label not in node.metadata.labels and not machine.converted_from:
-            message = f'the required label "{label}" is absent'
+            message = f'the required label "{label}" is missing'
             yield _blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
 
 
@@ -175,7 +175,7 @@ def _check_node_state(
         yield _blocked_verdict(node, machine, method, Reason.PAUSED, paused)
     errors = cache.get_errors(candidate.provisioner)
     if errors:
-        message = f"its provisioner is not valid: {errors[0]}"
+        message = f"its provisioner is invalid: {errors[0]}"
         yield _blocked_verdict(node, machine, method, Reason.PROVISIONER_INVALID, message)
     if blocker := _check_shutdown(view, node, moment):
         yield _blocked_verdict(node, machine, method, Reason.SHUTTING_DOWN, blocker)
@@ -198,7 +198,7 @@ def _check_shutdown(view: View, node: Node, moment: Moment) -> str:
     limit_s = view.settings.cadence.reboot_limit_s
     if since is None or not moment.is_recent(since, limit_s):
         return ""
-    return f"it may be rebooting; it is left alone until {rfc3339(add_seconds(since, limit_s))}"
+    return f"it may be rebooting; skipped until {rfc3339(add_seconds(since, limit_s))}"
 
 
 def _check_exclusion_cooldown(
@@ -215,15 +215,12 @@ def _check_exclusion_cooldown(
         until = add_seconds(since, cooldown_s)
         if node.uid in command.uncordoned_uids:
             message = (
-                f"a person took it back from disruption {command.name}; "
-                f"it is left alone until {rfc3339(until)}"
+                f"it was manually uncordoned during disruption {command.name}; skipped until "
+                f"{rfc3339(until)}"
             )
             return _blocked_verdict(node, machine, method, Reason.MANUALLY_UNCORDONED, message)
         cause = command.status.excluded[node.name].message
-        message = (
-            f"disruption {command.name} went on without it: {cause}; "
-            f"it is left alone until {rfc3339(until)}"
-        )
+        message = f"disruption {command.name} excluded it: {cause}; skipped until {rfc3339(until)}"
         return _blocked_verdict(node, machine, method, Reason.WRITE_REFUSED, message)
     return None
 
@@ -248,7 +245,7 @@ def _check_replacement_backoff(
     if until is None or not candidate.pods:
         return ""
     _, name = max(failed)
-    return f"its replacement in disruption {name} failed; it is left alone until {rfc3339(until)}"
+    return f"its replacement in disruption {name} failed; skipped until {rfc3339(until)}"
 
 
 def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> Iterator[Verdict]:
@@ -267,7 +264,7 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
         MAX_VERDICTS_PER_REASON,
     ):
         message = (
-            f"pod {protected.pod.namespace}/{protected.pod.name} carries the annotation "
+            f"pod {protected.pod.namespace}/{protected.pod.name} has the annotation "
             f'"{protected.annotation}"; {protected.remedy}'
         )
         yield _blocked_verdict(node, machine, method, Reason.DO_NOT_EVICT, message)

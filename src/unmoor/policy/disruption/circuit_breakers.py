@@ -48,14 +48,14 @@ def evaluate_breakers(view: View, started_at: float, moment: Moment) -> dict[str
 def check_apply_only(view: View) -> tuple[str, ...]:
     """Return a message if the controller only runs commands from ``unmoor apply``."""
     is_enabled = view.settings.apply_only and not view.identity.is_observing
-    return ("unmoor waits for `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()
+    return ("commands start only through `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()
 
 
 def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[str]:
     delay_s = view.settings.quiet_after_start_s
     if moment.mono < started_at + delay_s:  # a constant message, so that it is one event
         delay = format_duration(delay_s)
-        yield f"unmoor has just started, and looks on for {delay} first (unmoor.quietAfterStart)"
+        yield f"disruption is on hold for {delay} after controller startup (unmoor.quietAfterStart)"
 
 
 def _check_not_ready(view: View) -> Iterator[str]:
@@ -67,7 +67,7 @@ def _check_not_ready(view: View) -> Iterator[str]:
     max_ratio = view.settings.not_ready_share_most
     if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
         yield (
-            f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are not ready "
+            f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are NotReady "
             f"({format_names(not_ready)}), more than unmoor.notReadyShareMost ({max_ratio:g}) "
             "allows"
         )
@@ -89,8 +89,8 @@ def _check_failed_commands(view: View) -> Iterator[str]:
     last = finished[-max_failures:] if max_failures else []
     if max_failures and len(last) == max_failures and all(command.has_failed for command in last):
         yield (
-            f"the last {pluralize(max_failures, 'command')} failed, at last {last[-1].name}: "
-            f"{last[-1].status.message}; once that is mended, kubectl delete disruption "
+            f"the last {pluralize(max_failures, 'command')} failed, most recently {last[-1].name}: "
+            f"{last[-1].status.message}; fix the cause, then run kubectl delete disruption "
             f"{last[-1].name} (unmoor.failedCommandsMost)"
         )
 
@@ -109,8 +109,8 @@ def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[str]:
         ):
             if workload.unschedulable_pod:
                 yield (
-                    f"pod {workload.unschedulable_pod}, moved by {command.name}, has no place: "
-                    f"make room for it, or wait until {format_duration(limit_s)} after that "
-                    f"command (until {rfc3339(add_seconds(finished_at, limit_s))})"
+                    f"pod {workload.unschedulable_pod}, moved by {command.name}, is unschedulable: "
+                    f"add capacity for it, or wait {format_duration(limit_s)} after that command "
+                    f"(until {rfc3339(add_seconds(finished_at, limit_s))})"
                 )
                 return

@@ -52,14 +52,14 @@ def check_workload_cooldown(
     for cooldown in get_workload_cooldowns(ctx):
         if cooldown.owner.uid in owners and (cooldown.blocks_deletions or not is_deletion):
             detail = (
-                f", and pod {cooldown.unschedulable_pod} of it found no place"
+                f", and its pod {cooldown.unschedulable_pod} was unschedulable"
                 if cooldown.unschedulable_pod
                 else ""
             )
             return (
                 f"{cooldown.owner.kind} {cooldown.owner.namespace}/{cooldown.owner.name} was moved "
-                f"by {cooldown.command_name}{detail}: "
-                f"{'nothing' if cooldown.blocks_deletions else 'no replacement'} moves it again "
+                f"by {cooldown.command_name}{detail}: no "
+                f"{'consolidation' if cooldown.blocks_deletions else 'replacement'} moves it again "
                 f"until {rfc3339(cooldown.until)} (unmoor.movedWorkloadRespect)"
             )
     return ""
@@ -79,8 +79,8 @@ def get_instance_type_cooldowns(
         for name in candidate.machine.replaced_types:
             messages.setdefault(
                 name,
-                f"node {candidate.node.name} came in place of one of type {name}, and that does "
-                f"not come again in its place until {until} (unmoor.replacedTypeRespect)",
+                f"node {candidate.node.name} replaced a node of type {name}, so it is not replaced "
+                f"by that type until {until} (unmoor.replacedTypeRespect)",
             )
     return messages
 

@@ -43,7 +43,7 @@ class ProtectedPod(msgspec.Struct, frozen=True):
     def remedy(self) -> str:
         """How to end the protection."""
         expiry = f", or wait until {rfc3339(self.until)}" if self.until else ""
-        return f"remove it to allow this{expiry}"
+        return f"remove it to allow disruption{expiry}"
 
 
 def get_node_protection(node: Node, machine: Machine) -> str:
@@ -113,8 +113,8 @@ def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment
     if since is None or moment.wall >= (until := add_seconds(since, _parse_seconds(after))):
         return None
     message = (
-        f"the pods of node {candidate.node.name} changed less than consolidateAfter ({after}) "
-        f"ago; it is left alone until {rfc3339(until)}"
+        f"the pods of node {candidate.node.name} changed less than consolidateAfter ({after}) ago; "
+        f"skipped until {rfc3339(until)}"
     )
     left_s = (until - moment.wall).total_seconds()
     return reject_candidate(candidate, method, Reason.TTL_RUNNING, message, left_s=left_s)

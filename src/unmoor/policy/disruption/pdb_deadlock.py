@@ -76,8 +76,8 @@ def filter_safe_from_returning_pods(
 def describe_returning_pods(pdb_key: Key, needed: int) -> str:
     """Describe a result of :func:`find_too_strict_pdbs`, with the remedy."""
     return (
-        "pods that return to a cordoned node can only leave it together, and disruption budget "
-        f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}; widen it, or "
+        "pods that tolerate the cordon can only leave the node together, but PDB "
+        f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}; relax it, or "
         "remove their toleration of node.kubernetes.io/unschedulable"
     )
 
@@ -85,9 +85,8 @@ def describe_returning_pods(pdb_key: Key, needed: int) -> str:
 def describe_deadlock(pdb: PodDisruptionBudget) -> str:
     """Describe a deadlocked PDB, with the remedy."""
     return (
-        f"the drain would stall: disruption budget {'/'.join(pdb.key)} allows "
-        f"{pdb.status.disruptions_allowed}, and pods without an owner use that up for good; "
-        "widen it, or delete them"
+        f"the drain would stall: PDB {'/'.join(pdb.key)} allows {pdb.status.disruptions_allowed}, "
+        "and bare pods would consume that permanently; relax it, or delete them"
     )
 
 

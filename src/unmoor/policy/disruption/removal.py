@@ -65,7 +65,7 @@ def evaluate_removal(
     """Simulate removing these nodes. Return the removal, or why it is rejected."""
     simulation = ctx.simulation
     if simulation is None:
-        return RemovalRejection(Reason.TYPES_UNKNOWN, "the cloud has not said yet what it sells")
+        return RemovalRejection(Reason.TYPES_UNKNOWN, "instance types are not available yet")
     outcome = simulation.simulate_removal([candidate.node.name for candidate in nodes])
     return evaluate_outcome(ctx, simulation, tuple(nodes), outcome)
 
@@ -103,7 +103,7 @@ def evaluate_outcome(
         message = f"can't remove without creating {len(outcome.machines)} nodes"
         return RemovalRejection(Reason.NEEDS_MACHINES, message)
     if price is None:
-        message = "the price of what it is is not known, so nothing can be called cheaper"
+        message = "the node price is unknown, so no replacement can be compared with it"
         return RemovalRejection(Reason.PRICE_UNKNOWN, message)
     cheaper = _filter_cheaper_types(simulation, nodes, outcome.machines[0], price, ctx)
     if isinstance(cheaper, RemovalRejection):
@@ -181,7 +181,10 @@ def _filter_cheaper_types(
         type_names, requirements = spot, narrowed
     type_names = _filter_out_same_type(simulation, nodes, type_names, prices)
     if not type_names:
-        message = "can't replace with a cheaper node: it would be one of those that go"
+        message = (
+            "can't replace with a cheaper node: the replacement would have the type of a removed "
+            "node"
+        )
         return RemovalRejection(Reason.NOT_CHEAPER, message)
     cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
     if not (others := [name for name in type_names if name not in cooling_down]):
@@ -197,14 +200,14 @@ def _filter_cheaper_types(
 
 def _check_spot_to_spot(type_names: list[str], ctx: DisruptionContext) -> RemovalRejection | None:
     """Return why a spot node cannot be replaced by one of these types (R9)."""
-    message = "a spot node is never replaced, only deleted"
+    message = "spot nodes are only deleted, never replaced"
     if not ctx.view.settings.spot_to_spot:
         return RemovalRejection(Reason.SPOT_TO_SPOT, f"{message} (unmoor.spotToSpot is off)")
     if len(type_names) >= MIN_SPOT_TO_SPOT_TYPES:
         return None
     message = (
-        f"a spot node is replaced only where {MIN_SPOT_TO_SPOT_TYPES} cheaper types would do, or "
-        f"it would soon be interrupted; here {len(type_names)} would"
+        f"spot-to-spot replacement requires {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types to "
+        f"limit interruptions; found {len(type_names)}"
     )
     return RemovalRejection(Reason.SPOT_TO_SPOT, message)
 

@@ -113,7 +113,9 @@ class SchedulingOutcome(msgspec.Struct, frozen=True):
         """The first unschedulable pod and the number of others."""
         first, *others = self.unschedulable
         more = f" and {pluralize(len(others), 'other')}" if others else ""
-        return f"pod {'/'.join(first)}{more}; why is said on the nodes that are looked at first"
+        return (
+            f"pod {'/'.join(first)}{more}; details are reported only for the first nodes of a pass"
+        )
 
     @property
     def machines(self) -> tuple[NewMachine, ...]:

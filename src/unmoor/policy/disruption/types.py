@@ -168,7 +168,7 @@ def accept_candidate(
 
 def _next_command_verdict(candidate: Candidate, command: Command) -> Verdict:
     name = candidate.node.name
-    message = f"node {name} waits until the command that takes {command.summary} is over"
+    message = f"node {name} is waiting for the command that disrupts {command.summary} to finish"
     return reject_candidate(candidate, command.method, Reason.NEXT_COMMAND, message)
 
 

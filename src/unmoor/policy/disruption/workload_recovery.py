@@ -32,7 +32,9 @@ class UnrecoveredWorkload(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         """``ReplicaSet shop/web has 1 of 2 pods ready``."""
         name = f"{self.owner.kind} {self.owner.namespace}/{self.owner.name}"
-        detail = f"; pod {self.unschedulable_pod} fits nowhere" if self.unschedulable_pod else ""
+        detail = (
+            f"; pod {self.unschedulable_pod} is unschedulable" if self.unschedulable_pod else ""
+        )
         return f"{name} has {self.ready} of {self.desired} pods ready{detail}"
 
 

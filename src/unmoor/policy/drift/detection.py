@@ -89,12 +89,12 @@ def detect_drift(view: View, machine: Machine, provisioner: Provisioner) -> Drif
         get_node_template(view, provisioner),
     )
     if template is None:
-        message = f"there is no node template {name}"
+        message = f"node template {name} does not exist"
         return DriftResult(
             tuple(differences), dict.fromkeys(TEMPLATE_REASONS, message) if name else {}
         )
     if validate(template):
-        message = f"node template {template.name} is not in order"
+        message = f"node template {template.name} is invalid"
         return DriftResult(tuple(differences), dict.fromkeys(TEMPLATE_REASONS, message))
     dynamic, unknown = _detect_cloud_drift(view, machine, template)
     differences += dynamic
@@ -159,9 +159,9 @@ def _detect_cloud_drift(
     observation = view.instance(machine.provider_id)
     instance = None if observation is None else observation.result
     if instance is None:
-        return [], dict.fromkeys(CLOUD_REASONS, "the cloud has not said how its instance is")
+        return [], dict.fromkeys(CLOUD_REASONS, "the instance has not been described yet")
     if resolved is None or resolved.result is None:
-        message = f"the cloud has not said what node template {template.name} selects"
+        message = f"the selectors of node template {template.name} have not been resolved yet"
         return [], dict.fromkeys(CLOUD_REASONS, message)
     results = _compare(machine, instance, selectors, resolved.result)
     differing = [
@@ -223,7 +223,7 @@ def _compare_image(
             if all(_is_type_label(term.key) for term in requirements):
                 break
     if not ids:
-        return "no image that suits it is found"
+        return "no compatible image was found"
     if not instance.image or instance.image in ids:
         return None
     return DriftDifference(DriftReason.IMAGE, f"image {instance.image} -> {' or '.join(ids)}")
@@ -238,7 +238,7 @@ def _compare_security_groups(
 ) -> DriftDifference | str | None:
     ids = sorted(group.id for group in selection.security_groups)
     if not ids:
-        return "no security group is found"
+        return "no security group was found"
     actual = sorted(instance.security_groups)
     if not actual or actual == ids:
         return None
@@ -250,7 +250,7 @@ def _compare_security_groups(
 def _compare_subnet(instance: CloudInstance, selection: Selection) -> DriftDifference | str | None:
     ids = sorted(subnet.id for subnet in selection.subnets)
     if not ids:
-        return "no subnet is found"
+        return "no subnet was found"
     if not instance.subnet or instance.subnet in ids:
         return None
     return DriftDifference(

@@ -27,7 +27,7 @@ from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import NODE_TEMPLATES
 from unmoor.model.state.snapshot import View
 
-UNSET_VALUE = "nothing"
+UNSET_VALUE = "unset"
 TEMPLATE_KIND = "AWSNodeTemplate"
 REASON_BY_HASH = {
     names.PROVISIONER_HASH: DriftReason.PROVISIONER,

@@ -103,7 +103,7 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
         if drifted > max_ratio * len(machines):
             blocked[name] = (
                 f"{drifted} of the {len(machines)} machines of provisioner {name} have drifted, "
-                f"more than unmoor.driftShareMost ({max_ratio:g}) lets go at once"
+                f"more than unmoor.driftShareMost ({max_ratio:g}) allows"
             )
     return _reject_candidates(
         scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
@@ -124,9 +124,9 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
         selection = None if observation is None else observation.result
         if selection is not None and (empty := find_empty_selectors(selectors, selection)):
             blocked[name] = (
-                f"drift is blocked: awsnodetemplate/{template.name} selects nothing by "
-                f"{' and '.join(empty)}, so no machine can be launched in its place; mend the "
-                "selector or the account"
+                f"drift is blocked: awsnodetemplate/{template.name} matches nothing with "
+                f"{' and '.join(empty)}, so no replacement can be launched; fix the selector or "
+                "the cloud resources"
             )
     if not blocked:
         return scan
@@ -198,11 +198,11 @@ def _check_replacement_drifted(
     ):
         return None
     return (
-        f"drift is blocked: machine {candidate.machine.name} was made in place of "
-        f"{', '.join(node.name for node in command.spec.nodes)} by {command.name}, and has drifted "
-        f"in the same way; whoever makes machines does not give them what is asked for, so another "
-        f"one is tried {round(backoff_s / 60)} minutes after it, or at once when it is deleted"
-        f" (held until {rfc3339(add_seconds(created_at, backoff_s))})"
+        f"drift is blocked: machine {candidate.machine.name}, which replaced "
+        f"{', '.join(node.name for node in command.spec.nodes)} in {command.name}, has drifted in "
+        "the same way, so launched machines do not match their spec; retrying "
+        f"{round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted (blocked "
+        f"until {rfc3339(add_seconds(created_at, backoff_s))})"
     )
 
 

@@ -52,7 +52,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     left_s = (add_seconds(since, ttl_s) - moment.wall).total_seconds()
     if moment.is_recent(since, ttl_s):  # expires at exactly the TTL
         left = format_duration(round(left_s))
-        message = f"node {node.name} is empty, and goes in {left} (its TTL is {ttl})"
+        message = f"node {node.name} is empty; removing it in {left} (its TTL is {ttl})"
         evidence = {"left_s": round(left_s, 1), "ttl_s": ttl_s}
         return reject_candidate(
             candidate, Method.EMPTINESS, Reason.TTL_RUNNING, message, **evidence

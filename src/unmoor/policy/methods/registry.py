@@ -149,7 +149,7 @@ def revalidate_node(
             subject=object_ref(node),
             method=Method.LIFECYCLE,
             reason=Reason.NOT_CONFIGURED,
-            message=f'nobody knows the method "{disruption.spec.method}"',
+            message=f'unknown disruption method "{disruption.spec.method}"',
         )
         return CandidateResult(unknown)
     result = candidates.evaluate_node(
@@ -160,7 +160,7 @@ def revalidate_node(
     if observe_reason := observe_mode.get_observe_reason(
         view, spec.method, result.candidate.provisioner
     ):
-        message = f"it is only observed from now on: {observe_reason}"
+        message = f"it is now in observe mode: {observe_reason}"
         return CandidateResult(
             reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)
         )

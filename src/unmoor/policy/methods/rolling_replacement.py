@@ -111,7 +111,8 @@ def check_other_controller(candidate: Candidate, rolling_spec: RollingMethod) ->
         return None
     message = (
         f'{rolling_spec.method} is blocked: its annotation "{names.VOLUNTARY_DISRUPTION}" is '
-        f'"{value}", so another controller disrupts it; remove it to allow this'
+        f'"{value}", so another controller is disrupting it; remove the annotation to allow '
+        "disruption"
     )
     return _to_event_verdict(candidate, rolling_spec.method, Reason.MARKED_BY_OTHERS, message)
 
@@ -133,7 +134,7 @@ def propose(
         ctx, scan, empties, rolling_spec.budget_reason
     )
     if empty:
-        return build_proposal(scan, empty, f"{rolling_spec.annotation_value}, and empty")
+        return build_proposal(scan, empty, f"{rolling_spec.annotation_value} and empty")
     non_empty = [candidate for candidate in ordered if candidate.pods]
     scan, allowed = budget_accounting.filter_individually_allowed(
         ctx, scan, non_empty, lambda _: rolling_spec.budget_reason
@@ -143,7 +144,7 @@ def propose(
         if candidate.node.uid in rejections:
             continue
         if ctx.simulation is None:
-            message = f"{rolling_spec.method} is blocked: the cloud has not said yet what it sells"
+            message = f"{rolling_spec.method} is blocked: instance types are not available yet"
             rejections[candidate.node.uid] = reject_candidate(
                 candidate, rolling_spec.method, Reason.TYPES_UNKNOWN, message
             )
@@ -210,7 +211,7 @@ def _find_unremovable(
 def _unschedulable_verdict(
     candidate: Candidate, rolling_spec: RollingMethod, details: str
 ) -> Verdict:
-    message = f"{rolling_spec.method} is blocked: not all of its pods would have a place: {details}"
+    message = f"{rolling_spec.method} is blocked: not all pods would schedule: {details}"
     return _to_event_verdict(candidate, rolling_spec.method, Reason.PODS_UNSCHEDULABLE, message)
 
 
@@ -246,8 +247,8 @@ def get_sort_key(
 def _describe_work(candidate: Candidate, machines: int) -> str:
     moved = pluralize(len(candidate.pods), "pod")
     if not machines:
-        return f"{moved} to move, onto other nodes"
-    return f"{moved} to move, {pluralize(machines, 'machine')} first"
+        return f"evicting {moved} to existing nodes"
+    return f"launching {pluralize(machines, 'replacement')}, then evicting {moved}"
 
 
 def _apply_verdicts(scan: CandidateScan, rejections: Mapping[str, Verdict]) -> CandidateScan:

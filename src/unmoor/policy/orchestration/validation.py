@@ -106,7 +106,7 @@ def find_nodes_to_exclude(
             candidate,
             get_method(command),
             Reason.PODS_UNSCHEDULABLE,
-            f"pod {pod.namespace}/{pod.name} would find no place any more",
+            f"pod {pod.namespace}/{pod.name} would now be unschedulable",
         )
         for candidate, pod in blocked
     )
@@ -137,24 +137,24 @@ def find_deadlocked_nodes(
 
 def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
     """Return the verdict that cancels a command because instance types are unknown."""
-    return _cancelled_verdict(command, f"the cloud does not say what it sells: {error}")
+    return _cancelled_verdict(command, f"instance types are not available: {error}")
 
 
 def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
     if not outcome.is_feasible:
-        return f"not all pods would find a place any more: {outcome.diagnosis}"
+        return f"not all pods would schedule now: {outcome.diagnosis}"
     is_started = command.phase not in _NOT_STARTED
     expected = () if is_started else command.spec.replacements
     if len(outcome.machines) != len(expected):
         needed = pluralize(len(outcome.machines), "new machine")
-        extra_note = f" beside its {len(command.spec.replacements)}" if is_started else ""
+        extra_note = f" in addition to its {len(command.spec.replacements)}" if is_started else ""
         planned_note = "" if is_started else f", not {len(expected)}"
         return f"its pods would need {needed}{extra_note}{planned_note}"
     if len(expected) == 1:
         # The pods must still fit on every instance type that the cloud may pick.
         too_small = set(expected[0].instance_types) - set(outcome.machines[0].instance_types)
         if too_small:
-            return f"its pods would not fit onto a machine of type {min(too_small)} any more"
+            return f"its pods no longer fit on instance type {min(too_small)}"
     return ""
 
 

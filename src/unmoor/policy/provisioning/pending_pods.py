@@ -62,17 +62,17 @@ def check_provisionable(view: View, pod: Pod) -> str:
     """Return why no capacity is provisioned for an unbound pod, or "" if it is."""
     if pod.is_gated:
         gates = join_limited(gate.name for gate in pod.spec.scheduling_gates)
-        return f"it is not to be scheduled yet: somebody has to lift its gate {gates}"
+        return f"it has the scheduling gate {gates}"
     if pod.is_deleting or pod.is_terminal:
-        return "it is not to run any more"
+        return "it is deleted or finished"
     if pod.is_of_its_node:
-        return "it belongs to a node of its own"
+        return "it is a DaemonSet or static pod"
     if _is_nominated(view, pod):
-        return f"the scheduler makes room for it on node {pod.nominated_to}"
+        return f"the scheduler nominated it to node {pod.nominated_to}"
     if not pod.is_unschedulable:
-        return "the scheduler has not said that there is no place for it"
+        return "the scheduler has not marked it Unschedulable"
     if _opts_out(pod):
-        return f'it asks for a node without the label "{names.PROVISIONER_NAME}"'
+        return f'it requires a node without the label "{names.PROVISIONER_NAME}"'
     return ""
 
 
@@ -144,11 +144,11 @@ def describe_consolidation_hindrance(pod: Pod) -> str:
     affinity = pod.spec.affinity
     anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
     if anti_affinity is not None and anti_affinity.preferred:
-        return "prefers to be apart from other pods (preferred anti-affinity)"
+        return "has preferred pod anti-affinity"
     for constraint in pod.spec.topology_spread_constraints:
         if constraint.when_unsatisfiable == SCHEDULE_ANYWAY:
             return (
-                f"prefers to be spread over {constraint.topology_key} "
+                f"has a preferred topology spread over {constraint.topology_key} "
                 f"(whenUnsatisfiable: {SCHEDULE_ANYWAY})"
             )
     return ""
@@ -160,5 +160,5 @@ def build_skipped_verdict(pod: Pod, reason: str) -> Verdict:
         subject=object_ref(pod),
         method=Method.PROVISIONING,
         reason=Reason.NOT_PROVISIONABLE,
-        message=f"no node is made for pod {pod.namespace}/{pod.name}: {reason}",
+        message=f"no node is launched for pod {pod.namespace}/{pod.name}: {reason}",
     )

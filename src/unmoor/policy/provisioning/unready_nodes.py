@@ -50,8 +50,9 @@ class ProvisionerBackoff(msgspec.Struct, frozen=True):
         shown = ", ".join(self.nodes[:MAX_LISTED_NODES])
         more = len(self.nodes) - MAX_LISTED_NODES
         return (
-            f"its last {len(self.nodes)} nodes have not become ready ({shown}"
-            f"{f' and {more} more' if more > 0 else ''}): look at their kubelets, or delete them"
+            f"its last {len(self.nodes)} nodes never became ready "
+            f"({shown}{f' and {more} more' if more > 0 else ''}): check their kubelets, or delete "
+            "them"
         )
 
 

@@ -327,7 +327,7 @@ class DrainSimulation:
 
         With ``largest_first``, the largest pods are evicted first unless a deadline is near.
         """
-        assert ctx.simulation is not None, "without a simulation nothing is rehearsed"
+        assert ctx.simulation is not None, "a drain simulation requires a scheduling simulation"
         self.view, self.node_names = ctx.view, node_names
         self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in node_names)
         """A drain deadline leaves no time for pods to wait for each other."""

@@ -55,7 +55,7 @@ def filter_deferred(
         if moment.mono < blocked_at.get(pod.uid, -inf) + MAX_DELAY_S
         and _get_created_at(pod) < _get_created_at(command)
     }
-    reason = f"it had no place, and is looked at again when {command.name} has moved its pods"
+    reason = f"it is unschedulable, and is retried after {command.name} has moved its pods"
     return replace(
         pending,
         unschedulable=tuple(pod for pod in pending.unschedulable if pod.uid not in deferred),

@@ -65,7 +65,7 @@ def _add_machines(
 ) -> SchedulingResult | None:
     """Add the machines that provisioning would launch once the other pods are bound."""
     simulation = ctx.simulation
-    assert simulation is not None, "it was rehearsed"
+    assert simulation is not None, "the drain was simulated"
     remainder = drain_simulation.apply_bindings(simulation, plan, result.binder).simulate_removal(
         node_names
     )
@@ -102,7 +102,7 @@ def _apply_placements(
 def _pin_machine(ctx: DisruptionContext, machine: NewMachine, pods: tuple[Key, ...]) -> NewMachine:
     """Pin the zone and capacity type, since the drain simulation assumed them."""
     simulation = ctx.simulation
-    assert simulation is not None, "it was rehearsed"
+    assert simulation is not None, "the drain was simulated"
     labels = drain_simulation.build_expected_node(simulation, machine).labels
     pinned = Requirements.from_labels({key: labels[key] for key in ZONE_AND_CAPACITY_TYPE})
     requirements = machine.requirements.intersection(pinned)

@@ -126,27 +126,27 @@ def _may_bind_to_down_node(view: View, moved: Sequence[Pod]) -> bool:
 
 def _describe_down_node(pod: Key, node: str) -> str:
     return (
-        f"pod {'/'.join(pod)} would not start again: it tolerates the taints of node {node}, which "
-        "is not Ready, and kube-scheduler is expected to bind it there; repair or delete that "
-        "node, or narrow the pod's tolerations"
+        f"pod {'/'.join(pod)} would not start again: it tolerates the taints of the NotReady node "
+        f"{node}, and kube-scheduler is expected to bind it there; repair or delete that node, or "
+        "narrow the pod's tolerations"
     )
 
 
 def _describe_fragmentation(pod: Pod) -> str:
     return (
-        f"pod {'/'.join(pod.key)} would stay Pending: all pods fit if they are packed, "
-        "but kube-scheduler, which binds one at a time, is expected to leave it no place in any "
-        "order of eviction that was tried; more free room on nodes that are up would allow this, "
-        "or unmoor.rehearsal off if your scheduler packs"
+        f"pod {'/'.join(pod.key)} would stay Pending: all pods fit when bin packed, but "
+        "kube-scheduler is expected to leave no capacity for it in any eviction order that was "
+        "tried; free capacity on ready nodes, or disable unmoor.rehearsal if your scheduler bin "
+        "packs"
     )
 
 
 def _describe_pinned_volume(pod: Pod) -> str:
     """The volume is provisioned for the selected node, even if that node is being drained."""
     return (
-        f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so "
-        "kube-scheduler is expected to have its new ephemeral volume made for a node that "
-        "goes; remove its toleration of node.kubernetes.io/unschedulable"
+        f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so its new "
+        "ephemeral volume is expected to be provisioned for a drained node; remove its toleration "
+        "of node.kubernetes.io/unschedulable"
     )
 
 
@@ -184,9 +184,9 @@ def _check_pending_competitors(
         ):
             return (
                 f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
-                f"{'/'.join(bound[0].key)}, which podAntiAffinity or topology spread keeps Pending "
-                "now, would be bound first and leave it no place; relax that constraint, or remove "
-                "the pending pods"
+                f"{'/'.join(bound[0].key)}, now Pending because of podAntiAffinity or topology "
+                "spread, would be bound first and block it; relax that constraint, or remove the "
+                "pending pods"
             )
     return ""
 
@@ -262,8 +262,8 @@ def _check_affinity_deadlock(
             return (
                 f"pod {'/'.join(waiting[0])} would stay Pending: its required podAffinity selects "
                 f"pod {'/'.join(last.key)}, which PodDisruptionBudget {'/'.join(key)} would keep "
-                f"on the cordoned node {last.node_name} meanwhile; let the budget allow "
-                f"{len(waiting) + 1} disruptions, or make the affinity preferred"
+                f"on the cordoned node {last.node_name}; let the PDB allow {len(waiting) + 1} "
+                "disruptions, or make the affinity preferred"
             )
     return ""
 
@@ -347,14 +347,14 @@ def _check_separated_peers(
     prefix = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
     if not (peers := _find_peers(view, pod, bound)):
         return (
-            f"{prefix} pods on nodes that kube-scheduler is expected to fill with other moved "
-            "pods first; make room there, or make the affinity preferred"
+            f"{prefix} pods on nodes that kube-scheduler is expected to fill with other moved pods "
+            "first; free capacity there, or make the affinity preferred"
         )
     to = binder.placements[peers[0]]
     return (
         f"{prefix} pod {'/'.join(peers[0])}, which kube-scheduler is expected to move to "
-        f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow; "
-        "restrict both to nodes that take them together, or make the affinity preferred"
+        f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow; restrict "
+        "both to nodes that fit them together, or make the affinity preferred"
     )
 
 

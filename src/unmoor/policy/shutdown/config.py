@@ -164,7 +164,7 @@ def _find_warnings(config: Config) -> Iterator[str]:
         if not critical.period_s:
             yield f"{reserved}: critical pods get 0 s; set it to a part of {PERIOD}"
     if config.by_priority and not config.gate:
-        yield f"{BY_PRIORITY} has no effect: turn on feature gate {GATE}"
+        yield f"{BY_PRIORITY} has no effect: enable feature gate {GATE}"
     for index, bucket in enumerate(config.by_priority):
         if bucket.period_s <= 0:
             field = f"{BY_PRIORITY}[{index}].{SECONDS}"

@@ -217,7 +217,7 @@ def _describe_pods(status: LostNodeStatus) -> list[str]:
     messages = []
     if terminating := by_state[StuckPodState.TERMINATING]:
         if status.is_ready:
-            next_step = "left to the kubelet, as the node is Ready"
+            next_step = "handled by the kubelet, since the node is Ready"
         elif status.effects:
             next_step = "force deleted at the pod garbage collector's next pass (every 20 s)"
         else:
@@ -235,12 +235,12 @@ def _describe_pods(status: LostNodeStatus) -> list[str]:
     ):
         messages.append(
             f"{format_items(bound, 'pod')}: not deleted by effect {status.effects[0]}, which only "
-            "frees pods that are terminating already; use NoExecute, or delete the pods"
+            "releases pods that are already terminating; use NoExecute, or delete the pods"
         )
     if tolerating := by_state[StuckPodState.TOLERATING]:
         messages.append(
-            f"{format_items(tolerating, 'pod')}: tolerating the out-of-service taint, so not "
-            "deleted by it"
+            f"{format_items(tolerating, 'pod')}: not deleted, since the out-of-service taint is "
+            "tolerated"
         )
     return messages
 
@@ -258,11 +258,11 @@ def _describe_detach(status: LostNodeStatus, volume: StuckVolume) -> str:
     if volume.is_detaching:
         return "being detached by the CSI attacher"
     if volume.stays:
-        return "attached for a pod that stays"
+        return "attached for a pod that is not deleted"
     if status.effects or not volume.is_mounted:
         return "detached as soon as the pod is gone"
     return (
-        "detached by force 6 minutes after the pod is gone, which can corrupt data if the machine "
-        "still runs; with disable-force-detach-on-timeout, only by the out-of-service taint "
-        f"(`{status.rescue_command}`)"
+        "force detached 6 minutes after the pod is gone, which can corrupt data if the machine is "
+        "still running; with disable-force-detach-on-timeout, detached only by the out-of-service "
+        f"taint (`{status.rescue_command}`)"
     )

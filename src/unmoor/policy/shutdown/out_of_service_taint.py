@@ -79,12 +79,12 @@ def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if view.settings.observe == METHODS:
-        return "the setting unmoor.observe names all methods"
+        return "the setting unmoor.observe includes all methods"
     if provisioner is not None and observe_mode.has_observe_annotation(provisioner):
-        return f'provisioner {provisioner.name} carries the annotation "{names.OBSERVE}"'
+        return f'provisioner {provisioner.name} has the annotation "{names.OBSERVE}"'
     if read_taint_record(node) is not None and not get_out_of_service_taints(node):
         return (
-            f'somebody removed the taint; remove the annotation "{names.OUT_OF_SERVICE_RECORD}" '
-            "to have it set again"
+            "the taint was removed manually; remove the annotation "
+            f'"{names.OUT_OF_SERVICE_RECORD}" to have it set again'
         )
     return pause.explain_pause(view, node, provisioner, moment)

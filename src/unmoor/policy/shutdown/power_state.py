@@ -106,7 +106,10 @@ def read_power_state(view: View, node: Node, since: float, moment: Moment) -> Po
         )
         max_age_s = view.settings.cadence.power_proof_s
         if reading.state is PowerState.OFF and moment.mono - observation.requested_at > max_age_s:
-            stale = f"{reading.detail}, but was asked over {max_age_s:g} s ago (cadence.powerProof)"
+            stale = (
+                f"{reading.detail}, but that response is over {max_age_s:g} s old "
+                "(cadence.powerProof)"
+            )
             reading = PowerReading(PowerState.UNKNOWN, stale)
         readings.append(
             msgspec.structs.replace(reading, expires_at=observation.requested_at + max_age_s)
@@ -116,8 +119,8 @@ def read_power_state(view: View, node: Node, since: float, moment: Moment) -> Po
             if reading.state is state:
                 return reading
     no_source = (
-        f'no configured cloud knows providerID "{node.provider_id}", and there is no fencing '
-        "plug-in (give --cloud or --fencing)"
+        f'providerID "{node.provider_id}" belongs to no configured cloud, and there is no fencing '
+        "plug-in (use --cloud or --fencing)"
     )
     return PowerReading(
         PowerState.UNKNOWN, "; ".join(reading.detail for reading in readings) or no_source
@@ -128,13 +131,13 @@ def _from_cloud(node: Node, observation: Observation[CloudInstance]) -> PowerRea
     instance = observation.result
     if observation.problem is not None and not observation.is_not_found:
         return PowerReading(
-            PowerState.UNKNOWN, f"the cloud did not answer: {observation.problem.message}"
+            PowerState.UNKNOWN, f"the cloud request failed: {observation.problem.message}"
         )
     if instance is None or instance.provider_id != node.provider_id:
         return PowerReading(
             PowerState.UNKNOWN,
-            f"the cloud does not find {node.provider_id}, which it would also say of a running "
-            "machine in another account or region",
+            f"the cloud does not find {node.provider_id}, but it may be running in another account "
+            "or region",
         )
     state = PowerState.OFF if instance.state.is_powered_off else PowerState.ON
     detail = f"the cloud reports {node.provider_id} as {instance.state}"

@@ -94,8 +94,8 @@ def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None,
         after_s = duration.parse(text)
     except duration.DurationError:
         return None, (
-            f'annotation {names.DRAIN_DEADLINE} is "{truncate_text(text)}": write a duration such '
-            'as "10m" or a time such as "2024-05-01T12:00:00Z"'
+            f'annotation {names.DRAIN_DEADLINE} is "{truncate_text(text)}": use a duration such as '
+            '"10m" or a time such as "2024-05-01T12:00:00Z"'
         )
     if after_s < 0:
         return None, f'annotation {names.DRAIN_DEADLINE} is "{text}": it must not be negative'
@@ -239,13 +239,13 @@ def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
     if len(pdbs) > 1:
         # The Eviction API returns 500 as long as both exist (E01).
         return (
-            f"pod {name} is under {len(pdbs)} disruption budgets ({listed}), and the Eviction "
-            "API refuses such pods: delete a budget, or narrow its selector"
+            f"pod {name} matches {len(pdbs)} PDBs ({listed}), and the Eviction API rejects such "
+            "pods: delete a PDB, or narrow its selector"
         )
     status = pdbs[0].status
     return (
-        f"pod {name} is held by disruption budget {listed}: "
+        f"pod {name} is blocked by PDB {listed}: "
         f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "
-        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); more ready "
-        "pods or a wider budget would let it go"
+        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); add ready pods "
+        "or relax the PDB"
     )

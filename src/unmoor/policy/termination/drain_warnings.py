@@ -26,16 +26,16 @@ class DrainWarning(StrEnum):
 
 
 SINGLE_POD_MESSAGES = {
-    DrainWarning.BARE: "nobody makes another one",
-    DrainWarning.EMPTY_DIR: "its emptyDir data are lost",
+    DrainWarning.BARE: "it has no controller and is not recreated",
+    DrainWarning.EMPTY_DIR: "its emptyDir data is lost",
     DrainWarning.DO_NOT_EVICT: (
-        f"it is annotated {names.DO_NOT_EVICT}, which a drain by hand does not heed"
+        f"it is annotated {names.DO_NOT_EVICT}, which a manual drain ignores"
     ),
 }
 """Messages for one pod."""
 SUMMARY_MESSAGES = {
-    DrainWarning.BARE: "that nobody makes again",
-    DrainWarning.EMPTY_DIR: "whose emptyDir data are lost",
+    DrainWarning.BARE: "without a controller",
+    DrainWarning.EMPTY_DIR: "with emptyDir data that is lost",
     DrainWarning.DO_NOT_EVICT: f"annotated {names.DO_NOT_EVICT}",
 }
 """Phrases that follow a pod count."""
@@ -68,4 +68,4 @@ def describe_warnings(groups: dict[DrainWarning, tuple[str, ...]]) -> str:
         f"{len(pod_names):,} {SUMMARY_MESSAGES[warning]} ({format_names(pod_names)})"
         for warning, pod_names in groups.items()
     ]
-    return f"evicted all the same: {'; '.join(parts)}" if parts else ""
+    return f"evicted anyway: {'; '.join(parts)}" if parts else ""

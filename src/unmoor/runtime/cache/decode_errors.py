@@ -69,4 +69,4 @@ def _append_value(problem: str, raw: JSON) -> str:
             value = value[part["field"] or int(part["index"])]
         except (LookupError, TypeError, AttributeError):
             return problem
-    return f"{problem}, where {truncate_text(json.dumps(value))} stands"
+    return f"{problem} (value: {truncate_text(json.dumps(value))})"

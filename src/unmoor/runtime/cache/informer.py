@@ -238,20 +238,20 @@ class Informer:
             before, page = page, await self._next_page(resource, query, limit, page.next)
             if page.next == before.next:
                 raise Unreachable(
-                    f"the list of {resource.plural} has the same page again and again"
+                    f"the list of {resource.plural} returned the same continue token twice"
                 )
             if page.resource_version != before.resource_version:
                 # Watching from the later version would miss the changes in between.
                 raise Unreachable(
-                    f"the list of {resource.plural} has pages of version "
-                    f"{before.resource_version} and of {page.resource_version}"
+                    f"the list of {resource.plural} returned pages with different resource "
+                    f"versions: {before.resource_version} and {page.resource_version}"
                 )
             objects += page.items
             undecodable += page.undecodable
         for _ in self._sink.replace_steps(resource, objects, page.resource_version, undecodable):
             await asyncio.sleep(0)  # A long list must not delay lease renewal and probes.
         for item in undecodable:
-            self._report(resource, f"{item.ref} cannot be read: {item.problem}")
+            self._report(resource, f"failed to decode {item.ref}: {item.problem}")
         return page.resource_version
 
     async def _next_page(
@@ -282,7 +282,7 @@ class Informer:
                 return _resource_version(event.object) or version
             case Undecodable():
                 self._sink.mark_undecodable(resource, event)
-                self._report(resource, f"{event.ref} cannot be read: {event.problem}")
+                self._report(resource, f"failed to decode {event.ref}: {event.problem}")
                 return event.resource_version or version
             case _:
                 bookmark: Bookmark = event

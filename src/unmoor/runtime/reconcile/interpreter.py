@@ -82,7 +82,7 @@ async def call_with_deadline(
         async with asyncio.timeout(remaining_s):
             return await call()
     except TimeoutError:
-        raise Unreachable("the request expired before it was answered") from None
+        raise Unreachable("the request expired before a response arrived") from None
 
 
 MayAct: TypeAlias = Callable[[], bool]
@@ -105,7 +105,7 @@ _CLOUD_QUERIES: dict[QueryKind, Callable[[Cloud, str], Awaitable[Any]]] = {
     QueryKind.INSTANCE_TYPES: lambda cloud, _: cloud.instance_types(),
     QueryKind.SELECTION: lambda cloud, subject: cloud.discover(decode_selectors(subject)),
 }
-_INTERNAL_ERROR = Problem(ProblemKind.UNKNOWN, "a bug of ours")
+_INTERNAL_ERROR = Problem(ProblemKind.UNKNOWN, "internal error")
 _Call: TypeAlias = Callable[[], Awaitable[Any]]
 _AsyncEffect: TypeAlias = (
     Patch
@@ -309,7 +309,7 @@ class Interpreter:
     async def _write(self, ref: Ref, write: Callable[[], Awaitable[None]]) -> Problem | None:
         """Write one object, and read it back if the write is rejected or its outcome unknown."""
         if not ref.uid:
-            raise ValueError(f"{ref} has no uid: whoever bears the name now may be another")
+            raise ValueError(f"{ref} has no uid; the write could hit a re-created object")
         try:
             await write()
         except PortError as error:
@@ -448,7 +448,10 @@ class Interpreter:
             case QueryKind.NODES:
                 return await self._list_nodes(effect.subject)
             case _:
-                raise ValueError(f"{effect.kind} is answered by its own effect, not by Observe")
+                raise ValueError(
+                    f"{effect.kind} is recorded by its own effect and cannot be queried with "
+                    "Observe"
+                )
 
     async def _query_cloud(
         self, kind: QueryKind, subject: str, query: Callable[[Cloud], Awaitable[Any]]

@@ -189,8 +189,14 @@ class ApiNode:
                 )
         except (ApiError, TimeoutError) as error:
             if self._current(pod) is not None:
-                cause = str(error) or "no answer in time"
-                self._log(Log("warning", "Failed to record why a pod ends", f"{ref}: {cause}"))
+                cause = str(error) or "timed out"
+                self._log(
+                    Log(
+                        "warning",
+                        "Failed to record the pod's termination reason",
+                        f"{ref}: {cause}",
+                    )
+                )
 
     def _has_stale_reason(self, pod: Pod) -> bool:
         is_terminating = pod.is_deleting or pod.uid in self._killing

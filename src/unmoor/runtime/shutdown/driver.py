@@ -144,7 +144,7 @@ class ShutdownDriver:
             if task in self._pending:
                 self._abandon(task)
                 self._handle(
-                    protocol.CallFailed(call, f"no answer in {timeout_s:g} s", is_timeout=True)
+                    protocol.CallFailed(call, f"timed out after {timeout_s:g}s", is_timeout=True)
                 )
 
         timer = asyncio.get_running_loop().call_later(timeout_s, expire)

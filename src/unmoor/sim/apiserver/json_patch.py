@@ -57,7 +57,7 @@ def apply(document: Any, operations: list[JSON]) -> Any:
         if operation.get("op") == "copy":
             copied_bytes += len(msgspec.json.encode(_read_copy_source(document, operation)))
             if copied_bytes > MAX_COPY_BYTES:
-                raise JsonPatchError("its copies are too big")
+                raise JsonPatchError("copy operations exceed the size limit")
         document = _apply_operation(document, operation)
     return document
 
@@ -109,7 +109,7 @@ def _require_value(operation: JSON) -> Any:
 
 def _parse_pointer(pointer: Any) -> list[str]:
     if not isinstance(pointer, str) or (pointer and not pointer.startswith("/")):
-        raise JsonPatchError(f"{pointer!r} is no JSON pointer")
+        raise JsonPatchError(f"{pointer!r} is not a JSON pointer")
     return [part.replace("~1", "/").replace("~0", "~") for part in pointer.split("/")[1:]]
 
 
@@ -117,7 +117,7 @@ def _parse_index(items: list[Any], part: str, max_index: int) -> int:
     try:
         index = int(part)
     except ValueError:
-        raise JsonPatchError(f"{part!r} is no index") from None
+        raise JsonPatchError(f"{part!r} is not an array index") from None
     if index < 0:
         index += len(items)  # kube-apiserver also supports negative indices.
     if not 0 <= index <= max_index:
@@ -132,7 +132,7 @@ def _read(document: Any, path: list[str]) -> Any:
         elif isinstance(document, list):
             document = document[_parse_index(document, part, len(document) - 1)]
         else:
-            raise JsonPatchError(f"there is no {part!r}")
+            raise JsonPatchError(f"member {part!r} not found")
     return document
 
 
@@ -147,18 +147,18 @@ def _edit(document: Any, path: list[str], op: str, value: Any) -> Any:
         return _edit_member(document, part, subpath, (op, value))
     if isinstance(document, list):
         return _edit_item(document, part, subpath, (op, value))
-    raise JsonPatchError(f"{part!r} is in nothing")
+    raise JsonPatchError(f"parent of {part!r} is not an object or array")
 
 
 def _edit_member(document: JSON, name: str, subpath: list[str], edit: tuple[str, Any]) -> JSON:
     op, value = edit
     if subpath:
         if name not in document:
-            raise JsonPatchError(f"there is no {name!r}")
+            raise JsonPatchError(f"member {name!r} not found")
         return {**document, name: _edit(document[name], subpath, op, value)}
     if op == "remove":
         if name not in document:
-            raise JsonPatchError(f"there is no {name!r} to remove")
+            raise JsonPatchError(f"cannot remove missing member {name!r}")
         return {key: kept for key, kept in document.items() if key != name}
     return {**document, name: value}
 

@@ -111,7 +111,8 @@ def pick_instance_types(
     ]
     if not eligible:
         raise ValueError(
-            f"no type with {profile.cpus[0]} to {profile.cpus[1]} cpus is sold everywhere"
+            f"no instance type with {profile.cpus[0]} to {profile.cpus[1]} CPUs is offered in "
+            "every zone"
         )
     type_weights = [
         weights[instance_type.labels[names.INSTANCE_CATEGORY]] for instance_type in eligible

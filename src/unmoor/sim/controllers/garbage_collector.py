@@ -274,7 +274,7 @@ class GarbageCollector:
     async def _get_latest(self, item: _GraphNode) -> JSON:
         latest = await self._api.get(item.ref)
         if latest["metadata"]["uid"] != item.ref.uid:
-            raise ApiError(_NOT_FOUND, "NotFound", f"{item.ref} is another one now")
+            raise ApiError(_NOT_FOUND, "NotFound", f"{item.ref} was recreated with a different UID")
         return latest
 
     async def _set_owners(self, latest: JSON, item: _GraphNode, kept: list[JSON]) -> None:

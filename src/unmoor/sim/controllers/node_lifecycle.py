@@ -87,7 +87,7 @@ class NodeLifecycleController(SimController):
                 pod = self.store.get(PODS, name, namespace)
                 return None if pod is None else await self._sync_pod(pod, moment)
             case _:
-                raise AssertionError(f"no such key: {key}")
+                raise AssertionError(f"unknown queue key: {key}")
 
     # Nodes.
 

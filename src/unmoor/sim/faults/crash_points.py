@@ -52,7 +52,7 @@ class ApiGate(ApiMiddleware):
         self._admit(collection_call("watch", resource, query))
         async for event in self._api.watch(resource, query, since=since):
             if self.is_closed:
-                raise Unreachable("the gate is shut")
+                raise Unreachable("the API connection is closed")
             yield event
 
     async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
@@ -63,13 +63,13 @@ class ApiGate(ApiMiddleware):
             self._on_error(call)
             raise
         if self.is_closed:
-            raise Unreachable("the gate is shut")
+            raise Unreachable("the API connection is closed")
         self._after(call)
         return response
 
     def _admit(self, call: ApiCall) -> None:
         if self.is_closed:
-            raise Unreachable("the gate is shut")
+            raise Unreachable("the API connection is closed")
         self._before(call)
 
 
@@ -94,7 +94,7 @@ class CrashPoint:
 
     def arm(self, nth: int, timing: CrashTiming, on_crash: Callable[[], None]) -> None:
         """Call ``on_crash`` at the ``nth`` write from now."""
-        assert nth > 0, "the next one is number 1"
+        assert nth > 0, "nth must be at least 1"
         self._target_write, self._timing, self._on_crash = self.writes + nth, timing, on_crash
         self.is_triggered = False
 
@@ -123,12 +123,12 @@ class CrashPoint:
 
     def _raise_if_triggered(self) -> None:
         if self.is_triggered:
-            raise Unreachable("the plug was pulled")
+            raise Unreachable("the process has crashed (injected)")
 
     def _trigger(self) -> None:
         self.is_triggered = True
         self._on_crash()
-        raise Unreachable("the plug was pulled")
+        raise Unreachable("the process has crashed (injected)")
 
 
 def _noop() -> None:

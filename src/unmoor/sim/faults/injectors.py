@@ -207,12 +207,12 @@ class FaultyApi(ApiMiddleware):
             raise Unreachable("the request was lost (injected)")
         if sampler.should_inject("too_many", faults.too_many):
             raise ApiError(
-                429, "TooManyRequests", "slow down (injected)", retry_after_s=RETRY_AFTER_S
+                429, "TooManyRequests", "too many requests (injected)", retry_after_s=RETRY_AFTER_S
             )
         if sampler.should_inject("server_error", faults.server_error):
-            raise ApiError(500, "InternalError", "something broke (injected)")
+            raise ApiError(500, "InternalError", "internal server error (injected)")
         if call.verb in CONFLICTING_VERBS and sampler.should_inject("conflict", faults.conflict):
-            raise ApiError(409, "Conflict", "somebody else was first (injected)")
+            raise ApiError(409, "Conflict", "the object has been modified (injected)")
         is_lost = sampler.should_inject("lost_answer", faults.lost_answer)
         return await _call_or_lose_response(send, is_lost=is_lost)
 
@@ -267,7 +267,7 @@ class FaultyCloud:
         if self._sampler.should_inject("stock_out", self.faults.stock_out):
             unavailable = await self._requested_offerings(request)
             raise CloudError(
-                "insufficient-capacity", "out of stock (injected)", sold_out=unavailable
+                "insufficient-capacity", "insufficient capacity (injected)", sold_out=unavailable
             )
         return await self._through(launch)
 
@@ -311,7 +311,7 @@ class FaultyCloud:
         """Get an instance; a new one may not be found yet."""
         instance = await self._through(lambda: self._get_visible(provider_id))
         if self.fails_for_stopped and instance.state is InstanceState.STOPPED:
-            raise Unreachable("its zone does not answer (injected)")
+            raise Unreachable("the instance's zone is unreachable (injected)")
         return instance
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
@@ -366,7 +366,7 @@ class FaultyCloud:
                 "rate-limited", "request limit exceeded (injected)", retry_after_s=RETRY_AFTER_S
             )
         if may_fail and sampler.should_inject("failed", faults.failed):
-            raise CloudError("failed", "something is wrong with this request (injected)")
+            raise CloudError("failed", "the request failed (injected)")
         is_lost = sampler.should_inject("lost_answer", faults.lost_answer)
         return await _call_or_lose_response(call, is_lost=is_lost)
 
@@ -378,5 +378,5 @@ async def _call_or_lose_response(call: Callable[[], Awaitable[T]], *, is_lost: b
     try:
         await call()
     except (ApiError, CloudError) as error:
-        raise Unreachable("the answer was lost (injected)") from error
-    raise Unreachable("the answer was lost (injected)")
+        raise Unreachable("the response was lost (injected)") from error
+    raise Unreachable("the response was lost (injected)")

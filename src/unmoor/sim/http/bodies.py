@@ -47,7 +47,7 @@ async def read(request: web.Request) -> bytes:
     """Read the body. Raises 413 if it is too large and 415 if it is compressed."""
     encoding = request.headers.get("Content-Encoding", "identity")
     if encoding.lower() not in {"", "identity"}:
-        text = f"the body of the request was packed as {encoding}; only identity is served"
+        text = f"unsupported Content-Encoding {encoding}; only identity is supported"
         raise errors.new_error(415, "UnsupportedMediaType", text)
     if request.content_length is not None and request.content_length > MAX_BODY_BYTES:
         raise _too_large_error()
@@ -258,7 +258,7 @@ class _JsonCopier:
     def copy(self, value: Any, depth: int) -> Any:
         self._nodes += 1
         if self._nodes > MAX_YAML_NODES:
-            raise ValueError("its aliases make it too big")
+            raise ValueError("document contains excessive aliasing")
         if depth > MAX_DEPTH:
             raise BodyDecodeError(f"json parse error: {_TOO_DEEP}")
         match value:
@@ -269,11 +269,11 @@ class _JsonCopier:
             case list():
                 return [self.copy(child, depth + 1) for child in value]
             case float() if value != value or value in {float("inf"), float("-inf")}:  # noqa: PLR0124
-                raise ValueError(f"{value} is no number that JSON has")
+                raise ValueError(f"{value} is not a valid JSON number")
             case None | bool() | int() | float() | str():
                 return value
             case _:
-                raise ValueError(f"{type(value).__name__} is nothing that JSON has")
+                raise ValueError(f"{type(value).__name__} is not a JSON type")
 
 
 def _to_json_key(name: Any) -> str:
@@ -283,4 +283,4 @@ def _to_json_key(name: Any) -> str:
         return "true" if name else "false"
     if isinstance(name, (int, float)):
         return str(name)
-    raise ValueError(f"{name!r} cannot be a field's name")
+    raise ValueError(f"{name!r} is not a valid field name")

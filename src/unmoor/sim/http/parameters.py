@@ -172,7 +172,7 @@ def parse_delete_options(query: Any, body: Any) -> DeleteOptions:
     if not body:
         body = _delete_options_from_query(query)
     if not isinstance(body, dict):
-        raise errors.bad_request("the body of a DELETE is an object: DeleteOptions")
+        raise errors.bad_request("the body of a DELETE must be a DeleteOptions object")
     kind = body.get("kind") or "DeleteOptions"
     if kind != "DeleteOptions":
         text = "cannot be handled as a DeleteOptions"

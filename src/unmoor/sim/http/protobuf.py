@@ -133,13 +133,13 @@ def _read_bool(raw: WireValue) -> bool:
 
 def _read_int(raw: WireValue) -> int:
     if not isinstance(raw, int):
-        raise ProtobufDecodeError("a number is missing")
+        raise ProtobufDecodeError("wrong wireType: expected a varint")
     return raw - 2**64 if raw >= 2**63 else raw
 
 
 def _read_bytes(raw: WireValue) -> bytes:
     if not isinstance(raw, bytes):
-        raise ProtobufDecodeError("a message is missing")
+        raise ProtobufDecodeError("wrong wireType: expected a length-delimited field")
     return raw
 
 
@@ -191,7 +191,7 @@ def _read_raw_json(raw: WireValue) -> Any:
     try:
         return msgspec.json.decode(text)
     except (msgspec.MsgspecError, RecursionError):
-        raise ProtobufDecodeError("embedded JSON cannot be read") from None
+        raise ProtobufDecodeError("invalid embedded JSON") from None
 
 
 _READERS: dict[str, Callable[[WireValue], Any]] = {

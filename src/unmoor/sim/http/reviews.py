@@ -85,7 +85,7 @@ def evaluate(review: ReviewResource, body: JSON, user: UserInfo, now: str) -> JS
             return {**response, "status": {"userInfo": user_info}}
         case "SelfSubjectAccessReview":
             _validate_attributes(spec)
-            reason = "everybody who is let in may do everything here"
+            reason = "the simulated cluster allows all authenticated requests"
             return {**response, "spec": spec, "status": {"allowed": True, "reason": reason}}
         case _:
             return {**response, "spec": spec, "status": _ALLOW_ALL_RULES}

@@ -190,7 +190,7 @@ class HttpApiServer:
             raise
         except Exception:  # noqa: BLE001  # a bug must not look like a dropped connection
             _log.exception("request failed", method=request.method, path=request.path)
-            text = "the simulated API server failed to answer; this is a bug of it"
+            text = "internal error in the simulated API server; this is a bug in unmoor"
             return responses.build_error_response(errors.new_error(500, "InternalError", text))
 
     async def _dispatch(self, request: web.Request) -> web.StreamResponse:

@@ -7,14 +7,16 @@ from unmoor.sim.apiserver import errors
 from unmoor.sim.http.request_info import RequestTarget
 
 _SUBRESOURCE_MESSAGES = {
-    "log": "there are no logs: containers do not run in a simulated cluster",
-    "exec": "nothing can be executed: containers do not run in a simulated cluster",
-    "attach": "there is nothing to attach to: containers do not run in a simulated cluster",
-    "portforward": "no port can be forwarded: containers do not run in a simulated cluster",
-    "proxy": "nothing can be proxied: neither nodes nor pods have a network here",
-    "token": "there are no tokens: nobody is held to be a ServiceAccount in a simulated cluster",
-    "ephemeralcontainers": "pods cannot be debugged: containers do not run in a simulated cluster",
-    "resize": "pods cannot be resized in place in a simulated cluster",
+    "log": "logs are not supported: containers do not run in a simulated cluster",
+    "exec": "exec is not supported: containers do not run in a simulated cluster",
+    "attach": "attach is not supported: containers do not run in a simulated cluster",
+    "portforward": "port-forward is not supported: containers do not run in a simulated cluster",
+    "proxy": "proxy is not supported: nodes and pods have no network in a simulated cluster",
+    "token": "ServiceAccount tokens are not supported in a simulated cluster",
+    "ephemeralcontainers": (
+        "ephemeral containers are not supported: containers do not run in a simulated cluster"
+    ),
+    "resize": "in-place pod resize is not supported in a simulated cluster",
 }
 _UNSUPPORTED_RESOURCES = (
     "certificatesigningrequests",
@@ -26,9 +28,10 @@ _UNSUPPORTED_RESOURCES = (
 )
 """Standard resources that kubectl commands use without checking discovery."""
 _GROUP_MESSAGES = {
-    "metrics.k8s.io": "nothing is measured: there is no metrics API in a simulated cluster",
-    "autoscaling": "there are no horizontal pod autoscalers in a simulated cluster; "
-    "kubectl scale works",
+    "metrics.k8s.io": "the metrics API is not supported in a simulated cluster",
+    "autoscaling": (
+        "horizontal pod autoscalers are not supported in a simulated cluster; use kubectl scale"
+    ),
 }
 
 
@@ -48,5 +51,5 @@ def explain_missing_resource(parts: list[str]) -> ApiError | None:
         remaining = remaining[2:]
     plural = remaining[0] if remaining else ""
     if text is None and plural in _UNSUPPORTED_RESOURCES:
-        text = f"there are no {plural} in a simulated cluster"
+        text = f"{plural} are not supported in a simulated cluster"
     return None if text is None else errors.new_error(404, "NotFound", text, {})

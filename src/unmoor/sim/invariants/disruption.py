@@ -74,9 +74,9 @@ class CostInvariant:
             sum(price or 0.0 for price in new_prices),
         )
         if None in old_prices or None in new_prices:
-            yield "nobody knows what it costs"
+            yield "the price of a node or replacement is unknown"
         elif after >= before:
-            yield f"what goes costs {before:g} USD/h, and what comes {after:g}"
+            yield f"the nodes cost {before:g} USD/h and their replacements cost {after:g} USD/h"
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         """Record a node's price, which is needed even after the node is gone."""
@@ -125,14 +125,14 @@ class ProtectionInvariant:
         for node, command in self._history.deletions_by_command(entry):
             cutoff_s = self._history.knowledge_cutoff_s(command)
             if self._annotated_at.get(ground_truth.uid(node), cutoff_s) < cutoff_s:
-                yield f'it carries the annotation "{names.DO_NOT_DISRUPT}"'
+                yield f'the node has the annotation "{names.DO_NOT_DISRUPT}"'
             for pod in self._history.known_pods(node, command):
                 yield from self._check_pod(pod, cutoff_s)
 
     def _check_pod(self, pod: JSON, cutoff_s: float) -> Iterator[str]:
         name = f"{pod['metadata']['namespace']}/{ground_truth.name(pod)}"
         if self._annotated_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s:
-            yield f'pod {name} carries the annotation "{names.DO_NOT_EVICT}"'
+            yield f'pod {name} has the annotation "{names.DO_NOT_EVICT}"'
         pdbs = [
             pdb
             for pdb in self._truth.all("PodDisruptionBudget")
@@ -140,11 +140,11 @@ class ProtectionInvariant:
             and self._pdb_changed_at.get(ground_truth.uid(pdb), cutoff_s) < cutoff_s
         ]
         if len(pdbs) > 1:
-            yield f"pod {name} is under {len(pdbs)} disruption budgets"
+            yield f"pod {name} is covered by {len(pdbs)} PDBs"
         is_ready = self._ready_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s
         for pdb in pdbs if is_ready else ():
             if self._pdb_exhausted_at.get(ground_truth.uid(pdb), cutoff_s) < cutoff_s:
-                yield f"disruption budget {ground_truth.name(pdb)} over pod {name} allows nothing"
+                yield f"PDB {ground_truth.name(pdb)} of pod {name} allows no disruptions"
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         """Update the protection timestamps."""
@@ -224,7 +224,8 @@ class CooldownInvariant:
         for command_uid, at_s in self._moved.get(ground_truth.owner_uid(pod), {}).items():
             if command_uid != ground_truth.uid(command) and at_s > after_s:
                 yield (
-                    f"pod {ground_truth.name(pod)} is of a workload that was moved at t={at_s:.0f}s"
+                    f"the workload of pod {ground_truth.name(pod)} was already moved at "
+                    f"t={at_s:.0f}s"
                 )
 
     def record(self, entry: WriteRecord, writer: str) -> None:
@@ -341,8 +342,8 @@ class BudgetInvariant:
             allowed = self._max_allowed(provisioner, reason, len(owned) + len(recently_deleted))
             if allowed is not None and count + disrupting > allowed:
                 yield (
-                    f"it takes {count} nodes of {provisioner} for {reason}, {disrupting} are "
-                    f"going, and {allowed} may"
+                    f"the command disrupts {count} nodes of {provisioner} for {reason} with "
+                    f"{disrupting} already disrupting, but the budget allows {allowed}"
                 )
 
     def _max_allowed(self, provisioner: str, reason: str, node_count: int) -> int | None:
@@ -374,8 +375,8 @@ class BudgetInvariant:
             HOURLY_SCHEDULE.fullmatch(budget["schedule"]),
             DURATION_MINUTES.fullmatch(budget["duration"]),
         )
-        assert minute is not None, "a schedule that this rule cannot read"
-        assert length is not None, "a duration that this rule cannot read"
+        assert minute is not None, "the budget invariant supports only hourly schedules"
+        assert length is not None, "the budget invariant supports only durations in minutes"
         skew_s = self._history.tolerances.skew_s
         early_s = self._history.tolerances.staleness_s + skew_s
         since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S

@@ -38,17 +38,14 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
         for candidate in candidates if phase == "Succeeded" else ():
             node = nodes.get(candidate["uid"])
             if node is not None and not ground_truth.is_deleting(node):
-                yield f"it has succeeded, and node {candidate['name']} is there", command
+                yield f"the command succeeded, but node {candidate['name']} still exists", command
         was_validated = ground_truth.uid(command) in history.validated_at
         for candidate in () if was_validated else command["spec"].get("nodes") or ():
             if history.deleted_for.get(candidate["uid"]) == ground_truth.uid(command):
-                yield (
-                    f"it was never past its last look, and has deleted {candidate['name']}",
-                    command,
-                )
+                yield f"the command deleted {candidate['name']} without passing validation", command
         if phase == "Cancelled" and not was_validated:
             for replacement in _in_flight_replacements(truth, command):
-                yield f"it was cancelled, and {replacement} still comes", command
+                yield f"the command was cancelled, but {replacement} is still in flight", command
 
 
 def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
@@ -92,14 +89,14 @@ def _deleted_nodes_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     for node in truth.all("Node"):
         has_finalizer = names.TERMINATION_FINALIZER in ground_truth.finalizers(node)
         if ground_truth.is_deleting(node) and truth.is_managed_node(node) and has_finalizer:
-            yield f"node {ground_truth.name(node)} was deleted and is still there", _ref(node)
+            yield f"node {ground_truth.name(node)} was deleted but still exists", _ref(node)
 
 
 def _deleted_machines_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     for machine in truth.all("Machine"):
         if ground_truth.is_deleting(machine) and truth.is_managed_machine(machine):
             yield (
-                f"machine {ground_truth.name(machine)} was deleted and is still there",
+                f"machine {ground_truth.name(machine)} was deleted but still exists",
                 _ref(machine),
             )
 
@@ -126,8 +123,12 @@ def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
         ]
         if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
             continue
-        state = "and is waited for" if spec.get("token") in tokens else "and no Machine"
-        yield f"instance {ground_truth.name(instance)} runs {state}", _ref(instance)
+        state = (
+            "but its Machine has not recorded it"
+            if spec.get("token") in tokens
+            else "without a Machine"
+        )
+        yield f"instance {ground_truth.name(instance)} is running {state}", _ref(instance)
 
 
 def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -137,7 +138,7 @@ def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
             continue
         instance = truth.instance_for(provider_id)
         if provider_id and (instance is None or ground_truth.is_terminating(instance)):
-            yield f"machine {ground_truth.name(machine)} has no instance any more", _ref(machine)
+            yield f"machine {ground_truth.name(machine)} no longer has an instance", _ref(machine)
 
 
 def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -149,7 +150,7 @@ def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
         ]
         if truth.is_managed_machine(machine) and "MachineRegistered" not in true_conditions:
             yield (
-                f"machine {ground_truth.name(machine)} has no node and was not given up",
+                f"machine {ground_truth.name(machine)} never registered and was not deleted",
                 _ref(machine),
             )
 
@@ -166,7 +167,7 @@ def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
         if ground_truth.is_deleting(node) or node_annotations.get(names.DISRUPTION) in active:
             continue
         if names.DISRUPTION in node_annotations:
-            yield f"node {ground_truth.name(node)} still bears the name of a command", _ref(node)
+            yield f"node {ground_truth.name(node)} still has a disruption annotation", _ref(node)
         writer = truth.cordoned_by.get(ground_truth.uid(node), ground_truth.USER)
         if node["spec"].get("unschedulable") and writer != ground_truth.USER:
             yield f"node {ground_truth.name(node)} is still cordoned by {writer}", _ref(node)
@@ -181,7 +182,10 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
         if any(
             (taint["key"], taint.get("value")) == (names.SOFT_TAINT, names.TRUE) for taint in taints
         ):
-            yield f"node {ground_truth.name(node)} is still tainted as if it went soon", _ref(node)
+            yield (
+                f"node {ground_truth.name(node)} still has the {names.SOFT_TAINT} taint",
+                _ref(node),
+            )
 
 
 def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -195,7 +199,7 @@ def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
         name = replacements.replacement_for(machine)
         if name and name not in active and truth.is_managed_machine(machine):
             yield (
-                f"machine {ground_truth.name(machine)} still bears the name of {name}",
+                f"machine {ground_truth.name(machine)} is still a replacement for {name}",
                 _ref(machine),
             )
 
@@ -229,7 +233,7 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
             )
             if reason:
                 yield (
-                    f"node {ground_truth.name(node)} should have gone by {method}: {reason}",
+                    f"node {ground_truth.name(node)} is overdue for removal by {method}: {reason}",
                     _ref(node),
                 )
 
@@ -261,7 +265,7 @@ def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
         node = pod["spec"].get("nodeName", "")
         if not node or ground_truth.finalizers(pod) or truth.get("Node", node) is not None:
             continue
-        yield f"pod {ground_truth.name(pod)} is bound to {node}, which is gone", _ref(pod)
+        yield f"pod {ground_truth.name(pod)} is bound to deleted node {node}", _ref(pod)
 
 
 def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -288,10 +292,10 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
         status = provisioner.get("status") or {}
         reported = quantity.parse((status.get("resources") or {}).get("cpu", 0))
         if reported != sum(cores.values()) or not status.get("conditions"):
-            reported_text = f"says {quantity.format_decimal(reported)} cores"
+            reported_text = f"reports {quantity.format_decimal(reported)} cores"
             actual = quantity.format_decimal(sum(cores.values()))
             yield (
-                f"provisioner {ground_truth.name(provisioner)} {reported_text} and has {actual}",
+                f"provisioner {ground_truth.name(provisioner)} {reported_text} but has {actual}",
                 _ref(provisioner),
             )
 
@@ -305,7 +309,7 @@ def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
     for pod in truth.all("Pod") if has_unlimited_provisioner else ():
         is_pending = not pod["spec"].get("nodeName") and not ground_truth.is_deleting(pod)
         if is_pending and ground_truth.is_workload(pod) and ground_truth.is_unschedulable(pod):
-            yield f"pod {ground_truth.name(pod)} still waits for a node", _ref(pod)
+            yield f"pod {ground_truth.name(pod)} is still unschedulable", _ref(pod)
 
 
 LIVENESS_CHECKS: dict[str, LivenessCheck] = {

@@ -71,7 +71,7 @@ def _emptiness_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str
     age_s = (truth.now() - ground_truth.created_at(node)).total_seconds()
     empty_s = truth.time_s() - truth.pods_changed_at.get(ground_truth.name(node), 0.0)
     is_late = min(age_s, empty_s) > ttl_s + EMPTY_REMOVAL_SLACK_S
-    return f"it is empty for longer than {ttl_s} s" if is_late else ""
+    return f"it has been empty for longer than {ttl_s} s" if is_late else ""
 
 
 def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:

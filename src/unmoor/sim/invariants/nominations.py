@@ -121,10 +121,10 @@ class NominationChecker:
         truth = self._truth
         cutoff = batch.at_s - staleness_s - MAX_PASS_S
         for nomination in self._violations(batch, cutoff):
-            message = "; ".join(map(str, nomination.failures)) or "it is not there"
+            message = "; ".join(map(str, nomination.failures)) or "the target does not exist"
             self._report(
                 NOMINATION_IS_FEASIBLE,
-                f"{batch.writer}: pod {nomination.name} was promised {nomination.target}: "
+                f"{batch.writer}: pod {nomination.name} was nominated to {nomination.target}: "
                 f"{message}",
             )
         bodies = {key: truth.get("Pod", key[1], key[0]) for key in chain(*batch.targets.values())}
@@ -240,7 +240,8 @@ class NominationChecker:
         ):
             self._report(
                 ONE_MACHINE_PER_POD,
-                f"{writer}: pod {ground_truth.name(pod)} had {previous} coming up and got {target}",
+                f"{writer}: pod {ground_truth.name(pod)} got {target} although {previous} was in "
+                "flight for it",
             )
 
     def _is_full(self, batch: NominationBatch, pod: JSON, previous: str) -> bool:
@@ -337,7 +338,7 @@ class NominationChecker:
             ]
             if shortfalls:
                 message = (
-                    f"machine {name} was made for pod {nomination.name}: {'; '.join(shortfalls)}"
+                    f"machine {name} was created for pod {nomination.name}: {'; '.join(shortfalls)}"
                 )
                 self._report(MACHINE_FITS_ITS_PODS, message)
 

@@ -57,9 +57,9 @@ def check_machine_needed(
     if covered + same_batch + 1 > len(pending_uids):
         pods = ", ".join(pending_uids) or "none"
         message = (
-            f"pods without a place: {pods}; machines on their way: {', '.join(in_flight) or 'none'}"
+            f"pods needing capacity: {pods}; in-flight machines: {', '.join(in_flight) or 'none'}"
         )
-        yield f"{message}, for {covered} of them; made with it: {same_batch}"
+        yield f"{message}, covering {covered} pods; created in the same batch: {same_batch}"
 
 
 class LimitSnapshot(msgspec.Struct, frozen=True):
@@ -78,7 +78,7 @@ class LimitSnapshot(msgspec.Struct, frozen=True):
         """Yield a message for each limit that ``usage`` exceeds."""
         for name in resources.exceeds(usage, resources.parse_resources(self.limits)):
             message = (
-                f"{resources.render(usage)[name]} of {name}, and its limit is {self.limits[name]}"
+                f"{resources.render(usage)[name]} of {name}, over its limit of {self.limits[name]}"
             )
             yield f"Provisioner {self.provisioner} would have {message}"
 

@@ -32,16 +32,16 @@ def check_replacement_created(
     if truth.time_s() - truth.ended_at.get(name, -staleness_s) < staleness_s:
         return
     if command is None or not ground_truth.is_active(command):
-        yield f"there is no command {name} under way"
+        yield f"command {name} is not active"
         return
     listed = [replacement["name"] for replacement in command["spec"].get("replacements") or ()]
     status = command.get("status") or {}
     if ground_truth.name(machine) not in listed:
-        yield f"command {name} has not asked for it"
+        yield f"command {name} does not list this replacement"
     if status.get("phase") != "Launching":
         yield f"command {name} is {status.get('phase', 'Pending')}"
     if ground_truth.name(machine) in (status.get("launched") or {}):
-        yield f"command {name} has had it already"
+        yield f"command {name} has already launched this replacement"
 
 
 def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterator[str]:
@@ -49,7 +49,7 @@ def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterato
     launched = (command.get("status") or {}).get("launched") or {}
     for replacement in command["spec"].get("replacements") or ():
         if launched.get(replacement["name"]) not in truth.initialized_machines:
-            yield f"its replacement {replacement['name']} was never ready for pods"
+            yield f"replacement {replacement['name']} was never initialized"
 
 
 def is_abandoned(truth: GroundTruth, machine: JSON) -> bool:

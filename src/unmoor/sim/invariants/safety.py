@@ -61,7 +61,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
         case _:
             is_managed = kind in {"Disruption", "Event"}
     if not is_managed:
-        yield f"{kind} {ground_truth.name(obj)} is none of its business"
+        yield f"{kind} {ground_truth.name(obj)} is not managed by unmoor"
 
 
 def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
@@ -253,7 +253,7 @@ def _pod_leaves_by_eviction(
     if ground_truth.is_deleting(pod) and has_deadline:
         return
     if not checker.is_past_deadline(node):
-        yield "the pod was removed past the Eviction API, and no deadline is over"
+        yield "the pod was deleted without an eviction, and no drain deadline has passed"
 
 
 def _instance_is_drained_first(
@@ -272,7 +272,10 @@ def _instance_is_drained_first(
         return
     for pod in checker.truth.pods_on(ground_truth.name(node)):
         if not checker.may_terminate_under(node, pod):
-            yield f"pod {pod['metadata']['namespace']}/{ground_truth.name(pod)} still runs on it"
+            yield (
+                f"pod {pod['metadata']['namespace']}/{ground_truth.name(pod)} is still running on "
+                "it"
+            )
 
 
 def _launched_once(
@@ -294,7 +297,7 @@ def _launched_once(
         and not ground_truth.is_terminating(instance)
     ]
     if others:
-        yield f"the Machine of token {token} has an instance already: {', '.join(others)}"
+        yield f"the Machine of token {token} already has an instance: {', '.join(others)}"
 
 
 def _finalizer_outlasts_instance(
@@ -320,7 +323,7 @@ def _finalizer_outlasts_instance(
         and not ground_truth.is_terminating(instance)
         and not checker.may_seem_gone(instance)
     ):
-        yield f"its instance {ground_truth.name(instance)} runs and was not told to go"
+        yield f"its instance {ground_truth.name(instance)} is running and was not terminated"
 
 
 def user_cordon_is_kept(
@@ -333,7 +336,7 @@ def user_cordon_is_kept(
         return
     writer = checker.truth.cordoned_by.get(ground_truth.uid(old), "")
     if not new["spec"].get("unschedulable") and writer == ground_truth.USER:
-        yield "the cordon was a person's"
+        yield "the cordon was set by a user"
 
 
 def _node_deletion_is_justified(
@@ -352,7 +355,7 @@ def _node_deletion_is_justified(
         return
     commands = checker.history.commands_for_node(old)
     if not commands:
-        yield "nobody has asked for the node's deletion"
+        yield "no command includes the node"
     # If a user deleted one command and another started, either may be executing.
     missing = [
         list(replacements.check_replacements_initialized(checker.truth, command))
@@ -366,7 +369,10 @@ def _node_deletion_is_justified(
         # A skewed clock can judge a node empty too early; its drain still waits for the pod.
         is_stuck = checker.is_stuck(pod, checker.tolerances.skew_s)
         if ground_truth.is_workload(pod) and not is_stuck and not checker.is_unseen(pod):
-            yield f"it is not empty: pod {pod['metadata']['namespace']}/{ground_truth.name(pod)}"
+            yield (
+                "the node is not empty: pod "
+                f"{pod['metadata']['namespace']}/{ground_truth.name(pod)}"
+            )
 
 
 def _is_deletion(entry: WriteRecord) -> bool:
@@ -410,7 +416,7 @@ def _machine_deletion_is_justified(
         "MachineRegistered" in true_conditions
         and ground_truth.name(instance) not in checker.truth.deleted_nodes
     ):
-        yield "its node stays and its instance runs"
+        yield "its node is not being deleted and its instance is running"
 
 
 def _machine_is_needed(
@@ -463,7 +469,7 @@ def _one_active_command(
             and ground_truth.is_active(other)
             and not is_unseen
         ):
-            yield f"{ground_truth.name(other)} is not over yet"
+            yield f"command {ground_truth.name(other)} is still active"
 
 
 def _method_is_enabled(
@@ -476,10 +482,7 @@ def _method_is_enabled(
     method = methods.command_method(entry.obj)
     contract = methods.METHODS.get(method)
     if contract is None:
-        yield (
-            f'when a node may go by "{method}" is not known: give it a row in '
-            "sim/invariants/methods.py"
-        )
+        yield f'unknown method "{method}": add it to METHODS in sim/invariants/methods.py'
         return
     for candidate in entry.obj["spec"].get("nodes") or ():
         node = checker.truth.get("Node", candidate["name"])
@@ -487,7 +490,7 @@ def _method_is_enabled(
             continue
         provisioner = checker.truth.provisioner_for(node)
         if provisioner is None or not contract.is_enabled(provisioner):
-            yield f"no Provisioner lets node {candidate['name']} go by {method}"
+            yield f"no Provisioner enables {method} for node {candidate['name']}"
 
 
 _CHECKS_BY_KIND: dict[str, tuple[tuple[str, SafetyCheck], ...]] = {

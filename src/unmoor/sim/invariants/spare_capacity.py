@@ -89,7 +89,7 @@ def check_no_spare_capacity(
         return  # A process may have forgotten its nominations and solved differently.
     placements = sorted(result.placements.items())
     summary = ", ".join(f"{name} on {target}" for (_, name), target in placements)
-    yield f"there was room without it: {summary}"
+    yield f"the pods fit on existing capacity: {summary}"
 
 
 def _is_incomplete(result: SchedulingResult) -> bool:

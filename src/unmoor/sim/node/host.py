@@ -257,7 +257,7 @@ class SimHost:
         try:
             parsed = parse(yaml.safe_load(text or ""))
         except Exception as error:  # noqa: BLE001 - PyYAML's constructors raise errors of any type
-            parsed = Parsed(errors=(f"write YAML or JSON: {error}",))
+            parsed = Parsed(errors=(f"not valid YAML or JSON: {error}",))
         self.configure(parsed.config, self._agent)
         for problem in (*parsed.errors, *parsed.warnings):
             await self._warn(f"{KUBELET_CONFIG}: {problem}")
@@ -270,7 +270,7 @@ class SimHost:
             ACTIONS[action](self)
         else:
             await self._warn(
-                f"{SHUTDOWN}: {action!r} is unknown: write one of {', '.join(ACTIONS)}"
+                f"{SHUTDOWN}: unknown action {action!r}; use one of {', '.join(ACTIONS)}"
             )
 
     async def _warn(self, message: str) -> None:

@@ -155,7 +155,7 @@ class HollowKubelets(SimController):
             case (_, namespace, name):
                 return await self._sync_pod(namespace, name, moment)
             case _:
-                raise AssertionError(f"no such key: {key}")
+                raise AssertionError(f"unknown queue key: {key}")
 
     # Leases.
 

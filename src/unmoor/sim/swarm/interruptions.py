@@ -42,7 +42,7 @@ class InterruptionInjector:
     def __init__(self, env: Environment, checker: InvariantChecker, seed: int) -> None:
         """Nothing is interrupted before ``run``."""
         queue = get_interruptions(env.cloud, env.clock)
-        assert queue is not None, "the world's cloud sends no interruptions"
+        assert queue is not None, "the cloud provider has no interruption queue"
         self._queue: Interruptions = queue
         self._env = env
         self._checker = checker

@@ -75,13 +75,13 @@ class ProvisioningScenario(msgspec.Struct, frozen=True, kw_only=True):
             )
             yield f"  pods: {', '.join(parts)}"
         if self.boot_s is not None:
-            yield "  a machine boots for {:.0f} to {:.0f} s".format(*self.boot_s)
+            yield "  boot time: {:.0f} to {:.0f} s".format(*self.boot_s)
         if self.shortages:
             parts = (
                 f"{shortage.pattern!r} from {shortage.begins_s:.0f} to {shortage.ends_s:.0f} s"
                 for shortage in self.shortages
             )
-            yield f"  not to be had: {', '.join(parts)}"
+            yield f"  capacity shortages: {', '.join(parts)}"
 
 
 def generate_provisioning_scenario(

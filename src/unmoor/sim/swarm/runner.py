@@ -178,8 +178,8 @@ class SwarmRun:
 
     def _background_tasks(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
         return {
-            "people": self._user.run(),
-            "mischief": self._chaos.run(end_s),
+            "user actions": self._user.run(),
+            "chaos": self._chaos.run(end_s),
             "shortages": self._shortages.run(),
             **({"interruptions": self._interruptions.run(end_s)} if self._interruptions else {}),
         }
@@ -254,7 +254,7 @@ class SwarmRun:
         for invariant, message, ref in self._liveness_gaps():
             self._checker.report(invariant, message, ref)
         if not self._checker.violations and not self._is_quiet():
-            self._checker.report("unmoor-comes-to-rest", "it goes on writing")
+            self._checker.report("unmoor-comes-to-rest", "unmoor is still writing")
         self._check_user_cordons()
 
     async def _until_quiet(self) -> None:
@@ -268,7 +268,7 @@ class SwarmRun:
             if ground_truth.uid(node) in self._user.cordons and not node["spec"].get(
                 "unschedulable"
             ):
-                message = f"the cordon of node {ground_truth.name(node)} was a person's and is gone"
+                message = f"a user's cordon on node {ground_truth.name(node)} was removed"
                 self._checker.report("a-cordon-of-a-person-stays", message)
 
     async def _until(self, predicate: Callable[[], bool], limit_s: float) -> None:

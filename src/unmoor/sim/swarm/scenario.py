@@ -210,15 +210,15 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
             f"{ref.name} ({_describe_provisioner(body)})" for ref, body in self.provisioners
         )
         yield f"seed {self.seed}: {pluralize(len(self.machines), 'machine')} of {provisioners}"
-        yield f"  {pluralize(self.foreign_nodes, 'node')} of others; types {', '.join(self.types)}"
+        yield f"  {pluralize(self.foreign_nodes, 'unmanaged node')}; types {', '.join(self.types)}"
         yield f"  workloads: {', '.join(str(ref) for ref, _ in self.apps)}"
         yield from self.provisioning.describe()
         pdbs = ", ".join(f"{ref.name} {_describe_pdb(body)}" for ref, body in self.pdbs)
-        yield f"  budgets: {pdbs or 'none'}"
+        yield f"  PDBs: {pdbs or 'none'}"
         yield f"  settings: {', '.join(f'{k}={v}' for k, v in sorted(self.settings.items()))}"
         yield f"  faults: {', '.join(self.faults)}"
         actions = ", ".join(f"{action} {weight}" for action, weight in self.action_weights)
-        yield f"  people, every {self.action_interval_s:.0f} s: {actions}"
+        yield f"  user actions, every {self.action_interval_s:.0f} s: {actions}"
 
 
 def _describe_pdb(body: JSON) -> str:
@@ -228,7 +228,7 @@ def _describe_pdb(body: JSON) -> str:
 def _describe_provisioner(body: JSON) -> str:
     fields = {**body["spec"], **body["metadata"].get("annotations", {})}
     fields.pop("providerRef")
-    return " ".join(f"{k}={v}" for k, v in fields.items()) or "its nodes stay"
+    return " ".join(f"{k}={v}" for k, v in fields.items()) or "no disruption settings"
 
 
 def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:

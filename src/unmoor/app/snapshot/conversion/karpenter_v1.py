@@ -83,7 +83,8 @@ def _parse_seconds(inventory: Inventory, obj: Object, field: str, text: str) -> 
     if seconds < 0:
         inventory.report(
             obj,
-            f"{field} is {truncate_text(text)!r}, taken as Never: write a duration, as in 1h30m",
+            f"{field} is {truncate_text(text)!r}, treated as Never: expected a duration such as "
+            "1h30m",
         )
         return None
     return ceil(seconds)
@@ -175,7 +176,8 @@ def _limit_annotations(
         except QuantityError:
             max_nodes = 0
             inventory.report(
-                pool, f"limits.nodes is {truncate_text(str(limit))!r}, taken as 0: write a number"
+                pool,
+                f"limits.nodes is {truncate_text(str(limit))!r}, treated as 0: expected a number",
             )
         annotations[names.MAX_NODES] = str(max_nodes)
     return annotations

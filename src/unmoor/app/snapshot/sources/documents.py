@@ -77,14 +77,14 @@ def read_documents(data: bytes, file: str, inventory: Inventory) -> None:
     offset = _skip(_KUBECTL_NOISE, data, 0)
     if offset == len(data):
         inventory.report_unusable(
-            InputLocation(file), "it is empty: check the command that wrote it"
+            InputLocation(file), "the file is empty: check the command that wrote it"
         )
     elif _JSON.match(data, offset):
         _read_json(data, offset, file, inventory)
     elif len(data) > MAX_YAML_BYTES:
         remedy = "use `kubectl get -o json` or `unmoor dump`"
         inventory.report_unusable(
-            InputLocation(file), f"not JSON, and YAML is read up to 100 MB only: {remedy}"
+            InputLocation(file), f"not JSON, and YAML is limited to 100 MB: {remedy}"
         )
     else:
         from unmoor.app.snapshot.sources import yaml_stream  # noqa: PLC0415 - slow to import

@@ -48,7 +48,7 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
     for path in unique_paths:
         if path != STDIN and not os.path.exists(path):  # noqa: PTH110 - never raises
             raise Failure(
-                f"--from: {path} does not exist: name a file, a directory, or - for stdin"
+                f"--from: {path} does not exist: specify a file, a directory, or - for stdin"
             )
     for path in unique_paths:
         if path == STDIN:
@@ -60,12 +60,13 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
                     _read_stream(stream, str(file), inventory)
             except OSError as error:
                 inventory.report_unusable(
-                    InputLocation(str(file)), f"{error.strerror}: check the path and its mode"
+                    InputLocation(str(file)),
+                    f"{error.strerror}: check the path and its permissions",
                 )
     if not inventory and not inventory.listed:
         raise Failure(
-            f"{inventory.source} holds no nodes, pods or other usable objects: write a dump with "
-            "`unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`",
+            f"{inventory.source} contains no nodes, pods or other usable objects: create a dump "
+            "with `unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`",
             [str(skipped) for skipped in inventory.skipped[:5]],
         )
 
@@ -76,7 +77,8 @@ def _list_files(path: Path, inventory: Inventory) -> list[Path]:
 
     def report(error: OSError) -> None:
         inventory.report_unusable(
-            InputLocation(str(error.filename)), f"{error.strerror}: check the directory's mode"
+            InputLocation(str(error.filename)),
+            f"{error.strerror}: check the directory's permissions",
         )
 
     matches = []
@@ -119,7 +121,7 @@ def _read_bytes(stream: Any, name: str, inventory: Inventory) -> bytes:
                 return b""
     except _CORRUPTION_ERRORS as error:
         inventory.report_unusable(
-            InputLocation(name, f"byte {buffer.tell():,}"), f"damaged ({error}): copy it again"
+            InputLocation(name, f"byte {buffer.tell():,}"), f"corrupt ({error}): copy it again"
         )
     return buffer.getvalue()
 
@@ -137,9 +139,7 @@ def _read_archive(data: bytes, name: str, inventory: Inventory, depth: int) -> N
                     InputLocation(name), "the archive has no end marker: copy it again"
                 )
     except _CORRUPTION_ERRORS as error:
-        inventory.report_unusable(
-            InputLocation(name), f"a damaged archive ({error}): copy it again"
-        )
+        inventory.report_unusable(InputLocation(name), f"corrupt archive ({error}): copy it again")
 
 
 def _to_utf8(data: bytes) -> bytes:

@@ -40,7 +40,7 @@ async def read_cluster(
             is_forbidden = error.code == HTTPStatus.FORBIDDEN
             reason = f"forbidden; grant {RBAC_MANIFEST}" if is_forbidden else f"HTTP {error.code}"
             if error.code == HTTPStatus.UNAUTHORIZED:
-                reason = "the credentials are rejected; check the user in the kubeconfig"
+                reason = "the credentials were rejected; check the user in the kubeconfig"
             if error.code == HTTPStatus.UNAUTHORIZED or kind == "Node":
                 raise Failure(
                     f"cannot list {resource.plural} ({error.message}): {reason}"

@@ -118,7 +118,9 @@ def compile_expression(expression: str) -> CelProgram:
 
     escaped = _ESCAPED.search(expression)
     if escaped is not None:
-        raise CelError(f"ERROR: this server cannot read the escaped name {escaped[0]}")
+        raise CelError(
+            f"ERROR: the simulated API server does not support the escaped name {escaped[0]}"
+        )
     try:
         parsed = cel.compile(expression)
     except ValueError as error:
@@ -134,7 +136,10 @@ def compile_expression(expression: str) -> CelProgram:
     ]
     if unknown:
         text = f"ERROR: undeclared reference to '{unknown[0]}'"
-        raise CelError(f"{text} (this server knows CEL itself, and Kubernetes' quantities)")
+        raise CelError(
+            f"{text} (the simulated API server supports only standard CEL and Kubernetes "
+            "quantities)"
+        )
     extensions = {
         name: _KUBERNETES_FUNCTIONS[name] for name in functions if name in _KUBERNETES_FUNCTIONS
     }
@@ -242,7 +247,7 @@ def validate_rule_definitions(
                 f"{rule_path}.fieldPath", rule["fieldPath"], "must be a valid path"
             )
         if rule.get("optionalOldSelf"):
-            text = "this server cannot ask a rule that wants oldSelf to be optional"
+            text = "not supported by the simulated API server"
             yield errors.forbidden_field(f"{rule_path}.optionalOldSelf", text)
 
 

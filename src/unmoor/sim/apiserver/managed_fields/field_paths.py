@@ -228,14 +228,14 @@ def decode_fields_v1(fields: Any) -> FieldSet:
 def _decode_node(node: Any, path: FieldPath, field_set: set[FieldPath]) -> None:
     if not isinstance(node, dict):
         # same type as for bad elements
-        raise ValueError(f"{node!r} is no set of fields")  # noqa: TRY004
+        raise ValueError(f"{node!r} is not a field set")  # noqa: TRY004
     if path and (not node or SELF in node):
         field_set.add(path)
     for element, child in node.items():
         if element == SELF:
             continue
         if element[:2] not in {"f:", "k:", "v:", "i:"}:
-            raise ValueError(f"{element!r} is no path element")
+            raise ValueError(f"{element!r} is not a path element")
         _decode_node(child, (*path, element), field_set)
 
 

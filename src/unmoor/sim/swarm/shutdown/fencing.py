@@ -30,7 +30,7 @@ class FaultyFencing:
         truth = self._chaos.checker.truth
         instance_phase = get_phase(truth.get("Instance", target.name))
         if self._should_inject("fencing failed", 8):
-            raise Unreachable("the BMC does not answer (injected)")
+            raise Unreachable("the BMC is unreachable (injected)")
         if not instance_phase or self._should_inject("fencing unknown", 8):
             return PowerState.UNKNOWN
         is_proof = instance_phase == "Stopped" and not get_taints(truth.get("Node", target.name))

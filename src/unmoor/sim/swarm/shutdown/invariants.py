@@ -249,7 +249,7 @@ class ShutdownInvariantChecker(InvariantChecker):
 
     def _check_taint_removed(self, old: JSON, new: JSON) -> Iterator[str]:
         if any(taint not in get_taints(new) for taint in self.machines.manual_taints(old)):
-            yield "the out-of-service taint was a person's"
+            yield "the out-of-service taint was set by a user"
         elif len(get_taints(new)) < len(get_taints(old)):
             self.count(f"untainted {'when' if has_condition(new, 'Ready') else 'before'} Ready")
 
