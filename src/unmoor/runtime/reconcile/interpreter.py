@@ -32,6 +32,7 @@ from unmoor.lifecycle.effects import (
     Suppose,
     Terminate,
 )
+from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.fencing import FencingTarget
 from unmoor.model.karpenter.discovery import decode_selectors
@@ -412,8 +413,9 @@ class Interpreter:
             QueryKind.LAUNCH, token, lambda cloud: cloud.create(effect.request)
         )
         launch = self._store.observation(QueryKind.LAUNCH, token)
-        sold_out = launch.result.sold_out if launch and launch.result else ()
-        for name in map(str, problem.unavailable_offerings if problem else sold_out):
+        instance: CloudInstance | None = launch.result if launch else None
+        outcome = problem or instance
+        for name in map(str, outcome.unavailable_offerings if outcome else ()):
             times = offerings.count_capacity_errors(self._store, name, self._clock.now())
             self._record_result(QueryKind.UNAVAILABLE_OFFERING, name, times, None)
         if effect.owner is not None:
