@@ -48,7 +48,7 @@ demo: $(STAMP) ## Run unmoor on a simulated cluster
 
 .PHONY: plan
 plan: $(STAMP) ## Show what unmoor would do with the sample cluster of 60 nodes
-	@$(BIN)/unmoor plan --from examples/sample-cluster.json.gz
+	@$(BIN)/unmoor plan --sample
 
 .PHONY: tutorial
 tutorial: $(STAMP) ## Run the commands of the tutorial (needs kubectl, or `make controlplane`; 2 minutes)

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.controlplane import eventually
 from tests.support.e2e.sim_up import SimCluster, start_sim
-from unmoor.app.manifests.reader import find_example
+from unmoor.app.bundled import find_example
 
 SHOP = find_example("quickstart") / "3-shop.yaml"
 DUMPED = "nodes,machines,instances,provisioners,namespaces,deployments,replicasets,pods,pdb"

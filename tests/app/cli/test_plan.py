@@ -35,6 +35,28 @@ def plan_json(*arguments: str) -> Any:
     return json.loads(result.stdout)
 
 
+def test_sample_flag_plans_the_bundled_dump_from_any_directory(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+    result = CliRunner().invoke(main, ["plan", "--sample", "--steps=2", "-o", "json"])
+
+    plan = json.loads(result.stdout)
+    assert plan["source"] == "the sample cluster"
+    assert len(plan["commands"]) == 2
+    assert plan["commands"] == plan_json("--steps=2")["commands"]
+
+
+@pytest.mark.parametrize(
+    "command", ["plan", "explain node/a", "check", "history", "dump", "sim replay"]
+)
+@pytest.mark.parametrize("flag", ["--from", "--kubeconfig", "--context"])
+def test_sample_flag_excludes_other_sources(command: str, flag: str) -> None:
+    result = CliRunner().invoke(main, [*command.split(), "--sample", flag, "a"])
+
+    assert result.exit_code == 2
+    assert "--sample cannot be combined with --from, --kubeconfig or --context" in result.stderr
+
+
 def test_json_matches_published_schema_and_totals_add_up() -> None:
     plan = plan_json()
     schema = json.loads((ROOT / "docs/reference/plan.schema.json").read_text())

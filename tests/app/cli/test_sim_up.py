@@ -16,7 +16,8 @@ import pytest
 from tests.support.app import sim_up
 from tests.support.app.loopback_cluster import UNMOOR
 from tests.support.app.sim_up import TIMEOUT_S, SimProcess, run_expecting_failure, wait_until
-from unmoor.app.manifests.reader import find_example, read_manifests
+from unmoor.app.bundled import find_example
+from unmoor.app.manifests.reader import read_manifests
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds.definitions import all_crds

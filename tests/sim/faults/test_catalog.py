@@ -7,8 +7,9 @@ from random import Random
 
 import pytest
 
+from unmoor.app.bundled import find_example
 from unmoor.app.manifests import seed
-from unmoor.app.manifests.reader import find_example, read_manifests
+from unmoor.app.manifests.reader import read_manifests
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model.kinds import NODES

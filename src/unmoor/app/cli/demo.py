@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
@@ -113,7 +114,7 @@ def _run_deprovisioning_demo(
     from unmoor.app import pricing  # noqa: PLC0415 - heavy
     from unmoor.app.cli import timeline_format  # noqa: PLC0415
     from unmoor.app.demo.runner import Demo  # noqa: PLC0415
-    from unmoor.app.manifests.reader import ManifestReport, find_example, read_manifests  # noqa: PLC0415 - heavy
+    from unmoor.app.manifests.reader import ManifestReport, read_manifests  # noqa: PLC0415 - heavy
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
     manifest_report = ManifestReport()

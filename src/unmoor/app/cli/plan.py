@@ -57,7 +57,7 @@ def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> 
     examples=(
         "unmoor plan",
         "unmoor plan --cloud aws",
-        "unmoor plan --from examples/sample-cluster.json.gz -o html > plan.html",
+        "unmoor plan --sample -o html > plan.html",
         "unmoor plan --from dump.json --image ami-new --method drift",
         "unmoor plan --set provisioner/default.spec.ttlSecondsUntilExpired=86400 --at +2d",
         "unmoor plan --set nodepool/default.spec.disruption.consolidateAfter=5m",

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from unmoor.app.bundled import find_example
 from unmoor.app.cli import controller_manager_options
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
 from unmoor.app.render.json_output import print_json
@@ -187,7 +188,7 @@ def up(
 def _read_objects(
     load: tuple[Path, ...], manifest_report: ManifestReport, *, is_empty: bool
 ) -> ManifestList:
-    from unmoor.app.manifests.reader import find_example, read_manifests  # noqa: PLC0415
+    from unmoor.app.manifests.reader import read_manifests  # noqa: PLC0415
 
     if load and is_empty:
         raise click.UsageError("--empty and --load are mutually exclusive")

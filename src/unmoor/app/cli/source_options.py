@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
+from unmoor.app.bundled import find_example
 from unmoor.app.cli.options import cluster_options
 from unmoor.app.errors import Failure
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
@@ -22,10 +23,11 @@ if TYPE_CHECKING:
 
 TERMINAL_INTERVAL_S = 0.25
 LOG_INTERVAL_S = 5.0
+SAMPLE_DUMP = "sample-cluster.json.gz"
 
 
 class SourceOptions(NamedTuple):
-    """The values of :func:`source_options`; empty ``paths`` select a live cluster."""
+    """The values of :func:`source_options`; the defaults select a live cluster."""
 
     paths: tuple[str, ...] = ()
     kubeconfig: str = ""
@@ -36,9 +38,13 @@ class SourceOptions(NamedTuple):
     cluster_name: str = ""
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
+    sample: bool = False
 
 
-_OPTIONS: tuple[Callable[[Any], Any], ...] = (
+_DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
+    click.option(
+        "--sample", is_flag=True, help="Read the bundled sample cluster instead of a live one."
+    ),
     click.option(
         "--from",
         "paths",
@@ -49,6 +55,8 @@ _OPTIONS: tuple[Callable[[Any], Any], ...] = (
             "for standard input. May be repeated."
         ),
     ),
+)
+_LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
     cluster_options,
     click.option(
         "--prices",
@@ -108,18 +116,22 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(function)
     def command(*args: Any, **kwargs: Any) -> Any:
         source = SourceOptions(*(kwargs.pop(name) for name in SourceOptions._fields))
+        if source.sample and (source.paths or source.kubeconfig or source.context):
+            raise click.UsageError(
+                "--sample cannot be combined with --from, --kubeconfig or --context"
+            )
         if source.paths and (source.kubeconfig or source.context):
             raise click.UsageError("--from cannot be combined with --kubeconfig or --context")
         return function(*args, source=source, **kwargs)
 
-    for option in reversed(_OPTIONS):
+    for option in reversed(_DUMP_OPTIONS + _LIVE_OPTIONS):
         option(command)
     return command
 
 
 def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the same options except ``--from``, as separate parameters."""
-    for option in reversed(_OPTIONS[1:]):
+    """Add the same options except ``--sample`` and ``--from``, as separate parameters."""
+    for option in reversed(_LIVE_OPTIONS):
         option(function)
     return function
 
@@ -161,7 +173,10 @@ def read_inventory(source: SourceOptions, *, keeps_raw: bool) -> Iterator[Invent
     with status_line() as progress, snapshot_loader.without_gc():
         key = (source.namespace, source.settings_name)
         objects = snapshot_types.Inventory(key, keeps_raw=keeps_raw, progress=progress)
-        if source.paths:
+        if source.sample:
+            files.read_paths([find_example(SAMPLE_DUMP)], objects)
+            objects.source = "the sample cluster"
+        elif source.paths:
             files.read_paths(source.paths, objects)
         else:
             import asyncio  # noqa: PLC0415 - for a live cluster only
@@ -182,7 +197,7 @@ async def _read_live(source: SourceOptions, objects: Inventory) -> None:
         async with connect(source.kubeconfig, source.context, clock) as api:
             await live.read_cluster(api, clock, objects)
     except ConfigError as error:
-        raise Failure(f"{error}; or read a dump with --from FILE") from None
+        raise Failure(f"{error}; or read a dump with --from FILE, or try --sample") from None
 
 
 @contextmanager

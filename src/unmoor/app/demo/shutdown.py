@@ -12,9 +12,10 @@ from typing import Any
 import msgspec
 
 from unmoor.analysis.explain.outage import get_outage_state
+from unmoor.app.bundled import find_example
 from unmoor.app.demo.runner import POLL_INTERVAL_S, DemoCheck
 from unmoor.app.demo.timeline import TimelineEntry
-from unmoor.app.manifests.reader import find_example, read_manifests
+from unmoor.app.manifests.reader import read_manifests
 from unmoor.app.manifests.seed import seed_cluster
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud

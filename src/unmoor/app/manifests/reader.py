@@ -16,7 +16,6 @@ from typing import Any, ClassVar, TypeAlias
 import msgspec
 import yaml
 
-import unmoor
 from unmoor.app.errors import Failure
 from unmoor.app.manifests import validation
 from unmoor.model import names
@@ -51,15 +50,6 @@ STDIN = "-"
 YAML_SOURCE_PREFIX = '"<unicode string>", '
 """PyYAML's placeholder for the file name in its error messages."""
 LIST = "List"
-
-
-def find_example(name: str) -> Path:
-    """Return the directory of a bundled example."""
-    package = Path(unmoor.__file__).parent
-    for examples in (package / "examples", package.parents[1] / "examples"):
-        if (examples / name).is_dir():
-            return examples / name
-    raise Failure("the bundled example is missing: specify a folder with manifests")
 
 
 def infer_cluster_name(objects: ManifestList, default: str) -> str:
