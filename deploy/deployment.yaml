@@ -1,4 +1,4 @@
-# Two instances, one of which acts: the other takes over when the lease is free or has run out.
+# Two replicas with leader election.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -18,7 +18,7 @@ spec:
     spec:
       serviceAccountName: unmoor
       priorityClassName: system-cluster-critical
-      # A stop takes less than two seconds.
+      # Shutdown takes less than two seconds.
       terminationGracePeriodSeconds: 10
       securityContext:
         runAsNonRoot: true
@@ -29,7 +29,7 @@ spec:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
-              # Not on a node that unmoor itself could take out of service.
+              # Avoid nodes that unmoor could remove.
               - matchExpressions:
                   - key: karpenter.sh/provisioner-name
                     operator: DoesNotExist
@@ -41,11 +41,11 @@ spec:
                   app.kubernetes.io/name: unmoor
       containers:
         - name: unmoor
-          image: unmoor:0.1.0 # yours: see README.md
+          image: unmoor:0.1.0 # your image: see docs/install.md
           args:
             - run
             - --cluster-name=CHANGE-ME
-            # At your prices: apply prices.yaml as well, and take the # away here and below.
+            # For your own prices, apply prices.yaml and uncomment these lines and the volume.
             # - --cloud=simulated
             # - --prices=/etc/unmoor/prices.json
           # volumeMounts:
@@ -71,7 +71,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            # Enough for 5,000 nodes; a small cluster takes a tenth of it.
+            # Enough for 5,000 nodes; a small cluster needs a tenth.
             requests:
               cpu: 200m
               memory: 256Mi

@@ -1,5 +1,5 @@
-# What machines cost, in USD an hour: by type, zone ("*" is any other) and capacity type. It is read
-# once, at the start. Where it says nothing, nothing is known: with --keep-rest the catalogue's price.
+# Prices in USD per hour, by instance type, zone ("*" is any other) and capacity type. Read at startup.
+# Unlisted offerings have no price, or the catalog's with --keep-rest.
 apiVersion: v1
 kind: ConfigMap
 metadata:

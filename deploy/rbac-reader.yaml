@@ -1,4 +1,4 @@
-# What `unmoor plan`, `explain`, `check` and `dump` need: list, and nothing else. The built-in role "view" cannot
+# List-only permissions for `unmoor plan`, `explain`, `check` and `dump`. The built-in role "view" cannot
 # read nodes. Grant it with:
 #   kubectl create clusterrolebinding unmoor-reader --clusterrole unmoor-reader --user NAME
 apiVersion: rbac.authorization.k8s.io/v1

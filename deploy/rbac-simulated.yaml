@@ -1,4 +1,4 @@
-# Besides rbac.yaml, for `unmoor run --cloud simulated`: its machines are API objects.
+# Extra permissions for `unmoor run --cloud simulated`, whose instances are API objects.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -21,7 +21,7 @@ subjects:
     name: unmoor
     namespace: karpenter
 ---
-# Which offerings are out of stock.
+# The ConfigMap that describes the simulated account.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

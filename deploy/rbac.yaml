@@ -1,4 +1,4 @@
-# What `unmoor run` may do, and no more. tests/app/test_rbac.py compares it with what a running process asks for.
+# Minimal permissions of `unmoor run`. tests/app/test_rbac.py compares them with its actual requests.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -15,7 +15,7 @@ rules:
     resources: [nodes]
     verbs: [get, list, watch, patch, delete]
   # Pods go through the Eviction API; delete is for drain deadlines and unmoor.keptShutdownPods only.
-  # A node's pods are listed once more before it goes.
+  # A node's pods are listed again before its instance is terminated.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, delete]
@@ -25,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [get, create, patch]
-  # Whom a pod belongs to, and what holds it back.
+  # Pod owners and PDBs.
   - apiGroups: [apps]
     resources: [replicasets, statefulsets, daemonsets]
     verbs: [list, watch]
@@ -35,25 +35,25 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [list, watch]
-  # Whose volumes are still attached to a node that drains, and where a pod's volumes let it run.
+  # Volume attachments of draining nodes, and volume topology.
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments, storageclasses, csinodes]
     verbs: [list, watch]
   - apiGroups: [""]
     resources: [persistentvolumeclaims, persistentvolumes]
     verbs: [list, watch]
-  # Which namespaces a pod's affinity means.
+  # Namespace selectors in pod affinity.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
-  # A Provisioner says what it has and what is wrong with it; an annotation follows what is static.
+  # Provisioner status and the drift hash annotation.
   - apiGroups: [karpenter.sh]
     resources: [provisioners]
     verbs: [get, list, watch, patch]
   - apiGroups: [karpenter.sh]
     resources: [provisioners/status]
     verbs: [patch]
-  # So does a node template, and what its selectors find.
+  # The same for node templates.
   - apiGroups: [karpenter.k8s.aws]
     resources: [awsnodetemplates]
     verbs: [get, list, watch, patch]
@@ -90,7 +90,7 @@ subjects:
     name: unmoor
     namespace: karpenter
 ---
-# The settings, and the lease by which one instance acts.
+# The settings and the leader election Lease.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-"""Runs the README's tutorial and checks the output that it shows.
+"""Runs docs/tutorial.md and checks the output that it shows.
 
 The `sh` blocks of the section run in order, in one bash, from the project directory. A block fails
 when one of its commands does. A `text` block is the expected output of the preceding block: its
@@ -26,8 +26,9 @@ from time import perf_counter
 from typing import IO, NamedTuple
 
 ROOT = Path(__file__).resolve().parents[1]
-README = ROOT / "README.md"
-SECTION = "## Tutorial"
+PAGE = ROOT / "docs/tutorial.md"
+SECTION = "# Tutorial"
+"""Matches the heading at any level."""
 BUILD = ROOT / "hack/controlplane/build.sh"
 STALE_KUBECONFIG = ROOT / "unmoor-sim.kubeconfig"
 BLOCK_TIMEOUT_S = 300.0
@@ -213,10 +214,10 @@ def run_tutorial(page: Path, timeout_s: float) -> int:
 
 
 def main() -> int:
-    argparse.ArgumentParser(description="Run the README's tutorial.").parse_args()
+    argparse.ArgumentParser(description="Run docs/tutorial.md.").parse_args()
     started_at = perf_counter()
     try:
-        count = run_tutorial(README, BLOCK_TIMEOUT_S)
+        count = run_tutorial(PAGE, BLOCK_TIMEOUT_S)
     except TutorialError as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1

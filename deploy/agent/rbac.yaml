@@ -1,4 +1,4 @@
-# The rights of `unmoor agent`. Each node has its own user, "unmoor:agent:<node name>", in the group "unmoor:agents".
+# Permissions of `unmoor agent`. Each node has its own user, "unmoor:agent:<node name>", in the group "unmoor:agents".
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -25,7 +25,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: unmoor-a
 subjects:
   - {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "unmoor:agents"}
 ---
-# RBAC cannot say "its own node". This policy does (Kubernetes 1.30 or newer).
+# Restricts each agent to its own node, which RBAC cannot do. Needs Kubernetes 1.30 or newer.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -1,5 +1,4 @@
-# Two ways to buy machines. Nodes of "general" stay until somebody deletes them; a node of "batch"
-# goes when it has been empty for 30 seconds.
+# Nodes of "general" stay until they are deleted. Nodes of "batch" are removed after 30 seconds empty.
 apiVersion: karpenter.sh/v1alpha5
 kind: Provisioner
 metadata:

@@ -1,5 +1,5 @@
-# One machine in each of three zones, and a larger one for batch work. The annotation says which
-# cluster's unmoor they belong to; without it unmoor leaves a machine alone.
+# One Machine in each of three zones, and a larger one for batch work. unmoor manages only Machines
+# annotated with its cluster name.
 apiVersion: karpenter.sh/v1alpha5
 kind: Machine
 metadata:

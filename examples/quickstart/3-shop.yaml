@@ -1,4 +1,4 @@
-# An application that can spare one of its six pods, and says so in a disruption budget.
+# Six pods with a PDB that allows one eviction at a time.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,5 +1,4 @@
-# An application in two parts. "cart" is spread over the zones, and can spare one of its six pods, as
-# its disruption budget says. The pods of "search" keep away from each other: one on a node.
+# "cart" is spread over zones, with a PDB that allows one eviction at a time. "search" has one pod per node.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -1,5 +1,4 @@
-# Pictures are made small by many during the day and by few in the evening. What is not needed then is given
-# back: nodes go when their pods fit elsewhere, or onto a cheaper machine.
+# A thumbnail service that scales down in the evening, so that its nodes are consolidated.
 apiVersion: karpenter.sh/v1alpha5
 kind: Provisioner
 metadata:
@@ -24,7 +23,7 @@ metadata:
   name: gallery
   namespace: shop
   annotations:
-    sim.unmoor.dev/evening-replicas: "3" # what the rehearsal scales it to, in its last act
+    sim.unmoor.dev/evening-replicas: "3" # the demo scales it to this
 spec:
   replicas: 10
   selector:

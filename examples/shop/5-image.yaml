@@ -1,11 +1,10 @@
-# How its machines are set up. In the last act of the rehearsal there is a newer image than the one that they
-# were launched with: each is replaced, one after the other, and its pods have a place before it goes.
+# The node template. The demo publishes a newer image, and the drifted nodes are replaced one at a time.
 apiVersion: karpenter.k8s.aws/v1alpha1
 kind: AWSNodeTemplate
 metadata:
   name: default
   annotations:
-    sim.unmoor.dev/evening-image: ami-al2-2 # what there is then
+    sim.unmoor.dev/evening-image: ami-al2-2 # the newer image
 spec:
   amiFamily: AL2
   subnetSelector:

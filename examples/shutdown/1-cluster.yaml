@@ -1,4 +1,4 @@
-# Two machines in one zone, and the setting that lets unmoor taint a node whose machine is proven off.
+# Two Machines in one zone, with the out-of-service automation enabled.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: karpenter-global-settings, namespace: karpenter}

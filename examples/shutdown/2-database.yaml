@@ -1,4 +1,4 @@
-# A database whose volume only one node may mount, and the CSI node plugin that has to stop after it.
+# A database with a ReadWriteOnce volume, and the CSI node plugin that must stop after it.
 apiVersion: v1
 kind: PersistentVolume
 metadata: {name: db-data}

@@ -1,5 +1,4 @@
-# One way to buy machines. Its nodes stay until somebody deletes them; with ttlSecondsAfterEmpty, those
-# that have been empty for so long would go by themselves.
+# A Provisioner whose nodes stay until they are deleted. Set ttlSecondsAfterEmpty to remove empty ones.
 apiVersion: karpenter.sh/v1alpha5
 kind: Provisioner
 metadata:

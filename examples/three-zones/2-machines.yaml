@@ -1,5 +1,4 @@
-# Four machines in three zones. The annotation says which cluster's unmoor they belong to; without it
-# unmoor leaves a machine alone.
+# Four Machines in three zones. unmoor manages only Machines annotated with its cluster name.
 apiVersion: karpenter.sh/v1alpha5
 kind: Machine
 metadata:

@@ -44,24 +44,24 @@ def run_example(example: str) -> str:
         elif change.startswith("image "):
             image = change.removeprefix("image ")
         else:
-            assert when == "told"
+            assert when == "condition"
     result = detect(before, now, image, labels)
     assert result.unknown == {}
-    return f"{result.differences[0].reason}: {result.message}" if result.differences else "nothing"
+    return f"{result.differences[0].reason}: {result.message}" if result.differences else "none"
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_example_output_matches_page(example: str) -> None:
     *_, last = example.splitlines()
 
-    assert f"told: {run_example(example)}" == last
+    assert f"condition: {run_example(example)}" == last
 
 
 def test_examples_cover_drift_and_no_drift() -> None:
     shown = [example.splitlines()[-1] for example in EXAMPLES]
 
     assert len(shown) == 7
-    assert shown.count("told: nothing") == 2
+    assert shown.count("condition: none") == 2
 
 
 def test_reason_table_is_complete_and_ordered() -> None:
@@ -76,11 +76,13 @@ def test_documented_truncation_limits_match_code() -> None:
 
 
 def test_example_settings_are_valid() -> None:
-    read, errors = settings.read(BODIES[settings.CONFIG_MAP_NAME]["data"])
+    read, errors = settings.read(
+        dict(re.findall(r'^\| `(\w+\.\w+): "?([\w.]+)"?`', TEXT, re.MULTILINE))
+    )
 
     assert errors == ()
     assert (read.observe, read.drift_share_most) == (("drift",), 0.5)
-    named = set(re.findall(r"`((?:unmoor|featureGates|cadence)\.[a-z]\w+)[`:]", TEXT))
+    named = set(re.findall(r"`((?:unmoor|featureGates|timing)\.[a-z]\w+)[`:]", TEXT))
     assert named - {"unmoor.dev"} <= {setting.key for setting in settings.SETTINGS}
 
 

@@ -131,7 +131,7 @@ def test_batch_machine_matches_page() -> None:
         provisioned_env(load_example("batch"), load_example("general"), pod, types=ec2_types())
     )
 
-    assert machine.provisioner_name == "batch", "it is heavier, and its pods tolerate the taint"
+    assert machine.provisioner_name == "batch", "it has the higher weight, and the pod tolerates it"
     assert (machine.metadata.labels["team"], machine.metadata.labels["example.com/rack"]) == (
         "data",
         "a",
@@ -191,8 +191,9 @@ def test_in_flight_machine_counts_as_largest_type() -> None:
 
 
 def test_catalog_description_matches_page() -> None:
-    assert f"It offers {len(ec2_types())} of the\n[catalogue]" in TEXT
-    assert "EC2 types in three zones of us-east-1." in TEXT
+    page = " ".join((tree.ROOT / "docs/input.md").read_text().split())
+
+    assert f"offers {len(ec2_types())} of them in three zones" in page
     shares = {
         round(100 * price[names.SPOT] / price[names.ON_DEMAND])
         for instance_type in ec2_types()
@@ -205,7 +206,7 @@ def test_catalog_description_matches_page() -> None:
             }
         ]
     }
-    assert f"{min(shares)} to {max(shares)} % by zone" in TEXT
+    assert f"{min(shares)} to {max(shares)}% of on-demand" in page
     assert all(
         instance_type.book_of(names.SPOT).endswith(", spot assumed")
         for instance_type in ec2_types()

@@ -75,7 +75,7 @@ def test_section_blocks_are_parsed_with_expected_output() -> None:
 
 
 def test_unused_block_or_missing_section_is_an_error() -> None:
-    with pytest.raises(TutorialError, match="what is this block for"):
+    with pytest.raises(TutorialError, match="neither run nor compared"):
         parse_blocks("```yaml\na: 1\n```\n")
     with pytest.raises(TutorialError, match="no section"):
         extract_section("# A page\n")
@@ -97,12 +97,12 @@ def test_failing_command_stops_the_run() -> None:
 
 
 def test_block_times_out() -> None:
-    assert "did not end within 0.3 s" in failure(block("sleep 60"), timeout_s=0.3)
+    assert "timed out after 0.3 s" in failure(block("sleep 60"), timeout_s=0.3)
 
 
 def test_expected_lines_must_appear_in_order() -> None:
-    assert "not in its place: b" in failure(block("echo a; echo c", "a", "...", "b"))
-    assert "not in its place: a" in failure(block("echo a; echo b", "b", "a"))
+    assert "out of order: b" in failure(block("echo a; echo c", "a", "...", "b"))
+    assert "out of order: a" in failure(block("echo a; echo b", "b", "a"))
 
 
 def test_varying_parts_are_normalized() -> None:
@@ -120,8 +120,8 @@ def test_varying_parts_are_normalized() -> None:
     )
 
 
-def test_readme_tutorial_files_exist() -> None:
-    parsed = parse_blocks(extract_section(tutorial.README.read_text()))
+def test_tutorial_files_exist() -> None:
+    parsed = parse_blocks(extract_section(tutorial.PAGE.read_text()))
     named = [
         word
         for entry in parsed

@@ -1,4 +1,4 @@
-"""The examples in docs/deprovisioning.md are valid and behave as described."""
+"""The examples in docs/disruption.md are valid and behave as described."""
 
 import re
 from collections.abc import Iterator
@@ -25,7 +25,6 @@ from tests.tidy import tree
 from unmoor.lifecycle.disruption import record
 from unmoor.model import names
 from unmoor.model.config import settings
-from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.provisioner import Provisioner, validate
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
@@ -34,7 +33,7 @@ from unmoor.policy.disruption.types import Command, Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason
 
-TEXT = (tree.ROOT / "docs/deprovisioning.md").read_text()
+TEXT = (tree.ROOT / "docs/disruption.md").read_text()
 BLOCKS = FENCE.findall(TEXT)
 BODIES = [body for kind, block in BLOCKS if kind == "yaml" for body in yaml.safe_load_all(block)]
 EXAMPLES = [block for kind, block in BLOCKS if kind == "text"]
@@ -66,7 +65,7 @@ def propose_for(example: str) -> Proposal:
     objects = tuple(parse_objects(example))
     for keyword, method in DUE.items():
         if f" {keyword}:" in example:
-            ttl_s = PROVISIONERS["renewing"].spec.ttl_seconds_until_expired
+            ttl_s = PROVISIONERS["general"].spec.ttl_seconds_until_expired
             owner = consolidating_pool(consolidation=None, ttlSecondsUntilExpired=ttl_s)
             return PROPOSE[method](make_context(owner, *objects))
     return consolidate(*objects)
@@ -100,30 +99,37 @@ def test_example_provisioner_is_valid(name: str) -> None:
     assert validate(PROVISIONERS[name]) == ()
 
 
-def test_careful_provisioner_matches_page() -> None:
-    careful = PROVISIONERS["careful"]
-    parsed, errors = budgets.parse_budgets(careful)
-    paused = pause.parse_pause(careful.metadata.annotations[names.PAUSED])
+def test_example_budgets_and_pause_are_valid() -> None:
+    parsed, errors = budgets.parse_budgets(PROVISIONERS["general"])
+    [value] = re.findall(r"`(by=.*?)`", TEXT)
 
     assert errors == ()
     assert [budget.nodes for budget in parsed] == ["10%", "0"]
-    assert str(paused) == "paused by anna until 2026-12-01T18:00:00Z: the database moves"
-    assert observe_mode.get_observe_reason(View(), Method.CONSOLIDATION, careful)
+    assert str(pause.parse_pause(value)) == "paused by ops until 2026-12-01T18:00:00Z: migration"
+
+
+def test_example_annotation_enables_observe_mode() -> None:
+    assert observe_mode.get_observe_reason(View(), Method.CONSOLIDATION, PROVISIONERS["general"])
 
 
 def test_example_settings_are_valid() -> None:
-    [config] = [body for body in BODIES if body["kind"] == "ConfigMap"]
+    page = (tree.ROOT / "docs/install.md").read_text()
+    [config] = [yaml.safe_load(block) for kind, block in FENCE.findall(page) if kind == "yaml"]
     read, errors = settings.read(config["data"])
 
     assert errors == ()
     assert (read.observe, read.least_saving) == (("consolidation",), 0.2)
     assert config["metadata"]["name"] == settings.CONFIG_MAP_NAME
-    named = set(re.findall(r"`(unmoor\.[a-z]\w+)[`:]", TEXT)) - {"unmoor.dev"}
+
+
+def test_documented_settings_exist() -> None:
+    named = set(re.findall(r"`((?:unmoor|timing)\.[a-z]\w+)[`:]", TEXT)) - {"unmoor.dev"}
+
     assert named <= {setting.key for setting in settings.SETTINGS}
 
 
 def test_documented_events_and_reasons_exist() -> None:
-    events, reasons = TEXT.partition("## What is said")[2].split("| reason |")
+    events, reasons = TEXT.partition("## Events and reasons")[2].split("| reason |")
     source = "".join(item.text for item in tree.sources() if item.path.startswith("src/unmoor/"))
 
     first = re.compile(r"^\| (`.*?) \|", re.MULTILINE)
@@ -142,22 +148,6 @@ def test_method_table_is_in_priority_order() -> None:
     assert rows == [str(row.method) for row in methods_registry.METHODS]
 
 
-def test_example_provisioners_enable_only_their_method() -> None:
-    provisioners: list[Object] = [PROVISIONERS["emptying"], PROVISIONERS["consolidating"]]
-
-    assert [
-        bool(provisioner.ttl_after_empty_s)
-        for provisioner in provisioners
-        if isinstance(provisioner, Provisioner)
-    ] == [
-        True,
-        False,
-    ]
-    assert [
-        provisioner.is_consolidation_enabled
-        for provisioner in provisioners
-        if isinstance(provisioner, Provisioner)
-    ] == [
-        False,
-        True,
-    ]
+def test_example_provisioner_enables_consolidation_but_not_emptiness() -> None:
+    assert PROVISIONERS["general"].is_consolidation_enabled
+    assert not PROVISIONERS["general"].ttl_after_empty_s
