@@ -150,7 +150,7 @@ async def test_a_machine_is_terminated_after_its_volume_is_detached(
         for _ in range(within_s):
             await elapse(env, 1)
             is_terminating = env.server.get(kinds.INSTANCES.ref(db.node))["spec"].get("terminate")
-            assert not (is_terminating and env.stage.store.attachments_on(db.node))
+            assert not (is_terminating and env.ctx.store.attachments_on(db.node))
 
         assert is_terminating
         assert await db.has_moved()

@@ -36,7 +36,7 @@ class CrashingController(SimController):
 
 class CrashingEnvironment(Environment):
     def cast(self) -> Sequence[SimController]:
-        return (CrashingController(self.stage),)
+        return (CrashingController(self.ctx),)
 
 
 class CrashingApi(ApiGate):

@@ -72,9 +72,9 @@ class Environment:
         self.server = ApiServer(clock=self.clock.wall, seed=seed, features=manners)
         self.api = DirectApi(self.server)
         self.cloud = cloud(self.api)
-        self.stage = ControllerContext(self.api, self.clock, Random(f"cast/{seed}"))
-        self.kubelets = HollowKubelets(self.stage, types, delays.kubelet)
-        self.machines = InstanceController(self.stage, delays.machine)
+        self.ctx = ControllerContext(self.api, self.clock, Random(f"cast/{seed}"))
+        self.kubelets = HollowKubelets(self.ctx, types, delays.kubelet)
+        self.machines = InstanceController(self.ctx, delays.machine)
         self.components: Sequence[SimController] = ()
         """The running components; empty until the context is entered."""
         self._delays = delays
@@ -101,7 +101,7 @@ class Environment:
         """Start the components."""
         self.components = self.cast()
         self._tasks = [
-            asyncio.create_task(self.stage.run(self.components), name="controllers"),
+            asyncio.create_task(self.ctx.run(self.components), name="controllers"),
             asyncio.create_task(self._garbage_collector.run(), name="garbage collector"),
             asyncio.create_task(send_bookmarks(self.server, self.clock), name="bookmarks"),
         ]

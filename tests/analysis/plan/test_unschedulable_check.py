@@ -206,4 +206,4 @@ def test_every_moved_pod_is_rescheduled(tmp_path: Path, seed: int) -> None:
     trial = PlanTrial(load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=False)
     assert trial.compare().is_equal
     assert {command.status.message for command in trial.commands.values()} == {""}
-    assert not list(trial.env.stage.store.pods_without_node())
+    assert not list(trial.env.ctx.store.pods_without_node())

@@ -60,7 +60,7 @@ def test_restored_cluster_is_stable_without_controller(tmp_path: Path) -> None:
             await env.clock.sleep(VIRTUAL_S)
             before, after = (
                 [(obj.uid, obj.node_name, obj.is_ready) for obj in view.sorted(kinds.PODS)]
-                for view in (snapshot.store, env.stage.store)
+                for view in (snapshot.store, env.ctx.store)
             )
             assert after == before
 

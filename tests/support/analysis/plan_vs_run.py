@@ -166,7 +166,7 @@ class PlanTrial:
                 for command in specs
             ],
             self._get_total_price(planner.projection),
-            self._get_total_price(env.stage.store),
+            self._get_total_price(env.ctx.store),
         )
 
     async def _until_idle(self, scope: PlanScope) -> None:
@@ -248,7 +248,7 @@ class _PlanFollowingScheduler(SimScheduler):
     """
 
     def __init__(self, trial: PlanTrial) -> None:
-        super().__init__(trial.env.stage)
+        super().__init__(trial.env.ctx)
         self._trial = trial
         self._waiting_since: dict[str, float] = {}
         self._taken: dict[MoveKey, str] = {}

@@ -53,7 +53,7 @@ class ApplyHarness:
     plan: PlanDocument
 
     def __init__(self, env: Restored) -> None:
-        self.env, self.view, self.server = env, env.stage.store, env.server
+        self.env, self.view, self.server = env, env.ctx.store, env.server
         self.writes: list[ApiCall] = []
         self.forbidden: set[tuple[str, str]] = set()
         self.hooks: dict[str, Callable[[], object]] = {}

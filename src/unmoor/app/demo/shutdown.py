@@ -64,7 +64,7 @@ class ShutdownDemo:
             manners=LENIENT_ALL_KINDS,
         )
         self._on_entry, self._on_stage = on_entry, on_stage
-        self._view = self._env.stage.store
+        self._view = self._env.ctx.store
         self._entries: list[TimelineEntry] = []
         self._stage_started_s = 0.0
         self._terminated_priorities: list[int] = []

@@ -24,7 +24,7 @@ class Churn:
         self._initial_sizes = env.successors.replicas.copy()
         self._pods = [
             pod
-            for pod in env.stage.store.sorted(kinds.PODS)
+            for pod in env.ctx.store.sorted(kinds.PODS)
             if pod.key in env.successors.origin
             and pod.metadata.controller is not None
             and pod.metadata.controller.kind == kinds.REPLICA_SETS.kind
@@ -39,7 +39,7 @@ class Churn:
             self.events += 1
 
     async def _scale(self, template: Pod, direction: float, pick: float) -> None:
-        workloads, store = self._env.successors, self._env.stage.store
+        workloads, store = self._env.successors, self._env.ctx.store
         uid = workload_uid(template)
         alive = [
             pod for pod in store.pods_owned_by(uid) if not (pod.is_deleting or pod.is_terminal)

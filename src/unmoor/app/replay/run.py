@@ -90,7 +90,7 @@ async def replay(
             churn_task = tasks.create_task(churn.run(scenario.churn))
             end_s = scenario.hours * HOUR
             while (now_s := env.clock.now().mono) < end_s:
-                nodes = len(env.stage.store.all(kinds.NODES))
+                nodes = len(env.ctx.store.all(kinds.NODES))
                 progress(f"minute {now_s / 60:.0f} of {end_s / 60:.0f}: {nodes:,} nodes")
                 await env.clock.sleep(min(STEP_S, end_s - now_s))
                 unmoor.raise_if_crashed()
@@ -115,9 +115,9 @@ class _Recorder:
         for node in env.survey.store.sorted(kinds.NODES):
             self._on_change("Node", None, node)
         self._before = self._costs.hourly_cost()
-        for instance in env.stage.store.sorted(kinds.INSTANCES):
+        for instance in env.ctx.store.sorted(kinds.INSTANCES):
             self._on_change("Instance", None, instance)
-        env.stage.store.subscribe(self._on_change)
+        env.ctx.store.subscribe(self._on_change)
         env.server.observers.append(self._on_write)
 
     def on_step(self, record: StepRecord) -> None:
@@ -155,7 +155,7 @@ class _Recorder:
     def build_report(self, scenario: ReplayScenario, churn_events: int) -> ReplayReport:
         """Build the final report."""
         env, snapshot = self._env, self._env.survey
-        before, after = snapshot.store, env.stage.store
+        before, after = snapshot.store, env.ctx.store
         cost = self._costs.report(snapshot.prices, self._before, env.clock.now().mono)
         moves = Counter(self.watcher.removed.values())
         violations = tuple(self.watcher.violations.values())

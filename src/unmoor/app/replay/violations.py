@@ -48,7 +48,7 @@ class ViolationWatcher:
 
     def __init__(self, env: Restored) -> None:
         """Call ``after_call`` after each of unmoor's successful API calls."""
-        self._env, self._view = env, env.stage.store
+        self._env, self._view = env, env.ctx.store
         self._satisfied_preferences: dict[tuple[str, ...], set[str]] = {}
         """The preferences that each removed pod satisfied, by origin, until its replacement
         binds.

@@ -72,8 +72,8 @@ class Restored(Environment):
             epoch=survey.moment.wall,
         )
         self.survey = survey
-        self.scheduler: SimController = SimScheduler(self.stage)
-        self.successors = replay.PodReplacer(self.stage, self.server.get)
+        self.scheduler: SimController = SimScheduler(self.ctx)
+        self.successors = replay.PodReplacer(self.ctx, self.server.get)
         self.notes: list[str] = []
         self.rejected: list[str] = []
         objects = prepare_objects(survey, settings)
@@ -87,7 +87,7 @@ class Restored(Environment):
                 "many replicas as it has pods, and a DaemonSet to add no pods to new nodes"
             )
         self.kubelets.mounts.is_enabled = False
-        self.stage.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)
+        self.ctx.options = ControllerManagerOptions(terminated_pod_gc_threshold=0)
         for node in survey.store.sorted(kinds.NODES):
             if node.is_initialized and not node.is_ready:
                 self.kubelets.crash(node.name, FOREVER_S)
@@ -109,15 +109,15 @@ class Restored(Environment):
         return (
             self.machines,
             self.kubelets,
-            NodeLifecycleController(self.stage),
-            PodGCController(self.stage),
+            NodeLifecycleController(self.ctx),
+            PodGCController(self.ctx),
             self.scheduler,
             self.successors,
-            replay.ReplayDaemonSetController(self.stage),
+            replay.ReplayDaemonSetController(self.ctx),
             replay.ReplayPdbController(self.successors),
-            replay.StartingNodeController(self.stage),
-            replay.NodeAgentController(self.stage),
-            VolumeProvisioner(self.stage),
+            replay.StartingNodeController(self.ctx),
+            replay.NodeAgentController(self.ctx),
+            VolumeProvisioner(self.ctx),
         )
 
     async def __aenter__(self) -> Self:

@@ -167,7 +167,7 @@ class Sandbox:
             manners=CONFORMANT,
             epoch=self._host_clock.now().wall - timedelta(seconds=WARMUP_S),
         )
-        self._env.stage.options = options.controller_manager
+        self._env.ctx.options = options.controller_manager
         self._store = Store()
         self._timeline = Timeline(self._env.clock, options.catalog.types_by_name, self._on_entry)
         self._faults = FaultInjector(
@@ -201,7 +201,7 @@ class Sandbox:
             component: EventRecorder(env.api, env.clock, component=component)
             for component in (SCHEDULER, *EVENT_SOURCES.values())
         }
-        env.stage.record_event = lambda event: recorders[
+        env.ctx.record_event = lambda event: recorders[
             EVENT_SOURCES.get(event.reason, SCHEDULER)
         ].publish(event, env.clock.wall())
         async with AsyncExitStack() as stack:
@@ -230,7 +230,7 @@ class Sandbox:
             port=options.port,
             names=(*ServingOptions().names, "127.0.0.1", "::1"),
             pace=options.speed,
-            metrics=self._env.stage.metrics,
+            metrics=self._env.ctx.metrics,
         )
         server = HttpApiServer(self._env.server, after_write=self._on_request, settings=settings)
         try:

@@ -408,8 +408,8 @@ def test_a_replay_starts_nodes_as_the_plan_models_them():
         async with Restored(snapshot) as env:
             instance = await env.cloud.create(request)
             await env.clock.sleep(VIRTUAL_S)
-            [started] = env.stage.store.nodes_by_provider_id(instance.provider_id)
-            return instance, started, env.stage.store.get(kinds.CSI_NODES, started.name)
+            [started] = env.ctx.store.nodes_by_provider_id(instance.provider_id)
+            return instance, started, env.ctx.store.get(kinds.CSI_NODES, started.name)
 
     instance, started, volumes = virtual_time.run(launch())
     assert instance.allocatable == resolve_for_pool(snapshot.store, "main")["c6a.large"].allocatable
