@@ -14,7 +14,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch, patch, delete]
-  # Pods go through the Eviction API; delete is for drain deadlines and unmoor.keptShutdownPods only.
+  # Pods go through the Eviction API; delete is for drain deadlines and unmoor.shutdownPodHistoryLimit only.
   # A node's pods are listed again before its instance is terminated.
   - apiGroups: [""]
     resources: [pods]

@@ -22,7 +22,7 @@ import click
 from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.effects import Effect
-from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, UNUSED_KEYS, Setting
+from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, Setting
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import definitions, validation_rules
 from unmoor.model.kinds import KINDS
@@ -64,7 +64,7 @@ GROUPS = (
     ("", "General"),
     ("unmoor.", "unmoor"),
     ("aws.", "AWS"),
-    ("cadence.", "Intervals and timeouts"),
+    ("timing.", "Intervals and timeouts"),
 )
 
 
@@ -79,7 +79,7 @@ def settings_lines() -> Iterator[str]:
     for prefix, title in GROUPS:
         yield ""
         yield f"## {title}"
-        rows = [s for s in SETTINGS if find_group(s.key) == prefix and s.key not in UNUSED_KEYS]
+        rows = [s for s in SETTINGS if find_group(s.key) == prefix]
         yield from table(
             ("key", "default", "unit", "description", "read"),
             (

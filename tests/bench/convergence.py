@@ -49,7 +49,7 @@ BLOCKING_KINDS = frozenset(
 )
 """Features that block consolidation entirely are irrelevant to the search."""
 MAX_COMMANDS = 60
-NO_SAVINGS_THRESHOLD = Settings(least_saving=0.0, moved_workload_respect_s=0.0)
+NO_SAVINGS_THRESHOLD = Settings(min_savings_ratio=0.0, workload_move_cooldown_s=0.0)
 
 
 def build_mix(nodes: int, pods: int) -> ClusterProfile:

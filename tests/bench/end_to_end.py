@@ -62,12 +62,12 @@ NO_DELAYS = SimDelays(
 """Machines and pods start instantly, as in the Karpenter measurement."""
 STRATEGY_SETTINGS: dict[str, dict[str, str]] = {
     "ours": {},
-    "eager": {"unmoor.movedWorkloadRespect": "0s"},
-    "unsteered": {"unmoor.steering": "false"},
+    "eager": {"unmoor.workloadMoveCooldown": "0s"},
+    "unsteered": {"unmoor.softTaints": "false"},
     "plain": {
-        "unmoor.steering": "false",
-        "unmoor.leastSaving": "0",
-        "unmoor.movedWorkloadRespect": "0s",
+        "unmoor.softTaints": "false",
+        "unmoor.minSavingsRatio": "0",
+        "unmoor.workloadMoveCooldown": "0s",
     },
 }
 

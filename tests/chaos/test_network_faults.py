@@ -32,7 +32,7 @@ async def test_cache_converges_after_random_faults() -> None:
 
 async def test_cache_recovers_from_each_single_fault() -> None:
     # Bookmarks keep recovered clients from reconnecting while the others recover.
-    bookmark_interval_s = FAST_TIMING.watch_silence_s / 2
+    bookmark_interval_s = FAST_TIMING.watch_idle_timeout_s / 2
     await run_concurrently(
         (partial(scenarios.run_single_faults, faults=faults) for faults in SINGLE_FAULTS.values()),
         bookmark_interval_s,

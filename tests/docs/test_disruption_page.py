@@ -118,7 +118,7 @@ def test_example_settings_are_valid() -> None:
     read, errors = settings.read(config["data"])
 
     assert errors == ()
-    assert (read.observe, read.least_saving) == (("consolidation",), 0.2)
+    assert (read.observe, read.min_savings_ratio) == (("consolidation",), 0.2)
     assert config["metadata"]["name"] == settings.CONFIG_MAP_NAME
 
 

@@ -81,7 +81,7 @@ def test_example_settings_are_valid() -> None:
     )
 
     assert errors == ()
-    assert (read.observe, read.drift_share_most) == (("drift",), 0.5)
+    assert (read.observe, read.max_drifted_ratio) == (("drift",), 0.5)
     named = set(re.findall(r"`((?:unmoor|featureGates|timing)\.[a-z]\w+)[`:]", TEXT))
     assert named - {"unmoor.dev"} <= {setting.key for setting in settings.SETTINGS}
 

@@ -78,7 +78,7 @@ def test_blocker_saving_matches_replanning_without_it(
 def test_cooldown_blocker_saving_matches_longer_wait() -> None:
     short, long = plan_json(SAMPLE), plan_json(SAMPLE, "--wait", "1h")
     [cooldown] = (
-        blocker for blocker in short["blockers"] if blocker["name"] == "unmoor.movedWorkloadRespect"
+        blocker for blocker in short["blockers"] if blocker["name"] == "unmoor.workloadMoveCooldown"
     )
     actual = short["after"]["pricePerMonth"] - long["after"]["pricePerMonth"]
 

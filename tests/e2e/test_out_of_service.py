@@ -35,7 +35,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
         started.wait_for_service_account()
         started.create(*all_crds())
         started.kubectl("wait", "--for=condition=Established", "crd", "--all")
-        settings = SETTINGS | {"unmoor__outOfService": "true", "cadence__powerPoll": "1s"}
+        settings = SETTINGS | {"unmoor__outOfService": "true", "timing__powerPollInterval": "1s"}
         started.create(objects.namespace(NAMESPACE)[1], objects.settings(NAMESPACE, **settings)[1])
         yield started
 

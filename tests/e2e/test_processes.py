@@ -23,7 +23,7 @@ from tests.support.e2e.processes import TIMEOUT_S, machine, provisioner, run_pro
 from unmoor.model import names
 from unmoor.model.crds.definitions import all_crds
 
-FAST_POLLING = {"cadence.deprovisioningPoll": "500ms", "cadence.drainPoll": "200ms"}
+FAST_POLLING = {"timing.disruptionInterval": "500ms", "timing.drainPollInterval": "200ms"}
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -43,8 +43,8 @@ READ_ONLY_COMMANDS = (
 APPLY_ONLY_SETTINGS = {
     "aws.clusterName": "shop",
     "unmoor.applyOnly": "true",
-    "cadence.cordonQuiet": "1s",
-    "cadence.consolidationValidation": "1s",
+    "timing.cordonPropagationDelay": "1s",
+    "timing.consolidationValidationDelay": "1s",
 }
 
 

@@ -17,7 +17,7 @@ EVICT = Evict(ref=Ref("Pod", "web", namespace="shop", uid="2"))
 
 
 def test_event_is_repeated_only_after_the_interval() -> None:
-    view = View.from_objects(settings=Settings(cadence=Timing(event_dedupe_s=60)))
+    view = View.from_objects(settings=Settings(timing=Timing(event_dedupe_ttl_s=60)))
     first, published = event_dedupe.deduplicate(view, (EVICT, BLOCKED), {}, moment())
     soon, published = event_dedupe.deduplicate(view, (EVICT, BLOCKED, OTHER), published, moment(59))
     late, _ = event_dedupe.deduplicate(view, (EVICT, BLOCKED, OTHER), published, moment(60))
@@ -35,7 +35,7 @@ def test_first_occurrences_are_kept() -> None:
 
 def test_memory_is_bounded_and_forgets_the_oldest() -> None:
     published: dict[Publish, float] = {}
-    view = View.from_objects(settings=Settings(cadence=Timing(event_dedupe_s=1e6)))
+    view = View.from_objects(settings=Settings(timing=Timing(event_dedupe_ttl_s=1e6)))
     for number in range(event_dedupe.MAX_TRACKED_EVENTS + 50):
         event = Publish(regarding=NODE, reason="Evicted", message=str(number))
         _, published = event_dedupe.deduplicate(view, (event,), published, moment(number))

@@ -126,7 +126,7 @@ def test_retry_after_is_honoured() -> None:
 
 def test_stale_list_is_repeated() -> None:
     """The terminate call failed, and a pod that tolerates the cordon was bound meanwhile."""
-    env = deleted_node_env(settings=Settings(cadence=Timing(terminate_again_s=15)))
+    env = deleted_node_env(settings=Settings(timing=Timing(terminate_retry_interval_s=15)))
     env.fails = lambda effect: isinstance(effect, Terminate)
     env.run(TERMINATION, for_s=6)
     env.fails = lambda _: False

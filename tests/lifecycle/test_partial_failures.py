@@ -150,7 +150,9 @@ def replacing() -> FakeEnvironment:
         *priced_cluster.node("a"),
         priced_cluster.pod("web-1", "a"),
         instances=[instance("a")],
-        settings=Settings(cadence=Timing(consolidation_validation_s=1, cordon_quiet_s=1)),
+        settings=Settings(
+            timing=Timing(consolidation_validation_delay_s=1, cordon_propagation_delay_s=1)
+        ),
     )
     env.types = priced_cluster.TYPES
     return env
@@ -182,7 +184,9 @@ def _renewing(**spec: Any) -> FakeEnvironment:
         ),
         priced_cluster.pod("web-1", "a"),
         instances=[instance("a")],
-        settings=Settings(cadence=Timing(consolidation_validation_s=1, cordon_quiet_s=1)),
+        settings=Settings(
+            timing=Timing(consolidation_validation_delay_s=1, cordon_propagation_delay_s=1)
+        ),
     )
     env.types = priced_cluster.TYPES
     return env

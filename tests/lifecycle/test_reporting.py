@@ -31,14 +31,14 @@ def config(**data: str) -> ConfigMap:
 
 
 def test_invalid_setting_is_reported_on_the_config_map() -> None:
-    view = View.from_objects(config(cadence_drainPoll="soon"))
+    view = View.from_objects(config(timing_drainPollInterval="soon"))
     step = settings.reconcile(view, ("karpenter", CONFIG_MAP_NAME), None, moment())
 
     assert [verdict.reason for verdict in step.verdicts] == [Reason.SETTINGS_INVALID]
     (event,) = step.effects
     assert isinstance(event, Publish)
     assert event.is_warning
-    assert "cadence.drainPoll" in event.message
+    assert "timing.drainPollInterval" in event.message
     assert event.regarding.kind == "ConfigMap"
 
 
@@ -113,7 +113,7 @@ def test_cordon_event_names_the_command() -> None:
 
 def test_circuit_breaker_is_reported_on_the_configured_config_map() -> None:
     identity = OperatorIdentity(builders.CLUSTER, "sim", namespace="ops", settings_name="ours")
-    env = FakeEnvironment(identity=identity, settings=Settings(quiet_after_start_s=60))
+    env = FakeEnvironment(identity=identity, settings=Settings(startup_delay_s=60))
     env.settle(DISRUPTION)
 
     refs = {event.regarding for event in env.events("DeprovisioningHeld")}

@@ -92,7 +92,7 @@ def test_handwritten_command_may_include_every_node() -> None:
     for name in node_names:
         env.put(machine(f"m-{name}", node_name=name, conditions=empty))
     reconcile_until_idle(env, DISRUPTION)
-    env.wait(env.view.settings.cadence.cordon_quiet_s)
+    env.wait(env.view.settings.timing.cordon_propagation_delay_s)
     reconcile_until_idle(env, DISRUPTION)
 
     assert all(stored.is_deleting for stored in env.view.all(NODES).values())

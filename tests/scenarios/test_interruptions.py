@@ -691,7 +691,7 @@ async def test_r17_pauses_budgets_and_do_not_evict_do_not_block_an_interruption(
     blockers = {names.PAUSED: "true", names.BUDGETS: '[{"nodes": "0"}]'}
     async with interruption_cluster(simulated=True, annotations=blockers) as cluster:
         node = await cluster.deploy_web(annotations={names.DO_NOT_EVICT: "true"})
-        await cluster.configure({"unmoor.paused": "true", "unmoor.quietAfterStart": "1h"})
+        await cluster.configure({"unmoor.paused": "true", "unmoor.startupDelay": "1h"})
         await cluster.env.machines.send_notice(node, SPOT_WARNING)
         await cluster.elapse(30)
 

@@ -254,7 +254,7 @@ async def test_pods_ended_before_and_after_the_cleanup_is_turned_on_are_deleted(
             await elapse(env, 70)
             assert len(await db.cluster.pods(db.pool, "web")) == expected
 
-            await env.api.patch(*objects.settings(NAMESPACE, unmoor__keptShutdownPods="0"))
+            await env.api.patch(*objects.settings(NAMESPACE, unmoor__shutdownPodHistoryLimit="0"))
             await db.cluster.wait_until_gone(kinds.object_ref(pod), within_s=1)
 
 

@@ -39,7 +39,7 @@ async def volume_detached(cluster: ScenarioCluster) -> None:
 
 
 async def volume_never_detached(cluster: ScenarioCluster) -> None:
-    """The instance is terminated anyway after ``cadence.detachLimit``."""
+    """The instance is terminated anyway after ``timing.volumeDetachTimeout``."""
     node_name = await _draining_with_volume(cluster, "volume-stuck")
     start_s = cluster.clock.now().mono
 

@@ -19,7 +19,7 @@ from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.environment import ControllerProcess, Environment
 from unmoor.sim.virtual_time import run
 
-CACHE_S = Settings().cadence.discovery_memory_s
+CACHE_S = Settings().timing.discovery_ttl_s
 MACHINES = ("first", "second")
 SELECTION_CHANGES = {
     "AMIDrift": {"images": (AMI(id="ami-new"),)},

@@ -127,7 +127,7 @@ async def test_t435_consolidation_replaces_large_nodes_when_the_large_pods_are_g
             "m5.2xlarge"
         ] * 3
 
-        await configure(cluster, {"unmoor.movedWorkloadRespect": "1s"})
+        await configure(cluster, {"unmoor.workloadMoveCooldown": "1s"})
         await scale(cluster, 0, app="big")
         await enable_consolidation(cluster, POOL)
 
@@ -144,7 +144,7 @@ async def test_t436_consolidation_replaces_on_demand_nodes_with_spot():
         await cluster.create_pool(POOL, **pool_spec())
         await deploy(cluster, 2, affinity=ONE_PER_NODE)
 
-        await configure(cluster, {"unmoor.movedWorkloadRespect": "1s"})
+        await configure(cluster, {"unmoor.workloadMoveCooldown": "1s"})
         await edit_pool(cluster, **pool_spec(capacity_types=["on-demand", "spot"]))
         await enable_consolidation(cluster, POOL)
 

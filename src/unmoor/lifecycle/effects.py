@@ -117,7 +117,7 @@ class Observe(Effect, frozen=True, kw_only=True):
 class Publish(Effect, frozen=True, kw_only=True):
     """Publish a Kubernetes event. Never blocks; may be dropped under load.
 
-    Identical events on an object are deduplicated within ``cadence.eventDedupe``.
+    Identical events on an object are deduplicated within ``timing.eventDedupeTTL``.
     """
 
     regarding: Ref

@@ -21,12 +21,12 @@ MAX_TRACKED_EVENTS = 200
 def deduplicate(
     view: View, effects: Iterable[AnyEffect], published: Mapping[Publish, float], moment: Moment
 ) -> tuple[tuple[AnyEffect, ...], dict[Publish, float]]:
-    """Drop events that were published within ``cadence.eventDedupe``.
+    """Drop events that were published within ``timing.eventDedupeTTL``.
 
     ``published`` maps each event to its last monotonic time. Returns the remaining effects and the
     updated map.
     """
-    interval_s = view.settings.cadence.event_dedupe_s
+    interval_s = view.settings.timing.event_dedupe_ttl_s
     recent = {event: at for event, at in published.items() if moment.mono < at + interval_s}
     kept: list[AnyEffect] = []
     for effect in effects:
@@ -43,5 +43,5 @@ def deduplicate(
 def dedupe_interval_s(event: Publish, timing: Timing) -> float:
     """Return the time after which an identical event is published again."""
     if event.reason == UNCONSOLIDATABLE:  # Rarely changes for most nodes (R10).
-        return timing.unconsolidatable_dedupe_s
-    return timing.event_dedupe_s
+        return timing.unconsolidatable_dedupe_ttl_s
+    return timing.event_dedupe_ttl_s

@@ -3,9 +3,9 @@
 Both ``get`` and ``terminate`` may return not-found. The latest response counts, since credentials
 may have been fixed in between. Errors are ignored.
 
-A cloud may be eventually consistent: for ``cadence.instanceVisibility`` after a launch, not-found
-and absence from a list prove nothing. That window is read from timestamps of the Machine or Node,
-so it survives a restart. A reported state counts at once.
+A cloud may be eventually consistent: for ``timing.instanceVisibilityTimeout`` after a launch,
+not-found and absence from a list prove nothing. That window is read from timestamps of the Machine
+or Node, so it survives a restart. A reported state counts at once.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def proves_absence(
 def predates_visibility(view: View, observation: Observation[Any], machine: Machine) -> bool:
     """Check whether the query was sent while the Machine's instance could be invisible."""
     launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
-    window_s = view.settings.cadence.instance_visibility_s
+    window_s = view.settings.timing.instance_visibility_timeout_s
     # The monotonic clock, where this process made the call, is immune to wall clock jumps.
     if launch is not None and observation.requested_at < launch.at.after(window_s):
         return True
@@ -68,7 +68,7 @@ def _is_in_window(view: View, observation: Observation[Any], launched_at: dateti
     latency_s = observation.at.mono - observation.requested_at
     return (
         observation.at.since_s(launched_at) - latency_s
-        < view.settings.cadence.instance_visibility_s
+        < view.settings.timing.instance_visibility_timeout_s
     )
 
 
@@ -107,7 +107,7 @@ def termination_retry_at(view: View, provider_id: str) -> float | None:
     observation = view.observation(QueryKind.TERMINATION, provider_id)
     if observation is None or observation.problem is None:
         return None
-    return observation.retry_at(view.settings.cadence.terminate_again_s)
+    return observation.retry_at(view.settings.timing.terminate_retry_interval_s)
 
 
 def check_state(view: View, provider_id: str) -> tuple[Observe, ...]:

@@ -44,11 +44,15 @@ def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
 
     That controller does not see a Provisioner's inline ``provider``, and may lag behind a new pool.
     """
-    timing, due = view.settings.cadence, []
+    timing, due = view.settings.timing, []
     for subject, is_inline in _selector_keys(view).items():
         if (observation := view.observation(QueryKind.SELECTION, subject)) is not None:
             is_failed = observation.problem is not None
-            pause_s = timing.pending_pod_retry_s if is_failed else timing.node_template_refresh_s
+            pause_s = (
+                timing.pending_pod_retry_interval_s
+                if is_failed
+                else timing.node_template_refresh_interval_s
+            )
             if moment.mono < observation.retry_at(pause_s if is_inline else 2 * pause_s):
                 continue
         due.append(Observe(kind=QueryKind.SELECTION, subject=subject))
@@ -91,7 +95,7 @@ class LiveRead(msgspec.Struct, frozen=True):
 def list_pods(view: View, node: Node, method: Method) -> LiveRead:
     """Return the read of the pods on a node."""
     query = Observe(kind=QueryKind.PODS, subject=node.name, cause="listing the node's pods")
-    return LiveRead(query, node, method, view.settings.cadence.pods_memory_s)
+    return LiveRead(query, node, method, view.settings.timing.pod_list_ttl_s)
 
 
 def get_node(view: View, machine: Machine) -> LiveRead:
@@ -100,12 +104,12 @@ def get_node(view: View, machine: Machine) -> LiveRead:
     query = Observe(
         kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="confirming that the node is gone"
     )
-    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.absence_memory_s)
+    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.timing.not_found_ttl_s)
 
 
 def list_nodes(view: View, subject: Object) -> LiveRead:
     """Return the read of all nodes. One that the watch missed may be on any instance."""
-    return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
+    return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
 
 
 def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
@@ -113,7 +117,7 @@ def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
     query = Observe(
         kind=QueryKind.PODS, subject=machine.node_name, cause="listing the missing node's pods"
     )
-    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
+    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
 
 
 def confirm_command_gone(
@@ -126,7 +130,7 @@ def confirm_command_gone(
     """
     ref = DISRUPTIONS.ref(command)
     observation = view.observation(QueryKind.OBJECT, str(ref))
-    max_age_s = view.settings.cadence.absence_memory_s
+    max_age_s = view.settings.timing.not_found_ttl_s
     query = Observe(
         kind=QueryKind.OBJECT,
         subject=str(ref),
@@ -172,7 +176,7 @@ def ensure_fresh(view: View, read: LiveRead, since: float, moment: Moment) -> St
         is_early = isinstance(observation.result, float) and observation.result < since
         is_stale = moment.mono > observation.at.after(read.max_age_s)
         return Step(effects=(read.query,)) if is_early or is_stale else None
-    retry_s = observation.problem.retry_after_s or view.settings.cadence.drain_poll_s
+    retry_s = observation.problem.retry_after_s or view.settings.timing.drain_poll_interval_s
     if moment.mono >= (due := observation.at.after(retry_s)):
         return Step(effects=(read.query,))
     verdict = read_error_verdict(

@@ -23,7 +23,7 @@ def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
         if _is_lease_renewed(view, node, moment):
             return f"the kubelet of node {node.name} is renewing its Lease"
         power = view.observation(QueryKind.POWER, node.uid)
-        cutoff = moment.mono - view.settings.cadence.heartbeat_s
+        cutoff = moment.mono - view.settings.timing.heartbeat_timeout_s
         if power is not None and power.result == PowerState.ON and power.at.mono > cutoff:
             return f"the fencing plug-in reports node {node.name} as powered on"
     return ""
@@ -33,12 +33,12 @@ def _is_lease_renewed(view: View, node: Node, moment: Moment) -> bool:
     """Return whether Ready is True or False and the Lease was renewed recently.
 
     The control plane sets Ready to Unknown within a minute, by its own clock. The Lease uses the
-    node's clock, so the threshold (``cadence.heartbeat``) is generous; it matters only if nothing
-    updates the condition.
+    node's clock, so the threshold (``timing.heartbeatTimeout``) is generous; it matters only if
+    nothing updates the condition.
     """
     lease = view.get(LEASES, node.name, names.NODE_LEASES)
     renewed_at = None if lease is None else lease.spec.renew_time
     ready = find_condition(node.status.conditions, "Ready")
     if renewed_at is None or ready is None or ready.status == "Unknown":
         return False
-    return moment.since_s(renewed_at) < view.settings.cadence.heartbeat_s
+    return moment.since_s(renewed_at) < view.settings.timing.heartbeat_timeout_s

@@ -84,7 +84,7 @@ def get_stuck_timeouts(
     view: View, first_seen: Mapping[str, float] | None = None
 ) -> StuckPodTimeouts:
     """Return the timeouts from the view's settings."""
-    return StuckPodTimeouts(view.settings.cadence.stuck_terminating_s, first_seen)
+    return StuckPodTimeouts(view.settings.timing.stuck_terminating_timeout_s, first_seen)
 
 
 def get_workload(view: View, pod: Pod) -> tuple[str, str]:

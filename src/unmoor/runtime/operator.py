@@ -146,7 +146,7 @@ class Operator:
             ports.clock,
             jitter=ports.jitter,
             report=self._report,
-            timing=lambda: self.store.settings.cadence,
+            timing=lambda: self.store.settings.timing,
         )
         self.loop = ReconcileLoop(
             self.store,

@@ -238,8 +238,8 @@ class Cloud(Protocol):
         """One instance; "not-found" when it does not exist (any more).
 
         Never from a cache: "stopped" and "terminated" are taken as proof that nothing runs on it.
-        For ``cadence.instanceVisibility`` after a launch, this, ``list`` and ``terminate`` may
-        miss the instance.
+        For ``timing.instanceVisibilityTimeout`` after a launch, this, ``list`` and ``terminate``
+        may miss the instance.
         """
         ...
 

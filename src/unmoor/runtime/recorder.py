@@ -119,7 +119,7 @@ class EventRecorder:
         return len(self._queue)
 
     def publish(
-        self, event: Publish, now: datetime, repeat_after_s: float = Timing().event_dedupe_s
+        self, event: Publish, now: datetime, repeat_after_s: float = Timing().event_dedupe_ttl_s
     ) -> None:
         """Queue an event, unless the same one was queued less than ``repeat_after_s`` ago."""
         series = self._get_series(event, now)

@@ -209,9 +209,9 @@ def annotated_provisioner(key: str, value: str) -> Any:
         ),
         (annotated_provisioner(names.PAUSED, "true"), Settings(), "Provisioner default"),
         (annotated_provisioner(names.OBSERVE, "true"), Settings(), "Provisioner default"),
-        ((), Settings(least_saving=0.99), "Setting unmoor.leastSaving"),
+        ((), Settings(min_savings_ratio=0.99), "Setting unmoor.minSavingsRatio"),
         ((), Settings(paused="true"), "Setting unmoor.paused"),
-        ((), Settings(nodes_going_most=0), "Setting unmoor.nodesGoingMost"),
+        ((), Settings(max_disrupted_nodes=0), "Setting unmoor.maxDisruptedNodes"),
     ],
 )
 def test_blocker_saving_is_the_gain_from_removing_it(

@@ -132,7 +132,7 @@ def test_multi_node_removal_is_blocked_when_no_order_fits(
 
 
 def test_drain_simulation_can_be_disabled(tmp_path: Path) -> None:
-    off = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.rehearsal": "false"})[1]
+    off = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.simulateDrains": "false"})[1]
     assert get_priorities(tmp_path, *tight_cluster(), off) == []
     snapshot = load_snapshot(tmp_path, *with_deadline("5m"), off)
     assert (

@@ -294,7 +294,7 @@ def test_oversized_lp_is_rejected() -> None:
 def test_consolidation_never_ends_below_bound(seed: int) -> None:
     """Commands are applied as planned, regardless of their saving."""
     mix = msgspec.structs.replace(build_mix(8, 0), seed=seed)
-    cluster = ProjectedCluster(mix, Settings(least_saving=0.0, moved_workload_respect_s=0.0))
+    cluster = ProjectedCluster(mix, Settings(min_savings_ratio=0.0, workload_move_cooldown_s=0.0))
     exact, rough, _ = compute_context_bounds(cluster.new_context())
     for _ in range(20):
         command = consolidation_method.propose(cluster.new_context()).command

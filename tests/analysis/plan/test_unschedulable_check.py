@@ -95,9 +95,9 @@ def test_other_moved_pod_takes_capacity_next_to_peer(
 ) -> None:
     moved = (pod("big-0", "old", "8"), pod("web-0", "old", "7", affinity=pod_affinity("db", key)))
     remaining = (pod("db-0", "b", "2"), protected_node("b", "m5.4xlarge"), pod("x-0", "a", "7"))
-    config = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.rehearsal": simulate_drain})[
-        1
-    ]
+    config = settings_config_map(
+        CONFIG_MAP_NAME, NAMESPACE, {"unmoor.simulateDrains": simulate_drain}
+    )[1]
     message = get_block_message(tmp_path, *moved, *remaining, config)
     assert "web-0 would stay Pending" in message if is_blocked else not message
 

@@ -72,7 +72,7 @@ CHANGES: dict[str, Callable[[ApplyHarness], object]] = {
     "now need 1 new machine": lambda harness: harness.cordon("a"),
     "paused": lambda harness: harness.set_setting("unmoor.paused", "true"),
     "only observed": lambda harness: harness.set_setting("unmoor.observe", "consolidation"),
-    "nodesGoingMost": lambda harness: harness.set_setting("unmoor.nodesGoingMost", "1"),
+    "maxDisruptedNodes": lambda harness: harness.set_setting("unmoor.maxDisruptedNodes", "1"),
     "node b was recreated": lambda harness: change_node_uids(harness, "b"),
     "another cluster": lambda harness: change_node_uids(harness, "b", "c"),
     "no PodDisruptionBudget": lambda harness: harness.forbidden.add(

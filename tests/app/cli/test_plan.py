@@ -103,7 +103,7 @@ def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None
         (f"--set {GENERAL}.taints[5].key=a", 'no index "5"'),
         (f"--set {GENERAL}.ttlSecondsUntilExpired=-1", "spec.ttlSecondsUntilExpired"),
         ("--set provisioner/general.metadata.name=x", "write KIND/NAME.spec.FIELD=VALUE"),
-        ("--set settings.unmoor.leastSaving=much", "data[unmoor.leastSaving]"),
+        ("--set settings.unmoor.minSavingsRatio=much", "data[unmoor.minSavingsRatio]"),
         ("--set pdb/shop/cart.spec.maxUnavailable=1", "the other one to null"),
         ("--set pdb/shop/cart.spec.minAvailable=-1", "write 2, or 50%"),
         ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "another selector"),

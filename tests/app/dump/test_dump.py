@@ -169,7 +169,7 @@ def test_reading_json_imports_no_http_client(tmp_path: Path) -> None:
 def test_snapshot_of_managed_cluster_equals_controller_store() -> None:
     async def scenario() -> None:
         env = await karpenter_dump.restore_env(
-            read(generate_dump(1)), {"unmoor.leastSaving": "0.3"}, SimDelays()
+            read(generate_dump(1)), {"unmoor.minSavingsRatio": "0.3"}, SimDelays()
         )
         process = ControllerProcess(env, OperatorOptions(namespace=NAMESPACE, lease=None))
         await process.start()

@@ -200,7 +200,7 @@ def test_failures_are_deduplicated_per_effect_and_controller(
 
 def test_dedupe_interval_is_configurable(stream: io.StringIO) -> None:
     observer = LogObserver(FakeClock())
-    observer.view = View.from_objects(settings=Settings(cadence=Timing(log_dedupe_s=60)))
+    observer.view = View.from_objects(settings=Settings(timing=Timing(log_dedupe_ttl_s=60)))
 
     for at_s in (0, 59, 60):
         observer(failed_record(LAUNCHED, "no", at_s))

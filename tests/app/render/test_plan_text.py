@@ -140,7 +140,7 @@ def test_names_cannot_inject_markup_into_page() -> None:
 
 def test_cooldown_caused_by_plan_is_not_top_blocker() -> None:
     plan = halving_plan(4)
-    cooldown = replace(plan.blockers[0], kind="Setting", name="unmoor.movedWorkloadRespect")
+    cooldown = replace(plan.blockers[0], kind="Setting", name="unmoor.workloadMoveCooldown")
     assert "Top blocker PDB shop/b3" in render_flat(
         replace(plan, blockers=(cooldown, *plan.blockers))
     )

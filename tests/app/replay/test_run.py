@@ -167,7 +167,7 @@ def test_invalid_objects_do_not_abort_replay(tmp_path: Path) -> None:
     [
         ("provisioner/workers.spec.weight=1", 1),
         ("provisioner/workers.spec.consolidation.enabled=false", 2),
-        ("settings.unmoor.nodesGoingMost=0", 2),
+        ("settings.unmoor.maxDisruptedNodes=0", 2),
     ],
 )
 def test_a_what_if_is_replayed(tmp_path: Path, edit: str, nodes: int) -> None:

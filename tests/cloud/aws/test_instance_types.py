@@ -200,7 +200,7 @@ async def test_concurrent_callers_share_one_fetch_and_one_tuple(aws, provider, c
 
 
 async def test_prices_refresh_at_their_own_interval(aws, aws_client, clock):
-    settings = replace(DEFAULTS, cadence=replace(DEFAULTS.cadence, pricing_refresh_s=HOUR))
+    settings = replace(DEFAULTS, timing=replace(DEFAULTS.timing, pricing_refresh_interval_s=HOUR))
     provider = InstanceTypeProvider(aws_client, lambda: settings, clock)
     await provider.list()
     aws.on_demand_prices["m5.large"] = 0.5

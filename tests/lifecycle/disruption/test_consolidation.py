@@ -158,7 +158,7 @@ def test_new_pod_excludes_only_its_own_node() -> None:
     [
         ({names.BUDGETS: '[{"nodes": "1", "reasons": ["Empty"]}]'}, Settings()),
         ({names.BUDGETS: '[{"nodes": "1", "reasons": ["Underutilized"]}]'}, None),
-        ({}, Settings(nodes_going_most=1)),
+        ({}, Settings(max_disrupted_nodes=1)),
     ],
 )
 def test_reduced_budget_shrinks_the_command(

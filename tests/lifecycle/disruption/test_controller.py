@@ -267,7 +267,7 @@ def test_history_is_bounded() -> None:
         )
         for number in range(8)
     ]
-    env = FakeEnvironment(*old, settings=Settings(kept_disruptions=5))
+    env = FakeEnvironment(*old, settings=Settings(disruption_history_limit=5))
     env.settle(DISRUPTION)
 
     assert env.names("Disruption") == [f"old-{number:03}" for number in range(5)]
@@ -284,7 +284,7 @@ def test_history_keeps_newest_despite_clock_jumps() -> None:
         )
         for number in range(3)
     ]
-    env = FakeEnvironment(*commands, settings=Settings(kept_disruptions=1))
+    env = FakeEnvironment(*commands, settings=Settings(disruption_history_limit=1))
     env.settle(DISRUPTION)
 
     assert env.names("Disruption") == ["old-2"]

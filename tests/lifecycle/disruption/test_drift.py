@@ -108,7 +108,7 @@ def test_r59_unbootable_image_does_not_starve_other_provisioners() -> None:
         idle[0],
         replace_fields(idle[1], status__conditions=empty),
         instances=map(instance, ("a", "b", "c", "idle")),
-        settings=Settings(failed_commands_most=0),
+        settings=Settings(max_consecutive_failures=0),
     )
     env.types = TYPES
     env.run(*RECONCILERS, for_s=3 * (VALIDATION_S + REPLACEMENT_TIMEOUT_S), tick_s=10)

@@ -64,7 +64,7 @@ def test_deleting_command_with_finalizer_uncordons_its_nodes() -> None:
 def test_finished_command_with_finalizer_blocks_nothing() -> None:
     old = disruption("old", phase=DisruptionPhase.SUCCEEDED)
     stuck = builders.replace_fields(old, **STUCK_DELETING)
-    env = empty_nodes_env("a", stuck, settings=Settings(kept_disruptions=0))
+    env = empty_nodes_env("a", stuck, settings=Settings(disruption_history_limit=0))
     env.step(DISRUPTION, "all")
 
     assert len(env.effects_by_type(Create)) == 1
@@ -83,7 +83,7 @@ def test_failed_rollback_blocks_nothing() -> None:
 
 def test_long_history_is_pruned_in_batches() -> None:
     old = [disruption(f"old-{i}", phase=DisruptionPhase.SUCCEEDED) for i in range(250)]
-    env = FakeEnvironment(*old, settings=Settings(kept_disruptions=5))
+    env = FakeEnvironment(*old, settings=Settings(disruption_history_limit=5))
     env.step(DISRUPTION, "all")
     assert len(env.effects_by_type(Delete)) == 100
 

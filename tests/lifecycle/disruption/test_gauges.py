@@ -21,7 +21,7 @@ def test_active_pauses_are_counted() -> None:
 
 
 def test_circuit_breaker_gauge() -> None:
-    env = empty_nodes_env("", settings=Settings(quiet_after_start_s=30))
+    env = empty_nodes_env("", settings=Settings(startup_delay_s=30))
     assert gauge(env, "deprovisioning_braked")["quiet-after-start"] == 1
     env.wait(31)
     assert set(gauge(env, "deprovisioning_braked").values()) == {0}

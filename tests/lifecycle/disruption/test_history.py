@@ -33,7 +33,7 @@ def test_commands_in_cooldown_are_kept_despite_history_limit(
     stays_s: int,
 ) -> None:
     old = disruption("old", phase=phase, nodes=("n",), finished_at=builders.NOW, excluded=left_out)
-    settings = Settings(kept_disruptions=0, failed_commands_most=0)
+    settings = Settings(disruption_history_limit=0, max_consecutive_failures=0)
     env = FakeEnvironment(builders.replace_fields(old, spec__moved=moved), settings=settings)
     env.run(DISRUPTION, for_s=max(stays_s - 10, 0), tick_s=10)
     assert env.names("Disruption") == (["old"] if stays_s else [])
@@ -53,7 +53,9 @@ def test_failures_counted_by_circuit_breaker_are_kept() -> None:
         )
         for number in range(4)
     ]
-    env = FakeEnvironment(*commands, settings=Settings(kept_disruptions=0, failed_commands_most=3))
+    env = FakeEnvironment(
+        *commands, settings=Settings(disruption_history_limit=0, max_consecutive_failures=3)
+    )
     env.settle(DISRUPTION)
 
     assert env.names("Disruption") == ["old-1", "old-2", "old-3"]

@@ -250,7 +250,7 @@ def test_observer_keeps_conditions_in_memory() -> None:
 
 def test_history_limit_applies_to_observed_commands() -> None:
     env = observing_env(BY_PROCESS, node("a", SMALL))
-    env.view.settings = Settings(kept_disruptions=1)
+    env.view.settings = Settings(disruption_history_limit=1)
     for number in range(3):
         env.run(DISRUPTION, for_s=30)
         env.put(pod(f"web-{number}", "a"))

@@ -63,7 +63,7 @@ def test_sole_node_cancels_command_and_starts_cooldown() -> None:
 
 
 def test_timeout_is_configurable() -> None:
-    env = unpatchable_env("a", Settings(cadence=Timing(refused_write_limit_s=5)))
+    env = unpatchable_env("a", Settings(timing=Timing(rejected_write_timeout_s=5)))
     env.run(DISRUPTION, for_s=8)
 
     assert only_command(env).phase is DisruptionPhase.CANCELLED

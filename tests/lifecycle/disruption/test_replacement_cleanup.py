@@ -127,7 +127,7 @@ def test_removing_replacement_annotation_cancels_command_and_keeps_machine() -> 
 
 
 def test_command_is_kept_while_a_machine_references_it() -> None:
-    env = launching_env(settings=Settings(kept_disruptions=1))
+    env = launching_env(settings=Settings(disruption_history_limit=1))
     register_replacement_node(env)
     env.fails = lambda effect: isinstance(effect, Patch) and effect.ref.kind == "Machine"
     env.run(*RECONCILERS, for_s=2)

@@ -214,7 +214,7 @@ def test_r41_a_replacement_counts_against_limits_before_it_is_created() -> None:
 
 
 def test_limit_failure_backs_off_without_tripping_circuit_breaker() -> None:
-    env = underutilized_env(settings=Settings(failed_commands_most=1))
+    env = underutilized_env(settings=Settings(max_consecutive_failures=1))
     env.fails = is_machine_create
     env.run(*RECONCILERS, for_s=VALIDATION_S + 2)
     env.change(env.view.provisioner("default"), spec__limits=Limits(resources={"cpu": "1"}))

@@ -197,7 +197,7 @@ def test_taints_are_recognized_after_restart() -> None:
 def test_disabling_removes_taints_at_once() -> None:
     env = make_env()
     env.run(SOFT_TAINT, for_s=3)
-    env.view.settings = Settings(steering=False)
+    env.view.settings = Settings(soft_taints=False)
     env.run(SOFT_TAINT, for_s=3)
     assert tainted_names(env) == ""
 
@@ -205,7 +205,7 @@ def test_disabling_removes_taints_at_once() -> None:
 @pytest.mark.parametrize(
     "overrides",
     [
-        {"settings": Settings(steering=False)},
+        {"settings": Settings(soft_taints=False)},
         {"settings": Settings(observe=("consolidation",))},
         {"settings": Settings(paused="by=anna")},
         {"identity": OperatorIdentity(cluster=builders.CLUSTER, is_observing=True)},

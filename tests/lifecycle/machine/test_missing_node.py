@@ -41,7 +41,9 @@ def test_warning_with_deadline_is_published_at_once() -> None:
 
     assert (event.regarding.name, event.is_warning) == ("m-a", True)
     assert "node a of machine m-a is gone, and nobody let it go" in event.message
-    assert "if no node joins until 2024-05-01T13:00:30Z (cadence.lostNodeLimit)" in event.message
+    assert (
+        "if no node joins until 2024-05-01T13:00:30Z (timing.missingNodeTimeout)" in event.message
+    )
     condition = get_machine(env).condition(MACHINE_REGISTERED)
     assert condition is not None
     assert (condition.status, condition.reason) == ("False", "NodeLost")
@@ -90,7 +92,7 @@ def test_restart_does_not_reset_the_timeout() -> None:
 
 
 def test_timeout_is_configurable() -> None:
-    env = missing_node_env(Settings(cadence=Timing(lost_node_limit_s=120)))
+    env = missing_node_env(Settings(timing=Timing(missing_node_timeout_s=120)))
     env.run(*RECONCILERS, for_s=3 * MINUTE, tick_s=TICK_S)
 
     assert env.names("Machine") == []

@@ -51,7 +51,7 @@ def test_s08_only_pods_ended_by_shutdown_are_deleted(keep: int | None, expected:
         terminated_pod("z", 9, "", "Succeeded"),
     )
 
-    assert deleted_names(*pods, *others, NEW, kept_shutdown_pods=keep) == expected
+    assert deleted_names(*pods, *others, NEW, shutdown_pod_history_limit=keep) == expected
 
 
 @pytest.mark.parametrize(
@@ -69,12 +69,14 @@ def test_s08_only_pods_ended_by_shutdown_are_deleted(keep: int | None, expected:
 def test_a_pod_stays_until_it_is_finished_counted_and_replaced(
     objects: tuple[Object, ...], expected: str
 ) -> None:
-    assert deleted_names(*objects, kept_shutdown_pods=0) == expected
+    assert deleted_names(*objects, shutdown_pod_history_limit=0) == expected
 
 
 def test_a_paused_or_observed_cluster_is_not_cleaned_up() -> None:
-    assert not deleted_names(terminated_pod("a"), NEW, kept_shutdown_pods=0, paused="true")
-    assert not deleted_names(terminated_pod("a"), NEW, kept_shutdown_pods=0, observe=METHODS)
+    assert not deleted_names(terminated_pod("a"), NEW, shutdown_pod_history_limit=0, paused="true")
+    assert not deleted_names(
+        terminated_pod("a"), NEW, shutdown_pod_history_limit=0, observe=METHODS
+    )
 
 
 def job(outcome: str = "", succeeded: int = 0, **spec: int) -> Job:
@@ -107,4 +109,4 @@ def test_not_every_newer_pod_is_a_replacement(
         for base in (terminated_pod("a"), other)
     ]
 
-    assert deleted_names(*pods, *owners, kept_shutdown_pods=0) == expected
+    assert deleted_names(*pods, *owners, shutdown_pod_history_limit=0) == expected

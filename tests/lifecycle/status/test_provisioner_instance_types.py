@@ -55,12 +55,12 @@ def test_unsatisfiable_requirement_is_named() -> None:
 
 def test_polls_until_instance_types_are_known() -> None:
     env = make_env(provisioner())
-    cadence = env.view.settings.cadence
-    env.wait(cadence.provisioner_status_s)
-    assert env.settle(PROVISIONER) == env.moment.after(cadence.pending_pod_retry_s)
+    timing = env.view.settings.timing
+    env.wait(timing.provisioner_status_interval_s)
+    assert env.settle(PROVISIONER) == env.moment.after(timing.pending_pod_retry_interval_s)
 
     set_instance_types(env, instance_type("small", labels=DEFAULT_LABELS))
-    env.wait(cadence.pending_pod_retry_s)
+    env.wait(timing.pending_pod_retry_interval_s)
     assert env.settle(PROVISIONER) is None
 
 

@@ -145,13 +145,13 @@ def test_pod_bound_just_after_cordon_is_evicted() -> None:
 
 
 def test_drain_waits_are_configurable() -> None:
-    quick = Timing(cordon_quiet_s=1, drain_cut_off_s=2)
+    quick = Timing(cordon_propagation_delay_s=1, forced_drain_timeout_s=2)
     reconciler = manual_drain(DrainDeadline(at(10)))
-    env = FakeEnvironment(node(), settings=Settings(cadence=quick))
+    env = FakeEnvironment(node(), settings=Settings(timing=quick))
     env.run(reconciler, for_s=2)
     assert verdict_reasons(env, reconciler) == {Reason.DRAINED}
 
-    env = FakeEnvironment(node(), pod(), pdb(), settings=Settings(cadence=quick))
+    env = FakeEnvironment(node(), pod(), pdb(), settings=Settings(timing=quick))
     env.stuck_pods.add("web-1")
     env.run(reconciler, for_s=13)
     assert verdict_reasons(env, reconciler) == {Reason.CUT_OFF}
@@ -222,7 +222,7 @@ def test_t05_the_wait_for_volumes_is_bounded() -> None:
 
 
 def test_t05_volume_wait_is_configurable() -> None:
-    settings = Settings(cadence=Timing(detach_limit_s=20))
+    settings = Settings(timing=Timing(volume_detach_timeout_s=20))
     env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"), settings=settings)
     env.run(TERMINATION, for_s=20)
     assert env.names("Node") == ["a"]

@@ -18,7 +18,7 @@ def test_e10_grace_period_is_shortened_to_deadline() -> None:
     env = deleted_node_env(
         pod("slow", gone_by=at(3600), grace_s=3600),
         pod("long", grace_s=600),
-        settings=Settings(drain_deadline_s=300, cadence=Timing(deadline_least_s=1)),
+        settings=Settings(drain_deadline_s=300, timing=Timing(min_drain_deadline_s=1)),
     )
     env.wait(90)
     env.settle(TERMINATION)

@@ -33,12 +33,12 @@ CUSTOM = {
     "featureGates.driftEnabled": "true",
     "unmoor.drainDeadline": "10m",
     "unmoor.loadBalancerWait": "15s",
-    "unmoor.returningPodsRounds": "5",
-    "unmoor.keptDisruptions": "0",
-    "unmoor.nodesGoingMost": "20",
+    "unmoor.returningPodsThreshold": "5",
+    "unmoor.disruptionHistoryLimit": "0",
+    "unmoor.maxDisruptedNodes": "20",
     "unmoor.balanced": "2",
-    "unmoor.nodesGoingMostPerProvisioner": "0",
-    "unmoor.instanceGcStartRounds": "2",
+    "unmoor.maxDisruptedNodesPerProvisioner": "0",
+    "unmoor.instanceGCStartupRuns": "2",
     "aws.assumeRoleARN": "arn:x",
     "aws.assumeRoleDuration": "1h",
     "aws.clusterCABundle": "bundle",
@@ -52,8 +52,8 @@ CUSTOM = {
     "aws.interruptionQueueName": "queue",
     "aws.tags": '{"team": "shop", "kubernetes.io/clusters": "x"}',
     "aws.reservedENIs": "1",
-    "cadence.deprovisioningPoll": "100ms",
-    "cadence.drainPoll": "50ms",
+    "timing.disruptionInterval": "100ms",
+    "timing.drainPollInterval": "50ms",
 }
 
 
@@ -63,14 +63,14 @@ def test_t374_t425_custom_values_are_read() -> None:
     assert parsed.batch_max_duration_s == 30
     assert parsed.drain_deadline_s == 600
     assert parsed.load_balancer_wait_s == 15
-    assert (parsed.returning_pods_rounds, parsed.kept_disruptions) == (5, 0)
+    assert (parsed.returning_pods_threshold, parsed.disruption_history_limit) == (5, 0)
     assert parsed.aws.tags == {"team": "shop", "kubernetes.io/clusters": "x"}
     assert parsed.aws.reserved_enis == 1
     assert parsed.aws.vm_memory_overhead_percent == 0.1
     assert parsed.aws.isolated_vpc
-    assert parsed.cadence.deprovisioning_poll_s == 0.1
-    assert parsed.cadence.drain_poll_s == 0.05
-    assert parsed.cadence.machine_gc_s == DEFAULTS.cadence.machine_gc_s
+    assert parsed.timing.disruption_interval_s == 0.1
+    assert parsed.timing.drain_poll_interval_s == 0.05
+    assert parsed.timing.machine_gc_interval_s == DEFAULTS.timing.machine_gc_interval_s
     for setting in settings.SETTINGS:
         if setting.key in CUSTOM:
             assert setting.value(parsed) != setting.value(DEFAULTS), setting.key
@@ -79,14 +79,14 @@ def test_t374_t425_custom_values_are_read() -> None:
 BAD = [
     ("unmoor.balanced", "0"),
     ("unmoor.balanced", "no"),
-    ("unmoor.leastSaving", "10"),
-    ("unmoor.notReadyShareMost", "30%"),
-    ("unmoor.notReadyShareMost", "45"),
-    ("unmoor.driftShareMost", "1.01"),
+    ("unmoor.minSavingsRatio", "10"),
+    ("unmoor.maxNotReadyRatio", "30%"),
+    ("unmoor.maxNotReadyRatio", "45"),
+    ("unmoor.maxDriftedRatio", "1.01"),
     ("unmoor.observe", "all, drift"),
     ("unmoor.observe", "consolidations"),
-    ("unmoor.nodesGoingMost", "-1"),
-    ("unmoor.nodesGoingMostPerProvisioner", "many"),
+    ("unmoor.maxDisruptedNodes", "-1"),
+    ("unmoor.maxDisruptedNodesPerProvisioner", "many"),
     ("batchMaxDuration", "-10s"),
     ("batchMaxDuration", "999ms"),
     ("batchMaxDuration", ""),
@@ -113,9 +113,9 @@ BAD = [
     ("unmoor.drainDeadline", "0s"),
     ("unmoor.drainDeadline", "Never"),
     ("unmoor.loadBalancerWait", "-1s"),
-    ("unmoor.returningPodsRounds", "0"),
-    ("cadence.drainPoll", "0s"),
-    ("cadence.drainPoll", "1"),
+    ("unmoor.returningPodsThreshold", "0"),
+    ("timing.drainPollInterval", "0s"),
+    ("timing.drainPollInterval", "1"),
 ]
 
 
@@ -160,7 +160,7 @@ def test_t425_unknown_keys_are_reported_only_under_own_prefixes() -> None:
     data = {
         "aws.nodeNameConvention": "ip-name",
         "_example": "x",
-        "cadence.drainPol": "1s",
+        "timing.drainPolInterval": "1s",
         "unmoor.draindeadline": "1m",
         "unmoor.colour": "red",
     }
@@ -169,23 +169,26 @@ def test_t425_unknown_keys_are_reported_only_under_own_prefixes() -> None:
 
     assert parsed == DEFAULTS
     assert [(error.field, error.remedy) for error in errors] == [
-        ("data[cadence.drainPol]", "did you mean cadence.drainPoll?"),
+        ("data[timing.drainPolInterval]", "did you mean timing.drainPollInterval?"),
         ("data[unmoor.colour]", "remove it"),
         ("data[unmoor.draindeadline]", "did you mean unmoor.drainDeadline?"),
     ]
 
 
 def test_conflicting_values_are_reset_together() -> None:
-    last_good = read({"cadence.leaseDuration": "30s"})
+    last_good = read({"timing.leaseDuration": "30s"})
 
     parsed, (error,) = settings.read(
-        {"cadence.leaseDuration": "1s", "cadence.leaseRetry": "500ms"}, last_good
+        {"timing.leaseDuration": "1s", "timing.leaseRetryInterval": "500ms"}, last_good
     )
 
-    assert parsed.cadence.lease_duration_s == 30
-    assert parsed.cadence.lease_retry_s == 2
+    assert parsed.timing.lease_duration_s == 30
+    assert parsed.timing.lease_retry_interval_s == 2
     assert "contradict each other" in error.problem
-    assert "cadence.leaseRetry <= cadence.leaseRenewLimit <= cadence.leaseDuration" in error.remedy
+    assert (
+        "timing.leaseRetryInterval <= timing.leaseRenewTimeout <= timing.leaseDuration"
+        in error.remedy
+    )
 
 
 def test_a_limit_can_be_switched_off_by_name() -> None:
@@ -214,99 +217,92 @@ def test_every_setting_has_a_unique_key_a_description_and_a_parsable_default() -
             assert setting.value(read({setting.key: text})) == setting.value(DEFAULTS)
     fields = {*Settings.__struct_fields__, *AWSSettings.__struct_fields__}
     attributes = {setting.attribute for setting in settings.SETTINGS}
-    assert fields | set(Timing.__struct_fields__) == attributes | {"aws", "cadence"}
+    assert fields | set(Timing.__struct_fields__) == attributes | {"aws", "timing"}
 
 
 UPSTREAM_TIMINGS = {
-    "deprovisioning_poll_s": 10,
-    "deprovisioning_again_s": 0.001,
-    "unsynced_wait_s": 1,
-    "consolidation_validation_s": 15,
-    "multi_consolidation_limit_s": 60,
-    "single_consolidation_limit_s": 180,
-    "consolidation_memory_s": 300,
-    "replacement_poll_s": 2,
-    "replacement_poll_most_s": 10,
-    "replacement_limit_s": 570,
-    "not_found_grace_s": 5,
-    "nomination_least_s": 10,
-    "pending_pod_retry_s": 10,
-    "resync_s": 60,
-    "nominated_poll_s": 30,
-    "machine_gc_s": 120,
-    "machine_gc_grace_s": 10,
-    "instance_gc_start_s": 10,
-    "instance_gc_s": 120,
-    "instance_gc_grace_s": 30,
-    "registration_limit_s": 900,
-    "launch_memory_s": 60,
-    "drain_poll_s": 1,
-    "stuck_terminating_s": 60,
+    "disruption_interval_s": 10,
+    "disruption_requeue_delay_s": 0.001,
+    "consolidation_validation_delay_s": 15,
+    "replacement_poll_interval_s": 2,
+    "max_replacement_poll_interval_s": 10,
+    "replacement_timeout_s": 570,
+    "min_nomination_ttl_s": 10,
+    "pending_pod_retry_interval_s": 10,
+    "resync_interval_s": 60,
+    "nominated_node_check_interval_s": 30,
+    "machine_gc_interval_s": 120,
+    "machine_gc_grace_period_s": 10,
+    "instance_gc_startup_interval_s": 10,
+    "instance_gc_interval_s": 120,
+    "instance_gc_grace_period_s": 30,
+    "registration_timeout_s": 900,
+    "drain_poll_interval_s": 1,
+    "stuck_terminating_timeout_s": 60,
     "eviction_backoff_s": 0.1,
-    "eviction_backoff_most_s": 10,
-    "consistency_scan_s": 600,
-    "discovery_memory_s": 60,
-    "instance_types_memory_s": 300,
-    "stock_out_memory_s": 180,
-    "pricing_refresh_s": 43200,
-    "interruption_wait_s": 20,
-    "interruption_visibility_s": 20,
-    "node_metrics_s": 5,
-    "provisioner_metrics_s": 300,
-    "event_dedupe_s": 120,
-    "unconsolidatable_dedupe_s": 900,
-    "failed_scheduling_dedupe_s": 300,
-    "log_dedupe_s": 86400,
+    "max_eviction_backoff_s": 10,
+    "consistency_check_interval_s": 600,
+    "discovery_ttl_s": 60,
+    "instance_types_ttl_s": 300,
+    "unavailable_offering_ttl_s": 180,
+    "pricing_refresh_interval_s": 43200,
+    "interruption_poll_timeout_s": 20,
+    "interruption_visibility_timeout_s": 20,
+    "provisioner_metrics_interval_s": 300,
+    "event_dedupe_ttl_s": 120,
+    "unconsolidatable_dedupe_ttl_s": 900,
+    "failed_scheduling_dedupe_ttl_s": 300,
+    "log_dedupe_ttl_s": 86400,
 }
 UNMOOR_TIMINGS = {
-    "scheduled_events_poll_s": 60,
-    "drift_poll_s": 120,
-    "node_template_refresh_s": 60,
-    "power_poll_s": 10,
-    "power_proof_s": 15,
-    "reboot_limit_s": 900,
-    "stock_out_memory_most_s": 900,
-    "provisioner_status_s": 1,
-    "moved_pods_limit_s": 600,
+    "scheduled_events_poll_interval_s": 60,
+    "drift_check_interval_s": 120,
+    "node_template_refresh_interval_s": 60,
+    "power_poll_interval_s": 10,
+    "power_state_ttl_s": 15,
+    "reboot_timeout_s": 900,
+    "max_unavailable_offering_ttl_s": 900,
+    "provisioner_status_interval_s": 1,
+    "workload_recovery_timeout_s": 600,
     "replacement_backoff_s": 60,
-    "replacement_backoff_most_s": 1800,
-    "refused_write_limit_s": 60,
-    "steering_linger_s": 60,
-    "absence_memory_s": 60,
-    "pods_memory_s": 10,
-    "deadline_least_s": 300,
-    "watch_retry_s": 0.2,
-    "watch_retry_most_s": 10,
-    "watch_silence_s": 180,
-    "lease_gc_grace_s": 60,
-    "lost_node_limit_s": 3600,
-    "unready_node_limit_s": 300,
-    "startup_taint_patience_s": 120,
-    "creation_backoff_most_s": 300,
-    "no_show_memory_s": 900,
-    "no_show_memory_most_s": 14_400,
+    "max_replacement_backoff_s": 1800,
+    "rejected_write_timeout_s": 60,
+    "soft_taint_ttl_s": 60,
+    "not_found_ttl_s": 60,
+    "pod_list_ttl_s": 10,
+    "min_drain_deadline_s": 300,
+    "watch_backoff_s": 0.2,
+    "max_watch_backoff_s": 10,
+    "watch_idle_timeout_s": 180,
+    "lease_gc_grace_period_s": 60,
+    "missing_node_timeout_s": 3600,
+    "not_ready_node_timeout_s": 300,
+    "startup_taint_timeout_s": 120,
+    "max_machine_create_backoff_s": 300,
+    "failed_offering_ttl_s": 900,
+    "max_failed_offering_ttl_s": 14_400,
     "launch_backoff_s": 1,
-    "launch_backoff_most_s": 60,
-    "link_again_s": 10,
-    "instance_visibility_s": 300,
-    "heartbeat_s": 120,
-    "instance_look_s": 5,
-    "terminate_again_s": 5,
-    "cordon_quiet_s": 5,
-    "scheduler_retry_s": 15,
-    "returning_retry_s": 600,
-    "admitted_wait_s": 10,
-    "drain_cut_off_s": 10,
-    "detach_limit_s": 360,
-    "uncordon_respect_s": 900,
+    "max_launch_backoff_s": 60,
+    "link_retry_interval_s": 10,
+    "instance_visibility_timeout_s": 300,
+    "heartbeat_timeout_s": 120,
+    "instance_check_interval_s": 5,
+    "terminate_retry_interval_s": 5,
+    "cordon_propagation_delay_s": 5,
+    "unschedulable_timeout_s": 15,
+    "returning_pod_retry_interval_s": 600,
+    "accepted_eviction_timeout_s": 10,
+    "forced_drain_timeout_s": 10,
+    "volume_detach_timeout_s": 360,
+    "uncordon_cooldown_s": 900,
     "lease_duration_s": 15,
-    "lease_renew_limit_s": 10,
-    "lease_retry_s": 2,
+    "lease_renew_timeout_s": 10,
+    "lease_retry_interval_s": 2,
 }
 
 
 def test_timing_defaults() -> None:
-    timing = DEFAULTS.cadence
+    timing = DEFAULTS.timing
     actual = {name: getattr(timing, name) for name in Timing.__struct_fields__}
 
     assert actual == UPSTREAM_TIMINGS | UNMOOR_TIMINGS

@@ -1,4 +1,4 @@
-"""Checks the lists of unused and startup-only settings against the source."""
+"""Checks that the source reads every setting, and which ones it reads only at startup."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 import unmoor
-from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, UNUSED_KEYS
+from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS
 
 SRC = Path(*unmoor.__path__)
 DEFINITIONS = frozenset({SRC / "model/config/settings.py", SRC / "model/config/timing.py"})
-GROUP_NAMES = {"": "settings", "aws": "aws", "cadence": "cadence"}
+GROUP_NAMES = {"": "settings", "aws": "aws", "timing": "timing"}
 """By group: the name that precedes a field wherever the source reads it."""
 
 
@@ -40,8 +40,8 @@ MODULES = {path: path.read_text() for path in sorted(SRC.rglob("*.py")) if path 
 START = SRC / "app/operator/process.py"
 
 
-def test_unused_keys_list_is_exact() -> None:
-    assert {setting.key for setting in SETTINGS} - used_keys(MODULES.values()) == UNUSED_KEYS
+def test_every_setting_is_read_by_the_source() -> None:
+    assert {setting.key for setting in SETTINGS} - used_keys(MODULES.values()) == set()
 
 
 def test_startup_keys_are_read_only_at_process_start() -> None:
@@ -53,13 +53,13 @@ def test_startup_keys_are_read_only_at_process_start() -> None:
 @pytest.mark.parametrize(
     ("source", "keys"),
     [
-        ("view.settings.cadence.resync_s", {"cadence.resync"}),
-        ("cadence = read.cadence; x = cadence.resync_s", {"cadence.resync"}),
+        ("view.settings.timing.resync_interval_s", {"timing.resyncInterval"}),
+        ("timing = read.timing; x = timing.resync_interval_s", {"timing.resyncInterval"}),
         ("read.aws.cluster_name", {"aws.clusterName"}),
         ("options.cluster_name", set()),
         ("settings.drain_deadline_s", {"unmoor.drainDeadline"}),
-        ("self._cadence().watch_silence_s", {"cadence.watchSilence"}),
-        ("Cadence().watch_silence_s", set()),
+        ("self._timing().watch_idle_timeout_s", {"timing.watchIdleTimeout"}),
+        ("Timing().watch_idle_timeout_s", set()),
         ("request.tags", set()),
     ],
 )

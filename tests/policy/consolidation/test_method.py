@@ -312,12 +312,12 @@ def test_c06_spot_to_spot_needs_fifteen_cheaper_types(cheaper: int, *, is_disrup
 @pytest.mark.parametrize(("share", "is_disrupted"), [(0.5, True), (0.51, False), (0.0, True)])
 def test_replacement_must_reach_min_savings_ratio(share: float, *, is_disrupted: bool) -> None:
     proposal = consolidate(
-        node("a", MEDIUM), pod("web-1", "a"), settings=Settings(least_saving=share)
+        node("a", MEDIUM), pod("web-1", "a"), settings=Settings(min_savings_ratio=share)
     )
 
     assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
     if not is_disrupted:
-        assert "unmoor.leastSaving (0.51)" in get_verdict(proposal, "a").message
+        assert "unmoor.minSavingsRatio (0.51)" in get_verdict(proposal, "a").message
 
 
 @pytest.mark.parametrize(

@@ -141,13 +141,23 @@ def test_empty_and_underutilized_nodes_share_a_budget(nodes: str, allowed: int) 
     ("limits", "busy", "count", "message"),
     [
         ({}, 0, 6, ""),
-        ({"nodes_going_most": 2}, 0, 2, "unmoor.nodesGoingMost lets 2 nodes go at once"),
-        ({"nodes_going_most": 2}, 1, 1, "and 2 go"),
-        ({"nodes_going_most": 1}, 1, 0, "and 1 go"),
-        ({"nodes_going_most": 0}, 0, 0, "unmoor.nodesGoingMost lets 0 nodes go at once"),
-        ({"nodes_going_most_of_one": 2}, 0, 4, "unmoor.nodesGoingMostPerProvisioner lets 2 nodes"),
-        ({"nodes_going_most_of_one": 2}, 1, 3, "nodes of default go at once, and 2 go"),
-        ({"nodes_going_most_of_one": 2, "nodes_going_most": 3}, 0, 3, "unmoor.nodesGoingMost "),
+        ({"max_disrupted_nodes": 2}, 0, 2, "unmoor.maxDisruptedNodes lets 2 nodes go at once"),
+        ({"max_disrupted_nodes": 2}, 1, 1, "and 2 go"),
+        ({"max_disrupted_nodes": 1}, 1, 0, "and 1 go"),
+        ({"max_disrupted_nodes": 0}, 0, 0, "unmoor.maxDisruptedNodes lets 0 nodes go at once"),
+        (
+            {"max_disrupted_nodes_per_provisioner": 2},
+            0,
+            4,
+            "unmoor.maxDisruptedNodesPerProvisioner lets 2 nodes",
+        ),
+        ({"max_disrupted_nodes_per_provisioner": 2}, 1, 3, "nodes of default go at once, and 2 go"),
+        (
+            {"max_disrupted_nodes_per_provisioner": 2, "max_disrupted_nodes": 3},
+            0,
+            3,
+            "unmoor.maxDisruptedNodes ",
+        ),
     ],
 )
 def test_settings_limit_concurrent_disruptions(
@@ -174,14 +184,16 @@ def test_not_ready_node_does_not_count_against_concurrency_limit() -> None:
     assert (
         len(
             disrupted_nodes(
-                consolidate(*empty_nodes(3), broken, settings=Settings(nodes_going_most=2))
+                consolidate(*empty_nodes(3), broken, settings=Settings(max_disrupted_nodes=2))
             )
         )
         == 2
     )
 
 
-@pytest.mark.parametrize("limits", [{"nodes_going_most": 1}, {"nodes_going_most_of_one": 1}])
+@pytest.mark.parametrize(
+    "limits", [{"max_disrupted_nodes": 1}, {"max_disrupted_nodes_per_provisioner": 1}]
+)
 def test_unremovable_first_candidate_does_not_block_next(
     limits: dict[str, Any],
 ) -> None:
@@ -207,5 +219,6 @@ def test_multi_node_command_respects_concurrency_limit() -> None:
 
     assert len(disrupted_nodes(consolidate(*nodes, *pods))) == 3
     assert (
-        len(disrupted_nodes(consolidate(*nodes, *pods, settings=Settings(nodes_going_most=2)))) == 2
+        len(disrupted_nodes(consolidate(*nodes, *pods, settings=Settings(max_disrupted_nodes=2))))
+        == 2
     )

@@ -118,7 +118,7 @@ def test_terminating_pod_is_reevaluated_over_time() -> None:
     for pod in cluster.store.pods_on("a"):
         cluster.put(replace_fields(pod, metadata__deletion_timestamp=builders.at(30)))
     view = cluster.store.freeze()
-    timeout_s = view.settings.cadence.stuck_terminating_s
+    timeout_s = view.settings.timing.stuck_terminating_timeout_s
     first = CandidateCache(view, moment(), index_pods=True)
     late = moment(60 + timeout_s)
 

@@ -45,7 +45,7 @@ def test_breaker_opens_when_many_nodes_are_not_ready(
     ready: int, not_ready: int, max_ratio: float, *, is_open: bool
 ) -> None:
     messages = open_breakers(
-        *make_nodes(ready, not_ready), settings=Settings(not_ready_share_most=max_ratio)
+        *make_nodes(ready, not_ready), settings=Settings(max_not_ready_ratio=max_ratio)
     )
 
     assert bool(messages) is is_open
@@ -62,8 +62,8 @@ def test_deleted_and_uninitialized_nodes_are_ignored(overrides: dict[str, Any]) 
 def test_breaker_is_open_during_startup_delay(after_s: float, *, is_open: bool) -> None:
     since = moment().mono - after_s
 
-    expected = ("unmoor has just started, and looks on for 1m first (unmoor.quietAfterStart)",)
-    messages = open_breakers(since=since, settings=Settings(quiet_after_start_s=60))
+    expected = ("unmoor has just started, and looks on for 1m first (unmoor.startupDelay)",)
+    messages = open_breakers(since=since, settings=Settings(startup_delay_s=60))
     assert messages == (expected if is_open else ())
 
 
@@ -102,7 +102,7 @@ def test_breaker_opens_after_consecutive_failures(
     ]
 
     messages = open_breakers(
-        *reversed(commands), settings=Settings(failed_commands_most=max_failures)
+        *reversed(commands), settings=Settings(max_consecutive_failures=max_failures)
     )
 
     assert bool(messages) is is_open
@@ -123,7 +123,7 @@ def test_limit_cancellation_neither_counts_nor_resets_failures(
     assert (
         bool(
             open_breakers(
-                first, second, third, settings=Settings(failed_commands_most=max_failures)
+                first, second, third, settings=Settings(max_consecutive_failures=max_failures)
             )
         )
         is is_open
@@ -137,7 +137,7 @@ def test_commands_are_ordered_by_creation_not_finish_time() -> None:
         finished_command(0, failed=False), metadata__creation_timestamp=at(1)
     )
 
-    assert not open_breakers(*failed, succeeded, settings=Settings(failed_commands_most=5))
+    assert not open_breakers(*failed, succeeded, settings=Settings(max_consecutive_failures=5))
 
 
 def test_observed_commands_do_not_affect_failure_count() -> None:
@@ -147,7 +147,7 @@ def test_observed_commands_do_not_affect_failure_count() -> None:
         observed, spec=builders.replace_fields(observed.spec, is_observed=True)
     )
 
-    assert open_breakers(*failed, observed, settings=Settings(failed_commands_most=5))
+    assert open_breakers(*failed, observed, settings=Settings(max_consecutive_failures=5))
 
 
 def command_with_moved_pods(ended_s: float) -> Any:

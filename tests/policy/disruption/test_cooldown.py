@@ -62,9 +62,9 @@ def test_replaced_type_is_excluded(types: str, expected: tuple[str, ...]) -> Non
         (6 * HOUR - 1, {}, False),
         (6 * HOUR, {}, True),
         (-6 * HOUR, {}, True),  # clock skew
-        (1, {"replaced_type_respect_s": 0.0}, True),
-        (HOUR, {"replaced_type_respect_s": HOUR}, True),
-        (HOUR - 1, {"replaced_type_respect_s": HOUR}, False),
+        (1, {"instance_type_cooldown_s": 0.0}, True),
+        (HOUR, {"instance_type_cooldown_s": HOUR}, True),
+        (HOUR - 1, {"instance_type_cooldown_s": HOUR}, False),
     ],
 )
 def test_instance_type_cooldown_expires(
@@ -125,7 +125,7 @@ def propose_after_move(
     spec = builders.replace_fields(before.spec, moved=(owner,))
     before = builders.replace_fields(before, spec=spec, status=status)
     pods = [pod("web-1", "a", "100m"), pod(pod_on_b, "b", "100m"), pod("api-2", "b", "100m")]
-    settings = Settings(moved_workload_respect_deletions=deletions)
+    settings = Settings(workload_move_cooldown_on_delete=deletions)
     nodes = [node("a", SMALL), node("b", SMALL)]
     return consolidate(*nodes, *pods, before, after_s=after_s, settings=settings)
 
@@ -177,7 +177,7 @@ def test_multi_node_deletion_skips_workloads_in_cooldown() -> None:
     )
     nodes = [node(name, SMALL) for name in "abcd"]
     pods = [pod(f"{name}-1", name, "100m") for name in "abcd"]
-    settings = Settings(moved_workload_respect_deletions=True)
+    settings = Settings(workload_move_cooldown_on_delete=True)
 
     proposal = consolidate(*nodes, *pods, before, after_s=1, settings=settings)
 

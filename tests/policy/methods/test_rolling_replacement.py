@@ -241,7 +241,7 @@ def test_drift_reason_shows_old_and_new_value() -> None:
 
 @pytest.mark.parametrize(("max_ratio", "count"), [(1.0, 2), (0.5, 2), (0.49, 0)])
 def test_drift_ratio_limit(max_ratio: float, count: int) -> None:
-    settings = Settings(drift_share_most=max_ratio)
+    settings = Settings(max_drifted_ratio=max_ratio)
     objects = [due_node(name, Method.DRIFT) for name in "ab"] + [node(name) for name in "cd"]
     proposal = propose(Method.DRIFT, *objects, settings=settings)
 

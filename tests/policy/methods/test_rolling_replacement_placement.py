@@ -45,5 +45,5 @@ def test_due_node_is_used_if_nothing_can_be_launched(method: Method) -> None:
 @EACH_METHOD
 def test_due_node_is_used_if_soft_taint_is_disabled(method: Method) -> None:
     assert destinations(
-        propose(method, *two_due_nodes(method), settings=Settings(steering=False))
+        propose(method, *two_due_nodes(method), settings=Settings(soft_taints=False))
     ) == ["b"]

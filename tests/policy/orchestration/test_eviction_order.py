@@ -272,7 +272,7 @@ def small_first_command(method: str = "drift") -> Disruption:
 PRIORITY_POD = pod("small-1", "a", cpu="100m")
 OTHER = pod("big-1", "b", cpu="4")
 OWNER = ReplicaSet(metadata=ObjectMeta(name="small", namespace="shop", uid="uid-ReplicaSet-small"))
-RECOVERY_TIMEOUT_S = Settings().cadence.moved_pods_limit_s
+RECOVERY_TIMEOUT_S = Settings().timing.workload_recovery_timeout_s
 
 
 def unschedulable_since(created_s: float) -> Pod:

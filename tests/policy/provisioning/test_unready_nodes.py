@@ -72,9 +72,9 @@ def test_overdue_node_detection(subject: Any, *, is_overdue: bool) -> None:
 
 
 def test_timeout_is_configurable() -> None:
-    short = Settings().cadence.__class__(unready_node_limit_s=10)
+    short = Settings().timing.__class__(not_ready_node_timeout_s=10)
     view = View.from_objects(
-        unready_node(11), identity=builders.IDENTITY, settings=Settings(cadence=short)
+        unready_node(11), identity=builders.IDENTITY, settings=Settings(timing=short)
     )
 
     assert find_overdue_nodes(view, moment()) == {"a"}

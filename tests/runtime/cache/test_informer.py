@@ -23,9 +23,9 @@ from unmoor.runtime.cache.informer import HEALTHY_WATCH_S, MAX_WATCH_FAILURES, R
 from unmoor.runtime.ports import Query, Unreachable
 from unmoor.sim.virtual_time import run
 
-RETRY_S = Timing().watch_retry_s
-MAX_RETRY_S = Timing().watch_retry_most_s
-SILENCE_S = Timing().watch_silence_s
+RETRY_S = Timing().watch_backoff_s
+MAX_RETRY_S = Timing().max_watch_backoff_s
+SILENCE_S = Timing().watch_idle_timeout_s
 
 # Normal operation
 

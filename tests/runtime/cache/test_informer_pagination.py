@@ -13,7 +13,7 @@ from unmoor.runtime.cache.informer import MAX_PAGE_FAILURES, PAGE_SIZE
 from unmoor.runtime.cache.store import APPLY_BATCH
 from unmoor.runtime.ports import Unreachable
 
-RETRY_S = Timing().watch_retry_s
+RETRY_S = Timing().watch_backoff_s
 
 
 def fill(env: InformerHarness, count: int) -> None:

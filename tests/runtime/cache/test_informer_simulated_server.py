@@ -67,7 +67,7 @@ def test_store_converges_after_faults(seed: int) -> None:
                 except PortError:
                     continue
         faulty.disable_faults()
-        await advance_time(4 * TIMING.watch_retry_most_s + TIMING.watch_silence_s)
+        await advance_time(4 * TIMING.max_watch_backoff_s + TIMING.watch_idle_timeout_s)
         page = await api.list(NODES)
         assert list(store.sorted(NODES)) == sorted(page.items, key=lambda node: node.name)
         task.cancel()

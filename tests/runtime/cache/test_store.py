@@ -341,7 +341,7 @@ def test_version_increases_only_on_changes() -> None:
     versions.append(store.version)
     store.drop(NODES, at_version(A, 8))
     versions.append(store.version)
-    store.configure(Settings(kept_disruptions=3))
+    store.configure(Settings(disruption_history_limit=3))
     versions.append(store.version)
     store.put(NODES, at_version(A, 4))
 
@@ -369,7 +369,7 @@ def test_a_frozen_view_stays_as_it_is() -> None:
     store.drop(NODES, at_version(A, 8))
     store.mark_undecodable(NODES, undecodable(node("b"), 9))
     store.record(QueryKind.EVICTION, "u", Observation(moment(), result=True))
-    store.configure(Settings(kept_disruptions=3))
+    store.configure(Settings(disruption_history_limit=3))
 
     assert frozen.node("a") is not None
     assert frozen.pods_on("a") == (at_version(POD, 5),)

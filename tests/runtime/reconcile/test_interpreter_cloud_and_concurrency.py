@@ -136,7 +136,7 @@ def test_event_dedupe_interval_follows_the_settings() -> None:
     env = InterpreterHarness()
     event = Publish(regarding=env.node, reason="Drained", message="it is empty")
     env.execute(event)
-    env.store.configure(Settings(cadence=Timing(event_dedupe_s=7)))
+    env.store.configure(Settings(timing=Timing(event_dedupe_ttl_s=7)))
     env.execute(event)
 
     assert env.recorder.repeats == [120, 7]

@@ -147,7 +147,7 @@ def test_step_sets_its_requeue_time() -> None:
 def test_singleton_is_resynced_periodically() -> None:
     env = LoopHarness()
     reconciler = env.reconciler(
-        noop_step, is_singleton=True, resync_s=lambda view: view.settings.cadence.resync_s
+        noop_step, is_singleton=True, resync_s=lambda view: view.settings.timing.resync_interval_s
     )
     env.run([reconciler], 200.0)
 

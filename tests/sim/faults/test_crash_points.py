@@ -86,7 +86,7 @@ def is_emptied(harness: CrashHarness) -> bool:
 async def soft_taint(harness: CrashHarness) -> None:
     """Delete two empty nodes one at a time; the waiting one gets the soft taint."""
     red = kinds.PROVISIONERS.ref("red")
-    await harness.create_nodes(machine("m1"), machine("m2"), unmoor__nodesGoingMost="1")
+    await harness.create_nodes(machine("m1"), machine("m2"), unmoor__maxDisruptedNodes="1")
     await harness.env.api.patch(red, _spec(ttlSecondsAfterEmpty=EXPIRATION_S))
     await harness.until(lambda: all("MachineEmpty" in str(obj) for obj in harness.all("Machine")))
     await harness.env.clock.sleep(EMPTY_FOR_S)
@@ -179,7 +179,7 @@ async def pdb(harness: CrashHarness) -> None:
 async def deadline(harness: CrashHarness) -> None:
     """Drain past an exhausted PDB and a slow pod at the deadline."""
     await harness.create_nodes(
-        machine("m1"), cadence__evictionBackoff="1s", cadence__evictionBackoffMost="4s"
+        machine("m1"), timing__evictionBackoff="1s", timing__maxEvictionBackoff="4s"
     )
     await harness.apply(
         objects.deployment("web", namespace=POOL, replicas=2),
@@ -196,7 +196,7 @@ async def deadline(harness: CrashHarness) -> None:
 
 async def volume(harness: CrashHarness) -> None:
     """Terminate the instance only after its volume has detached."""
-    await harness.create_nodes(machine("m1"), cadence__detachLimit="60s")
+    await harness.create_nodes(machine("m1"), timing__volumeDetachTimeout="60s")
     [node] = [obj["metadata"]["name"] for obj in harness.all("Node")]
     await harness.apply(
         objects.pod("db", namespace=POOL), *objects.claimed_volume("v", namespace=POOL, node=node)

@@ -124,7 +124,7 @@ async def budget_is_used_by_slow_drain(harness: CrashHarness) -> None:
 
 async def pod_arrives_before_validation(harness: CrashHarness) -> None:
     """A pod that tolerates the cordon is bound to an empty candidate."""
-    await harness.create_nodes(machine("m1"), cadence__cordonQuiet="20s")
+    await harness.create_nodes(machine("m1"), timing__cordonPropagationDelay="20s")
     await set_consolidation(harness)
     await harness.until(lambda: bool(commands(harness, "Pending")))
     do_not_evict = {names.DO_NOT_EVICT: names.TRUE}
@@ -134,7 +134,7 @@ async def pod_arrives_before_validation(harness: CrashHarness) -> None:
 
 async def user_cordoned_candidate(harness: CrashHarness) -> None:
     """A command for a user-cordoned empty node is cancelled when a pod arrives."""
-    await harness.create_nodes(machine("m1"), cadence__cordonQuiet="20s")
+    await harness.create_nodes(machine("m1"), timing__cordonPropagationDelay="20s")
     [node] = harness.all("Node")
     cordon = {"spec": {"unschedulable": True}}
     await harness.env.api.patch(kinds.NODES.ref(node["metadata"]["name"]), cordon)

@@ -129,7 +129,7 @@ class PlanTrial:
         return virtual_time.run(self._run(scope))
 
     async def _run(self, scope: PlanScope) -> Comparison:
-        startup_delay = {"unmoor.quietAfterStart": f"{WARM_UP_S - POLL_S}s"} if self.is_warm else {}
+        startup_delay = {"unmoor.startupDelay": f"{WARM_UP_S - POLL_S}s"} if self.is_warm else {}
         env = self.env = Restored(self.snapshot, seed=self.seed, settings=startup_delay)
         if self.binds_as_planned:
             env.scheduler = _PlanFollowingScheduler(self)

@@ -36,9 +36,9 @@ SHORT_TIMEOUTS = ClientSettings(
     max_response_bytes=2**21,
     max_line_bytes=2**21,
 )
-FAST_TIMING = Timing(watch_retry_s=0.01, watch_retry_most_s=0.2, watch_silence_s=0.6)
+FAST_TIMING = Timing(watch_backoff_s=0.01, max_watch_backoff_s=0.2, watch_idle_timeout_s=0.6)
 LONG_TIMEOUTS = msgspec.structs.replace(SHORT_TIMEOUTS, timeout_s=20.0)
-RELAXED_TIMING = msgspec.structs.replace(FAST_TIMING, watch_silence_s=5.0)
+RELAXED_TIMING = msgspec.structs.replace(FAST_TIMING, watch_idle_timeout_s=5.0)
 CONVERGENCE_TIMEOUT_S = 30.0
 """Time for the store to converge after the last fault; generous, for a loaded machine."""
 

@@ -18,7 +18,7 @@ from unmoor.model import names
 from unmoor.model.crds.definitions import all_crds
 
 RUN = ("run", "--cloud=simulated", "--cluster-name=shop", "--log-level=debug", "--health-port=0")
-FAST_POLLING = {"cadence.deprovisioningPoll": "500ms", "cadence.drainPoll": "200ms"}
+FAST_POLLING = {"timing.disruptionInterval": "500ms", "timing.drainPollInterval": "200ms"}
 
 
 class KubectlCluster:

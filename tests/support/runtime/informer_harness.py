@@ -16,7 +16,7 @@ from unmoor.runtime.cache.store import Store
 from unmoor.runtime.ports import ALL, Query
 from unmoor.sim.virtual_time import VirtualClock, run
 
-SETTLE_S = 2 * Timing().watch_retry_most_s
+SETTLE_S = 2 * Timing().max_watch_backoff_s
 
 
 class InformerHarness:

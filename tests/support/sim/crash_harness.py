@@ -43,7 +43,7 @@ SETTLE_S = 10.0
 """How long to wait for late effects after a scenario ends."""
 WATCH_LAG_S = 5.0
 STUCK_S = 2.0
-"""The scenarios' ``cadence.stuckTerminating``."""
+"""The scenarios' ``timing.stuckTerminatingTimeout``."""
 
 CrashAt = tuple[int, CrashTiming]
 

@@ -114,7 +114,7 @@ class CooldownIgnored(_ViewBug):
     """Ignores the workload cooldown."""
 
     def overrides(self, view: View) -> dict[str, Any]:
-        settings = msgspec.structs.replace(view.settings, moved_workload_respect_s=0.0)
+        settings = msgspec.structs.replace(view.settings, workload_move_cooldown_s=0.0)
         return {"settings": settings}
 
 

@@ -227,8 +227,8 @@ class NotFoundTrusted(ReconcilerBug):
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        timing = msgspec.structs.replace(view.settings.cadence, instance_visibility_s=0.0)
-        settings = msgspec.structs.replace(view.settings, cadence=timing)
+        timing = msgspec.structs.replace(view.settings.timing, instance_visibility_timeout_s=0.0)
+        settings = msgspec.structs.replace(view.settings, timing=timing)
         return step(PatchedView(view, settings=settings), key, memory, moment)
 
 

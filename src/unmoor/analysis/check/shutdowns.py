@@ -126,15 +126,15 @@ def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:
         else None
     )
     phases_s = agent.config.requested_s if agent else 0
-    limit_s = phases_s + cluster.view.settings.cadence.reboot_limit_s
+    limit_s = phases_s + cluster.view.settings.timing.reboot_timeout_s
     return since if cluster.moment.since_s(since) > limit_s else None
 
 
 def check_leftover_pods(cluster: CheckContext) -> Iterator[Finding]:
     """Find workloads with many pods that a shutdown terminated or rejected."""
-    max_pods = max(MAX_LEFTOVER_PODS, cluster.view.settings.kept_shutdown_pods or 0)
+    max_pods = max(MAX_LEFTOVER_PODS, cluster.view.settings.shutdown_pod_history_limit or 0)
     for name, pods in cluster.group_by_workload(filter(is_ended_by_shutdown, cluster.pods)).items():
         if len(pods) > max_pods:
             message = f"{len(pods)} pods that node shutdowns terminated or rejected still exist"
-            fix = "set unmoor.keptShutdownPods, or delete them"
+            fix = "set unmoor.shutdownPodHistoryLimit, or delete them"
             yield cluster.make_finding("shutdown-pods-left", name, message, fix)

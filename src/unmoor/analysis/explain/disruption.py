@@ -101,10 +101,10 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
 
 
 def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
-    timing, since = view.settings.cadence, command.status.phase_since
+    timing, since = view.settings.timing, command.status.phase_since
     limit_s = {
-        DisruptionPhase.LAUNCHING: timing.replacement_limit_s,
-        DisruptionPhase.WORKLOAD_RECOVERY: timing.moved_pods_limit_s,
+        DisruptionPhase.LAUNCHING: timing.replacement_timeout_s,
+        DisruptionPhase.WORKLOAD_RECOVERY: timing.workload_recovery_timeout_s,
     }.get(command.phase)
     return None if since is None or limit_s is None else add_seconds(since, limit_s)
 

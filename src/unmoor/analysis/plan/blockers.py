@@ -34,18 +34,18 @@ from unmoor.policy.verdict import Reason, Verdict
 
 MAX_NODE_PASSES = 4_000
 """The default number of passes for all blockers is this, divided by the remaining nodes."""
-WORKLOAD_COOLDOWN = "unmoor.movedWorkloadRespect"
-INSTANCE_TYPE_COOLDOWN = "unmoor.replacedTypeRespect"
+WORKLOAD_COOLDOWN = "unmoor.workloadMoveCooldown"
+INSTANCE_TYPE_COOLDOWN = "unmoor.instanceTypeCooldown"
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
-    "unmoor.leastSaving": (
+    "unmoor.minSavingsRatio": (
         0.0,
         "lower it: it is the fraction of the price that a replacement must save",
     ),
     WORKLOAD_COOLDOWN: (0.0, "none needed: the cooldown expires; raise --wait to plan past it"),
     INSTANCE_TYPE_COOLDOWN: (0.0, "none needed: the cooldown expires"),
-    "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
-    "unmoor.nodesGoingMost": (None, "raise it"),
+    "unmoor.maxDisruptedNodesPerProvisioner": (None, "raise it"),
+    "unmoor.maxDisruptedNodes": (None, "raise it"),
     "unmoor.paused": ("", "remove it"),
     "unmoor.observe": ((), "remove it"),
 }

@@ -184,12 +184,12 @@ def _estimate_duration_s(
 ) -> int:
     """Assume that pods use their full grace period, and each PDB batch adds one pod start."""
     delay_s = sum(
-        method_spec.validation_delay_s(projection.settings.cadence)
+        method_spec.validation_delay_s(projection.settings.timing)
         for method_spec in select_methods({command.method})
     )
     batches = max((ceil(budget.used / max(budget.allowed, 1)) for budget in budgets), default=1)
     drain_s = max(grace_s) + batches * POD_START_S if grace_s else 0
-    drain_s = max(drain_s, projection.settings.cadence.cordon_quiet_s) + NODE_DELETE_S
+    drain_s = max(drain_s, projection.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
     launch_s = LAUNCH_S if command.replacements else 0
     return ceil(delay_s + launch_s + projection.settings.load_balancer_wait_s + drain_s)
 

@@ -106,7 +106,7 @@ class PlacementPredictor:
 
     def _apply_soft_taints(self, projection: Projection, command: Command) -> None:
         """Compute the soft-tainted nodes for this command, preferring those already tainted."""
-        if not (projection.settings.steering and select_methods({command.method})):
+        if not (projection.settings.soft_taints and select_methods({command.method})):
             return
         for node in projection.sorted(kinds.NODES):
             if node.has_soft_taint != (node.name in self._tainted):

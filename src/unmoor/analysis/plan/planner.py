@@ -236,5 +236,5 @@ def _get_next_pass_s(
         ]
     if arrival_s < inf:
         delays.append(arrival_s)
-    poll_s = max(ctx.view.settings.cadence.deprovisioning_poll_s, 1.0)
+    poll_s = max(ctx.view.settings.timing.disruption_interval_s, 1.0)
     return ctx.moment.until_tick_s(poll_s, min(delays) - ROUNDING_S) if delays else inf

@@ -22,7 +22,7 @@ from unmoor.lifecycle import conditions
 from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.model import duration, kinds
 from unmoor.model.cluster import ConfigMap
-from unmoor.model.config import settings
+from unmoor.model.config import aliases, settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.formatting import join_limited, pluralize
@@ -95,9 +95,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
     for text in texts:
         if text.startswith("settings.") and "=" in text:
             key, _, value = text.removeprefix("settings.").partition("=")
-            data[require_choice("setting", key, [setting.key for setting in settings.SETTINGS])] = (
-                value
-            )
+            data[key] = value
     if data:
         _set_settings(projection, data)
     for text in (text for text in texts if not (text.startswith("settings.") and "=" in text)):
@@ -145,15 +143,18 @@ def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
 
 
 def _set_settings(projection: Projection, data: dict[str, str]) -> None:
+    for key in data:
+        if key not in settings.ACCEPTED_KEYS:
+            require_choice("setting", key, settings.BY_KEY)
     meta = ObjectMeta(
         name=projection.identity.settings_name, namespace=projection.identity.namespace
     )
     config_map = projection.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(
         metadata=meta
     )
-    before = config_map.data
-    projection.put(replace(config_map, data=before | data))
-    projection.settings, errors = settings.read(before | data)
+    before, after = config_map.data, aliases.override(config_map.data, data)
+    projection.put(replace(config_map, data=after))
+    projection.settings, errors = settings.read(after)
     for error in errors:
         if error not in settings.read(before)[1]:
             raise WhatIfError(str(error))

@@ -188,7 +188,7 @@ class NodeRemover:
             view = (await self._target.take_snapshot()).store
             if not (unrecovered := workload_recovery.find_unrecovered(view, moved)):
                 return
-            if waited_s >= view.settings.cadence.moved_pods_limit_s:
+            if waited_s >= view.settings.timing.workload_recovery_timeout_s:
                 raise Failure(
                     "timed out waiting for moved pods to become ready",
                     [*map(str, unrecovered), remedy],

@@ -172,7 +172,7 @@ class PlanRunner:
                         for node in nodes:
                             await remover.cordon(node)
                         await self._target.clock.sleep(
-                            snapshot.store.settings.cadence.cordon_quiet_s
+                            snapshot.store.settings.timing.cordon_propagation_delay_s
                         )
                         self._progress = replace(self._progress, has_cordoned=True)
                     case RemoveAction(node, machine, moved):

@@ -54,7 +54,7 @@ def _validate_timeout(
         raise click.BadParameter("must be greater than 0; omit --timeout to wait indefinitely")
     from unmoor.model.config.timing import Timing  # noqa: PLC0415  # keeps --help fast
 
-    min_s = Timing().cordon_quiet_s
+    min_s = Timing().cordon_propagation_delay_s
     if timeout_s <= min_s:
         raise click.BadParameter(
             f"{timeout_s:g} s is too short: a drain waits at least {min_s:g} s after the cordon, "

@@ -313,7 +313,7 @@ class Demo:
         if not scale_targets:
             return []
         # Scale just after a disruption pass, so that the next pass sees the surplus pods gone.
-        poll_s, clock = self._store.settings.cadence.deprovisioning_poll_s, self._env.clock
+        poll_s, clock = self._store.settings.timing.disruption_interval_s, self._env.clock
         await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
         self._on_stage("Consolidation")
         timeline, before = self._timeline, stages.summarize_consolidation(self._store)

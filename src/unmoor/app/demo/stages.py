@@ -143,7 +143,7 @@ def find_new_images(objects: ManifestList) -> dict[str, str]:
 
 def describe_new_images(images: dict[str, str]) -> str:
     """Announce the new images, and the polling interval that delays the reaction."""
-    interval_s = Settings().cadence.node_template_refresh_s
+    interval_s = Settings().timing.node_template_refresh_interval_s
     newer = ", ".join(sorted(images.values()))
     return f"publish a new image: {newer}; unmoor checks for images every {interval_s:g} seconds"
 

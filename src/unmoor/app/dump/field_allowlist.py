@@ -45,11 +45,7 @@ _AWS_SETTINGS = {
     "aws.vmMemoryOverheadPercent",
 }
 """The other ``aws.*`` settings identify the account, and no plan depends on them."""
-_SETTINGS = {
-    setting.key
-    for setting in settings.SETTINGS
-    if setting.key in _AWS_SETTINGS or not setting.key.startswith("aws.")
-} - settings.UNUSED_KEYS
+_SETTINGS = _AWS_SETTINGS | {key for key in settings.ACCEPTED_KEYS if not key.startswith("aws.")}
 _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "Container": {"image": Any},
     "PodSpec": {"restartPolicy": Any, "preemptionPolicy": Any},

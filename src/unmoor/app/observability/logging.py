@@ -214,8 +214,8 @@ class LogObserver:
 
     @property
     def _dedupe_interval_s(self) -> float:
-        timing = Timing() if self.view is None else self.view.settings.cadence
-        return timing.log_dedupe_s
+        timing = Timing() if self.view is None else self.view.settings.timing
+        return timing.log_dedupe_ttl_s
 
     def _write(self, level: str, message: str, fields: Fields, controller: str = "") -> None:
         write: Callable[..., None] = getattr(self._log, level)

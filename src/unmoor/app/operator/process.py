@@ -254,11 +254,11 @@ def _lease_name(options: RunOptions) -> str:
 
 
 def _lease_times(initial_settings: Settings) -> LeaseTimes:
-    timing = initial_settings.cadence
+    timing = initial_settings.timing
     return LeaseTimes(
         duration_s=timing.lease_duration_s,
-        renew_deadline_s=timing.lease_renew_limit_s,
-        retry_s=timing.lease_retry_s,
+        renew_deadline_s=timing.lease_renew_timeout_s,
+        retry_s=timing.lease_retry_interval_s,
     )
 
 

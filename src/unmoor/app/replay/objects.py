@@ -9,6 +9,7 @@ from unmoor.app.manifests.reader import ManifestList
 from unmoor.app.snapshot import export
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
+from unmoor.model.config.aliases import override
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.machine import MACHINE_DRIFTED
@@ -52,7 +53,9 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
             if machine and (drift := machine.condition(MACHINE_DRIFTED)) and drift.is_true:
                 body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
-    data = {**(config.data if config else {}), **overrides, "aws.clusterName": identity.cluster}
+    data = override(
+        config.data if config else {}, {**overrides, "aws.clusterName": identity.cluster}
+    )
     objects.update([settings_config_map(identity.settings_name, identity.namespace, data)])
     return [*seed.missing_namespaces(list(objects.items())), *objects.items()]
 

@@ -69,7 +69,7 @@ class ClusterInfoProvider:
             if last is None and not (is_configured and is_permanent):
                 raise
             self._described = last or ClusterInfo(name=name)
-        self._refresh_at = now + settings.cadence.discovery_memory_s
+        self._refresh_at = now + settings.timing.discovery_ttl_s
         return self._described
 
     async def _describe(self, name: str) -> ClusterInfo:

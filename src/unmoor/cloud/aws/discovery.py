@@ -56,7 +56,7 @@ class Discovery:
         self._full_until: dict[str, float] = {}
 
     async def resolve(self, selectors: SelectorTerms) -> Selection:
-        """Return what the selectors match, at most ``cadence.discoveryMemory`` old.
+        """Return what the selectors match, at most ``timing.discoveryTTL`` old.
 
         Subnets with the most free addresses come first. An instance type launches with the first
         image whose requirements it meets. Any failed call raises: a result is never partial.
@@ -85,8 +85,8 @@ class Discovery:
         self._free_addresses[subnet_id] = self._free_addresses.get(subnet_id, 0) - addresses
 
     def mark_full(self, subnet_id: str) -> None:
-        """Avoid a subnet for ``cadence.stockOutMemory``."""
-        avoid_s = self._settings().cadence.stock_out_memory_s
+        """Avoid a subnet for ``timing.unavailableOfferingTTL``."""
+        avoid_s = self._settings().timing.unavailable_offering_ttl_s
         self._full_until[subnet_id] = self._clock.now().after(avoid_s)
 
     async def _resolve(self, selectors: SelectorTerms, *, allow_stale: bool) -> Selection:
@@ -117,7 +117,7 @@ class Discovery:
             self._drop_unused(now)
         entry = self._cache.setdefault(key, _CacheEntry())
         entry.used_at = now
-        is_fresh = now < entry.fetched_at + self._settings().cadence.discovery_memory_s
+        is_fresh = now < entry.fetched_at + self._settings().timing.discovery_ttl_s
         is_backing_off = allow_stale and now < entry.failed_at + LAUNCH_RETRY_S
         if entry.result is not None and (is_fresh or is_backing_off):
             return entry.result

@@ -117,9 +117,9 @@ class InstanceTypeProvider:
         # Without a list nothing can be launched, so there is no pause between attempts.
         intervals[self._specs] = intervals[self._zones] = TYPES_REFRESH_S if self._types else 0
         if pricing.has_price_list(region) and not settings.aws.isolated_vpc:
-            intervals[self._on_demand] = settings.cadence.pricing_refresh_s
+            intervals[self._on_demand] = settings.timing.pricing_refresh_interval_s
         if pricing.has_usd_spot_prices(region):
-            intervals[self._spot] = settings.cadence.pricing_refresh_s
+            intervals[self._spot] = settings.timing.pricing_refresh_interval_s
         now_s = self._clock.now().mono
         return tuple(
             table

@@ -103,9 +103,9 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
         counted = [command for command in group if not command.exceeded_limits]
-        recent = counted[::-1][: view.settings.failed_commands_most]
+        recent = counted[::-1][: view.settings.max_consecutive_failures]
         recent_failures = {command.name for command in recent if command.has_failed}
-        excess = group[: max(len(group) - view.settings.kept_disruptions, 0)]
+        excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
         prunable += [
             command
             for command in excess
@@ -120,11 +120,11 @@ def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
         return False
     settings, finished_at = view.settings, command.status.finished_at
     if (command.has_failed or command.failed_validation) and backoff.is_recent_failure(
-        finished_at, settings.cadence, moment
+        finished_at, settings.timing, moment
     ):
         return True
-    within_s = settings.cadence.uncordon_respect_s if command.cooldown_uids else 0.0
+    within_s = settings.timing.uncordon_cooldown_s if command.cooldown_uids else 0.0
     if command.spec.moved and not command.failed_validation:
-        moved_s = (settings.moved_workload_respect_s, settings.cadence.moved_pods_limit_s)
+        moved_s = (settings.workload_move_cooldown_s, settings.timing.workload_recovery_timeout_s)
         within_s = max(within_s, *moved_s)
     return moment.is_recent(finished_at, within_s)

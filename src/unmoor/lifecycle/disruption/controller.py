@@ -103,7 +103,7 @@ def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     observed_step = disruption_observe_mode.reconcile(view, memory, moment)
     if _awaits_conditions(view, memory, moment):
-        requeue_at = moment.after(view.settings.cadence.deprovisioning_again_s)
+        requeue_at = moment.after(view.settings.timing.disruption_requeue_delay_s)
         new_memory = Memory(simulator=memory.simulator)
         return join(
             observed_step,
@@ -139,7 +139,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         wake_at=(
             _next_pass_at(view, moment)
             if command is None
-            else moment.after(view.settings.cadence.deprovisioning_again_s)
+            else moment.after(view.settings.timing.disruption_requeue_delay_s)
         ),
         metrics=(*_eligible_metrics(proposal), *disruption_observe_mode.observed_gauges(view)),
     )
@@ -148,7 +148,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 
 def _next_pass_at(view: View, moment: Moment) -> float:
     """Align passes with the wall clock, so that a plan can predict which timers have expired."""
-    return moment.after(moment.until_tick_s(view.settings.cadence.deprovisioning_poll_s))
+    return moment.after(moment.until_tick_s(view.settings.timing.disruption_interval_s))
 
 
 def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:

@@ -150,7 +150,7 @@ def _reconcile_phase(
             state = track_writes(phase, memory, moment)
             return join(Step(memory=state), _delete_nodes(view, command, phase, moment))
         case AwaitingRecovery(owners):
-            requeue_at = moment.after(view.settings.cadence.drain_poll_s)
+            requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
             return report_step(events.recovery_verdict(command, owners), wake_at=requeue_at)
         case never:
             assert_never(never)
@@ -294,7 +294,7 @@ def _fail(
             replacements.failure_metric(command, len(errors)),
         ),
     )
-    requeue_at = moment.after(view.settings.cadence.deprovisioning_again_s)
+    requeue_at = moment.after(view.settings.timing.disruption_requeue_delay_s)
     return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
 
 
@@ -356,7 +356,7 @@ def _delete_nodes(
         command,
         f"waiting for nodes to terminate ({len(phase.remaining)} left): {phase.remaining[0].name}",
     )
-    requeue_at = moment.after(view.settings.cadence.drain_poll_s)
+    requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
     return join(report_step(verdict, wake_at=requeue_at), Step(effects=tuple(effects)))
 
 

@@ -226,7 +226,7 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     if not remaining:
         # A user deleted all nodes; their pods still need the replacements.
         return Transitioning(DisruptionPhase.DELETING)
-    limit_s = view.settings.cadence.replacement_limit_s
+    limit_s = view.settings.timing.replacement_timeout_s
     has_timed_out = _has_timed_out(view, memory, moment)
     results = [revalidate_node(view, command, node, moment) for node in remaining]
     blocked = _blocking_verdicts(results) or validation.find_deadlocked_nodes(
@@ -320,7 +320,7 @@ def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, mome
 
 
 def _has_timed_out(view: View, memory: Memory, moment: Moment) -> bool:
-    return moment.mono - memory.phase_started_at >= view.settings.cadence.replacement_limit_s
+    return moment.mono - memory.phase_started_at >= view.settings.timing.replacement_timeout_s
 
 
 def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Memory:
@@ -390,7 +390,7 @@ def _exclude_unwritable(
 ) -> Phase:
     """Exclude nodes whose writes keep being rejected, so they do not block other commands."""
     state = track_writes(phase, memory, moment)
-    if moment.mono < state.writing_since + view.settings.cadence.refused_write_limit_s:
+    if moment.mono < state.writing_since + view.settings.timing.rejected_write_timeout_s:
         return phase
     observations = ((node, view.observation(QueryKind.WRITE, node.uid)) for node in phase.pending)
     rejected = tuple(
@@ -422,10 +422,10 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     waited_s = moment.mono - memory.phase_started_at
     # Terminating pods may have been in the way, and kube-scheduler backs off for up to 10 s.
     stuck = [workload for workload in unrecovered if workload.unschedulable_pod]
-    if stuck and waited_s >= view.settings.cadence.scheduler_retry_s:
+    if stuck and waited_s >= view.settings.timing.unschedulable_timeout_s:
         unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
         return Completing(f"stopped waiting for recovery: {stuck[0]}", unschedulable)
-    limit_s = view.settings.cadence.moved_pods_limit_s
+    limit_s = view.settings.timing.workload_recovery_timeout_s
     if waited_s >= limit_s:
         return Completing(f"stopped waiting for recovery after {limit_s:g}s: {unrecovered[0]}")
     return AwaitingRecovery(unrecovered)

@@ -267,9 +267,11 @@ def failure_metric(command: Disruption, failures: int) -> MetricSample:
 
 def poll_interval_s(view: View, command: Disruption, moment: Moment) -> float:
     """Return a growing poll interval; changes requeue the command anyway."""
-    timing = view.settings.cadence
+    timing = view.settings.timing
     waited_s = moment.since_s(command.status.phase_since)
-    return min(max(timing.replacement_poll_s, waited_s), timing.replacement_poll_most_s)
+    return min(
+        max(timing.replacement_poll_interval_s, waited_s), timing.max_replacement_poll_interval_s
+    )
 
 
 def fail_on_timeout(

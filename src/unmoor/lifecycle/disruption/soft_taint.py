@@ -75,10 +75,10 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         untainting=tuple(sorted(untainting | tainted_uids.intersection(state.untainting))),
     )
     # Poll, because a change such as a pause does not touch the node.
-    poll_at = moment.after(view.settings.cadence.deprovisioning_poll_s)
+    poll_at = moment.after(view.settings.timing.disruption_interval_s)
     wake_at = min(poll_at, _linger_until(view, state)) if tainted else None
     if len(stale) + len(missing) > MAX_WRITES_PER_STEP:
-        wake_at = earliest(wake_at, moment.after(view.settings.cadence.deprovisioning_again_s))
+        wake_at = earliest(wake_at, moment.after(view.settings.timing.disruption_requeue_delay_s))
     gauge = MetricSample("nodes_going_soon", value=float(len(tainted_uids)))
     return Step(effects=tuple(effects), memory=state, wake_at=wake_at, metrics=(*metrics, gauge))
 
@@ -86,7 +86,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 def _linger_until(view: View, state: Memory) -> float:
     """Return when the taints are removed unless another command starts."""
     finished_at = inf if state.finished_at is None else state.finished_at
-    return finished_at + view.settings.cadence.steering_linger_s
+    return finished_at + view.settings.timing.soft_taint_ttl_s
 
 
 def _update_cooldowns(
@@ -95,7 +95,7 @@ def _update_cooldowns(
     """Start a cooldown for nodes whose taint a user removed."""
     tainted_uids = {node.uid for node in tainted}
     accounted_for = {*tainted_uids, *state.untainting}
-    until = moment.after(view.settings.cadence.uncordon_respect_s)
+    until = moment.after(view.settings.timing.uncordon_cooldown_s)
     cooldowns = {uid: end for uid, end in state.cooldowns.items() if moment.mono < end}
     cooldowns |= {uid: until for uid in state.tainted if uid not in accounted_for}
     return msgspec.structs.replace(state, cooldowns=cooldowns)
@@ -118,7 +118,7 @@ def _select_nodes(view: View, state: Memory, running: Disruption | None, moment:
 
 
 def _is_enabled(view: View) -> bool:
-    return view.settings.steering
+    return view.settings.soft_taints
 
 
 def _desired_nodes(view: View, state: Memory, moment: Moment) -> dict[str, Node]:

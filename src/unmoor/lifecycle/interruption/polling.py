@@ -51,7 +51,7 @@ def find_scheduled(view: View, key: str, memory: None, moment: Moment) -> Step[N
         return Step()
     observation = view.observation(QueryKind.SCHEDULED_EVENTS, cluster)
     if observation is not None:
-        due = observation.retry_at(view.settings.cadence.scheduled_events_poll_s)
+        due = observation.retry_at(view.settings.timing.scheduled_events_poll_interval_s)
         if moment.mono < due:
             return Step(wake_at=due)
     return Step(effects=(Observe(kind=QueryKind.SCHEDULED_EVENTS, subject=cluster),))

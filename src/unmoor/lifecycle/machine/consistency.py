@@ -42,11 +42,11 @@ class ConsistencyIssue(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Check the Machine named ``key``, at most once per ``cadence.consistencyScan``."""
+    """Check the Machine named ``key``, at most once per ``timing.consistencyCheckInterval``."""
     machine = view.machine(key)
     if machine is None or not is_managed_machine(machine, view.identity) or not machine.provider_id:
         return Step()
-    interval_s = view.settings.cadence.consistency_scan_s
+    interval_s = view.settings.timing.consistency_check_interval_s
     if memory is not None and moment.mono < memory.checked_at + interval_s:
         return Step(memory=memory, wake_at=memory.checked_at + interval_s)
     nodes = view.nodes_by_provider_id(machine.provider_id)

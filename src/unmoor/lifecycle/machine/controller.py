@@ -152,8 +152,8 @@ def liveness_deadline(view: View, machine: Machine, moment: Moment) -> float:
 
     A Machine whose node went missing has a longer timeout, since the node may come back.
     """
-    timing = view.settings.cadence
-    limit_s = timing.lost_node_limit_s if machine.node_name else timing.registration_limit_s
+    timing = view.settings.timing
+    limit_s = timing.missing_node_timeout_s if machine.node_name else timing.registration_timeout_s
     return moment.mono + limit_s - moment.since_s(missing_node.missing_since(machine, moment))
 
 
@@ -285,7 +285,7 @@ def _register(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
     due = liveness_deadline(view, machine, moment)
     if due <= moment.mono:
         # A node without a providerID may still turn out to be this Machine's.
-        due = moment.after(view.settings.cadence.resync_s)
+        due = moment.after(view.settings.timing.resync_interval_s)
     return join(join(step, Step(wake_at=due)), missing_node.report_missing(view, machine, moment))
 
 
@@ -298,7 +298,7 @@ def _handle_missing_node(view: View, machine: Machine, moment: Moment) -> Step[M
 def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
     if machine.node_name:
         return missing_node.delete_machine(view, machine, moment)
-    limit_min = view.settings.cadence.registration_limit_s / 60
+    limit_min = view.settings.timing.registration_timeout_s / 60
     failure = offerings.build_registration_failure(view, machine, moment)
     verdict = Verdict(
         subject=object_ref(machine),

@@ -267,7 +267,7 @@ def _delete_nodes(
         if not node.is_deleting
     )
     # Poll: node events do not enqueue a Machine whose status lacks the providerID.
-    requeue_at = moment.after(view.settings.cadence.resync_s)
+    requeue_at = moment.after(view.settings.timing.resync_interval_s)
     return Step(effects=(*deletions, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
 
 
@@ -283,12 +283,12 @@ def _report_ambiguous_node(view: View, machine: Machine, cause: str, moment: Mom
         event="NodeDoubtful",
         is_warning=True,
     )
-    requeue_at = moment.after(view.settings.cadence.resync_s)
+    requeue_at = moment.after(view.settings.timing.resync_interval_s)
     return report_step(verdict, wake_at=requeue_at)
 
 
 def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    timing, cluster = view.settings.cadence, view.identity.cluster
+    timing, cluster = view.settings.timing, view.identity.cluster
     listed = view.observation(QueryKind.INSTANCES, cluster)
     if listed is not None and listed.problem is not None:
         cause = "checking whether the launch created an instance"
@@ -303,13 +303,13 @@ def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
             reason=Reason.NOT_CONFIRMED,
             message=(
                 f"machine {machine.name} was deleted during its launch; keeping it until its "
-                f"instance is found, or none has appeared for {timing.instance_visibility_s:g}s "
-                "(cadence.instanceVisibility)"
+                "instance is found, or none has appeared for "
+                f"{timing.instance_visibility_timeout_s:g}s (timing.instanceVisibilityTimeout)"
             ),
             evidence={"token": machine.launch_token},
             event="AwaitingInstance",
         )
-    return report_step(verdict, wake_at=moment.after(timing.instance_look_s))
+    return report_step(verdict, wake_at=moment.after(timing.instance_check_interval_s))
 
 
 def _terminate(view: View, machine: Machine, provider_id: str, moment: Moment) -> Step[Any]:
@@ -329,7 +329,9 @@ def _terminate(view: View, machine: Machine, provider_id: str, moment: Moment) -
     terminate = Terminate(
         provider_id=provider_id, machine=object_ref(machine), cause="its last node is gone"
     )
-    return Step(effects=(terminate,), wake_at=moment.after(view.settings.cadence.terminate_again_s))
+    return Step(
+        effects=(terminate,), wake_at=moment.after(view.settings.timing.terminate_retry_interval_s)
+    )
 
 
 def _remove_termination_finalizer(machine: Machine, cause: str) -> Patch:

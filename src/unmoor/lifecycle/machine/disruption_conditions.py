@@ -87,8 +87,8 @@ def check_drift(
     view: View, machine: Machine, provisioner: Provisioner, moment: Moment
 ) -> ConditionResult:
     """Check for drift. An inconclusive check keeps the existing condition."""
-    timing = view.settings.cadence
-    wake_at = moment.after(timing.drift_poll_s)
+    timing = view.settings.timing
+    wake_at = moment.after(timing.drift_check_interval_s)
     launched = machine.condition(MACHINE_LAUNCHED)
     if launched is None or launched.status == "False":
         return ConditionResult(MACHINE_DRIFTED)
@@ -102,14 +102,16 @@ def check_drift(
     observation = view.instance(machine.provider_id)
     if needs_instance_lookup(view, machine, provisioner):
         due_at = (
-            moment.mono if observation is None else _next_poll_at(observation, timing.drift_poll_s)
+            moment.mono
+            if observation is None
+            else _next_poll_at(observation, timing.drift_check_interval_s)
         )
         if moment.mono >= due_at:
             queries = (Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id),)
         else:
             wake_at = due_at
     if result.awaits_confirmation or is_selection_pending(view, provisioner):
-        wake_at = min(wake_at, moment.after(timing.pending_pod_retry_s))
+        wake_at = min(wake_at, moment.after(timing.pending_pod_retry_interval_s))
     if not result.differences:
         existing = machine.condition(MACHINE_DRIFTED)
         is_inconclusive = existing is not None and result.is_undetermined(existing.reason)
@@ -136,14 +138,16 @@ def check_emptiness(
     node = nodes[0]
     if nomination.find_nominated_pod(view, node, moment) is not None:
         return ConditionResult(
-            MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s)
+            MACHINE_EMPTY,
+            wake_at=moment.after(view.settings.timing.nominated_node_check_interval_s),
         )
     if view.unreadable_pods_on(node.name):
         # No event signals that such a pod was fixed or deleted.
         return ConditionResult(
-            MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s)
+            MACHINE_EMPTY,
+            wake_at=moment.after(view.settings.timing.nominated_node_check_interval_s),
         )
-    limit_s = view.settings.cadence.stuck_terminating_s
+    limit_s = view.settings.timing.stuck_terminating_timeout_s
     workload_pods = pods.filter_counted(
         view.pods_on(node.name), moment, pods.StuckPodTimeouts(limit_s)
     )

@@ -104,9 +104,11 @@ def _next_list_at(view: View, memory: Memory) -> float:
     """List every 10 s after startup, to find what a crash leaked; then every 2 min."""
     if memory.listed_at is None:
         return 0.0
-    timing = view.settings.cadence
-    is_start = memory.rounds < view.settings.instance_gc_start_rounds
-    return memory.listed_at + (timing.instance_gc_start_s if is_start else timing.instance_gc_s)
+    timing = view.settings.timing
+    is_start = memory.rounds < view.settings.instance_gc_startup_runs
+    return memory.listed_at + (
+        timing.instance_gc_startup_interval_s if is_start else timing.instance_gc_interval_s
+    )
 
 
 def _limit_batch(suspects: list[Step[Memory]]) -> list[Step[Memory]]:
@@ -170,7 +172,7 @@ def _is_collectable_machine(view: View, machine: Machine, listed: InstanceList) 
     launched_at = machine.since(MACHINE_LAUNCHED)
     if launched_at is None or not is_managed_machine(machine, view.identity):
         return False
-    return listed.at.since_s(launched_at) > view.settings.cadence.machine_gc_grace_s
+    return listed.at.since_s(launched_at) > view.settings.timing.machine_gc_grace_period_s
 
 
 def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
@@ -249,7 +251,7 @@ def _is_collectable_instance(view: View, instance: CloudInstance, listed: Instan
     if not is_managed_scheme(instance.provider_id, view.identity):
         return False
     age_s = listed.at.since_s(instance.launched_at)
-    return age_s >= view.settings.cadence.instance_gc_grace_s
+    return age_s >= view.settings.timing.instance_gc_grace_period_s
 
 
 def _check_instance(

@@ -148,7 +148,7 @@ def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
     is_absent = instance_status.proves_absence(view, observation, linked)
     if is_absent and not node_heartbeat.find_liveness_evidence(view, linked, moment):
         return LinkedInstanceMissing(linked)
-    until = observation.retry_at(view.settings.cadence.link_again_s)
+    until = observation.retry_at(view.settings.timing.link_retry_interval_s)
     return (
         LaunchBackoff(until, observation.problem)
         if moment.mono < until
@@ -164,8 +164,8 @@ def _attempt_number(machine: Machine) -> int:
 
 def _backoff_s(view: View, attempts: int) -> float:
     """1 s, doubling to one minute, by default."""
-    timing = view.settings.cadence
-    return exponential_delay_s(timing.launch_backoff_s, attempts - 1, timing.launch_backoff_most_s)
+    timing = view.settings.timing
+    return exponential_delay_s(timing.launch_backoff_s, attempts - 1, timing.max_launch_backoff_s)
 
 
 def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Step[int]:

@@ -26,7 +26,7 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:
         return Step()
     age_s = moment.since_s(lease.metadata.creation_timestamp)
     # A starting kubelet creates its Lease before its Node.
-    grace_s = view.settings.cadence.lease_gc_grace_s
+    grace_s = view.settings.timing.lease_gc_grace_period_s
     if age_s < grace_s:
         return Step(wake_at=moment.after(grace_s - age_s))
     # A concurrent renewal may set the owner, so the resourceVersion is a precondition.

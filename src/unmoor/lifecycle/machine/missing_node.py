@@ -63,12 +63,12 @@ def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     """Warn that the node is missing, with the deadline for it to come back."""
     if not is_node_missing(view, machine):
         return Step()
-    until = add_seconds(missing_since(machine, moment), view.settings.cadence.lost_node_limit_s)
+    until = add_seconds(missing_since(machine, moment), view.settings.timing.missing_node_timeout_s)
     verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of machine {machine.name} was removed without being terminated; "
         f"restart its kubelet to register it again; if no node registers by {rfc3339(until)} "
-        "(cadence.lostNodeLimit), the machine is deleted and its instance terminated",
+        "(timing.missingNodeTimeout), the machine is deleted and its instance terminated",
     )
     return report_step(verdict)
 
@@ -85,7 +85,7 @@ def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
             return read_step
         if pods := _bound_pods(view, machine):
             return _wait_for_pods(view, machine, pods, moment)
-    limit_min = view.settings.cadence.lost_node_limit_s / 60
+    limit_min = view.settings.timing.missing_node_timeout_s / 60
     verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of machine {machine.name} has been missing for {limit_min:g}m; "
@@ -109,10 +109,10 @@ def _wait_for_pods(
     verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of machine {machine.name} has been missing for longer than "
-        f"cadence.lostNodeLimit, but pod {pods[0]} is still bound to it; keeping the machine until "
-        "no pod is bound; restart the kubelet, or delete the pods if they no longer run",
+        f"timing.missingNodeTimeout, but pod {pods[0]} is still bound to it; keeping the machine "
+        "until no pod is bound; restart the kubelet, or delete the pods if they no longer run",
     )
-    requeue_at = moment.after(view.settings.cadence.resync_s)
+    requeue_at = moment.after(view.settings.timing.resync_interval_s)
     with_count = msgspec.structs.replace(verdict, evidence={**verdict.evidence, "pods": len(pods)})
     return report_step(with_count, wake_at=requeue_at)
 

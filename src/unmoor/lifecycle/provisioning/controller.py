@@ -182,7 +182,7 @@ def _provision(
     for pod in demand.unschedulable:
         if scale_up_delay.is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
             blocked_at[pod.uid] = moment.mono
-    retry_s = view.settings.cadence.pending_pod_retry_s
+    retry_s = view.settings.timing.pending_pod_retry_interval_s
     retry_at = moment.mono if machines.is_truncated else moment.after(retry_s)
     return Step(
         effects=(

@@ -70,9 +70,9 @@ def describe_rejection(backoff: CreateBackoff, subject: str = "its Machines") ->
 
 def _backoff_s(view: View, count: int) -> float:
     """10 s, doubling to five minutes, by default."""
-    timing = view.settings.cadence
+    timing = view.settings.timing
     return exponential_delay_s(
-        timing.pending_pod_retry_s, count - 1, timing.creation_backoff_most_s
+        timing.pending_pod_retry_interval_s, count - 1, timing.max_machine_create_backoff_s
     )
 
 

@@ -40,7 +40,7 @@ NOMINATED_RATE_PER_S = 5.0
 NOMINATED_BURST = 10.0
 MAX_FAILURE_EVENTS_PER_PASS = 100
 MAX_CAUSES_PER_WINDOW = 3
-"""Events per pod within ``cadence.failedSchedulingDedupe``, since causes may flap."""
+"""Events per pod within ``timing.failedSchedulingDedupeTTL``, since causes may flap."""
 MAX_LISTED_FAILURES = 3
 """Per node or provisioner in a message."""
 MAX_LISTED_TARGETS = 4
@@ -114,7 +114,7 @@ def build_events(
     nominated, failed = {}, {}
     tokens = published.tokens + NOMINATED_RATE_PER_S * max(moment.mono - published.refilled_at, 0.0)
     tokens = min(tokens, NOMINATED_BURST)
-    dedupe_s = view.settings.cadence.failed_scheduling_dedupe_s
+    dedupe_s = view.settings.timing.failed_scheduling_dedupe_ttl_s
     causes, overdue = _Causes(result.plan), _OverdueTaints(view, moment)
     new_events: list[Publish] = []
     failure_count = 0
@@ -177,7 +177,7 @@ class _OverdueTaints:
 
     def __init__(self, view: View, moment: Moment) -> None:
         self._view, self._moment = view, moment
-        self._timeout_s = view.settings.cadence.startup_taint_patience_s
+        self._timeout_s = view.settings.timing.startup_taint_timeout_s
         self._taints: dict[str, tuple[Taint, ...]] = {}
 
     def describe(self, pod: Pod, target: Ref) -> str:

@@ -74,7 +74,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         effects=publish_all(verdicts),
         memory=Memory(node.uid, mounted),
         verdicts=verdicts,
-        wake_at=moment.after(view.settings.cadence.power_poll_s) if mounted else None,
+        wake_at=moment.after(view.settings.timing.power_poll_interval_s) if mounted else None,
         metrics=tuple(MetricSample("volumes_force_detached_total") for _ in forced),
     )
 

@@ -3,7 +3,8 @@
 With ``unmoor.outOfService``, a NotReady node is tainted once its Lease is stale and its instance is
 proven to be powered off. Our taint is removed when:
 
-* the node is Ready and its old pods and volumes are gone, or ``cadence.detachLimit`` has passed;
+* the node is Ready and its old pods and volumes are gone, or ``timing.volumeDetachTimeout`` has
+  passed;
 * the kubelet is back while the node is NotReady, since the taint may keep CNI pods off;
 * the instance is powered on again while old pods or volumes are left.
 
@@ -40,7 +41,9 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 _REMOVAL_MESSAGES = {
     "recovered": "its kubelet is back, and its old pods and volumes are gone",
-    "expired": "it has been Ready for cadence.detachLimit, although old pods or volumes remain",
+    "expired": (
+        "it has been Ready for timing.volumeDetachTimeout, although old pods or volumes remain"
+    ),
     "powered-on": "its machine is powered on again, and old pods or volumes remain",
 }
 
@@ -115,7 +118,9 @@ def _decide(view: View, node: Node, state: Memory, moment: Moment) -> Step[Memor
 
 def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Moment) -> Step[Memory]:
     if moment.mono < silent_at:
-        return Step(wake_at=min(silent_at, moment.after(view.settings.cadence.power_poll_s)))
+        return Step(
+            wake_at=min(silent_at, moment.after(view.settings.timing.power_poll_interval_s))
+        )
     query_step = tainting.query_power_state(view, node, silent_at, moment)
     reading = power_state.read_power_state(view, node, silent_at, moment)
     if reading is None:
@@ -137,11 +142,11 @@ def _reconcile_own_taint(
 ) -> Step[Memory]:
     situation = get_lost_node_status(view, node, moment)
     is_clean = situation.is_clean
-    waiting = Step[Memory](wake_at=moment.after(view.settings.cadence.power_poll_s))
+    waiting = Step[Memory](wake_at=moment.after(view.settings.timing.power_poll_interval_s))
     heartbeat, reason = state.heartbeat, ""
     if heartbeat is None:
         assert state.ready_at is not None
-        is_expired = moment.mono >= state.ready_at + view.settings.cadence.detach_limit_s
+        is_expired = moment.mono >= state.ready_at + view.settings.timing.volume_detach_timeout_s
         reason = "recovered" if is_clean else "expired" if is_expired else ""
     elif heartbeat.is_renewing(moment):
         reason = "recovered" if is_clean else "powered-on"
@@ -162,7 +167,7 @@ def _report(view: View, node: Node, situation: LostNodeStatus, moment: Moment) -
         if out_of_service_taint.get_controller_taint(node)
         else None
     )
-    requeue_at = moment.after(view.settings.cadence.event_dedupe_s)
+    requeue_at = moment.after(view.settings.timing.event_dedupe_ttl_s)
     if node.is_ready:
         is_own_taint = out_of_service_taint.get_managed_taint(view, node) is not None
         return report_step(

@@ -1,7 +1,7 @@
 """Deletes pods that a node shutdown terminated or rejected (R76).
 
-With ``unmoor.keptShutdownPods`` set, that many of the newest are kept per controller, and the
-others are deleted once replaced. They are recognized by their status message, since the reason
+With ``unmoor.shutdownPodHistoryLimit`` set, that many of the newest are kept per controller, and
+the others are deleted once replaced. They are recognized by their status message, since the reason
 "Terminated" has other causes.
 
 Bare pods are never deleted, as nothing else holds their spec; nor are pods with a finalizer, which
@@ -34,7 +34,7 @@ def is_ended_by_shutdown(pod: Pod) -> bool:
 def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     """Take one step for the pods of the controller whose uid is ``key``."""
     del memory
-    keep = view.settings.kept_shutdown_pods
+    keep = view.settings.shutdown_pod_history_limit
     if keep is None:
         return Step()
     pods = [pod for pod in view.pods_owned_by(key) if not pod.is_deleting]
@@ -44,7 +44,7 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     surplus = terminated[: max(len(terminated) - keep, 0)]
     if not surplus:
         return Step()
-    requeue_at = moment.after(view.settings.cadence.resync_s)
+    requeue_at = moment.after(view.settings.timing.resync_interval_s)
     if pause.get_cluster_pause(view, moment) is not None or view.settings.observe == METHODS:
         return Step(wake_at=requeue_at)
     metrics = (MetricSample("shutdown_pods_deleted_total"),)

@@ -26,12 +26,13 @@ from unmoor.policy.shutdown.out_of_service_taint import TAINT, TaintRecord
 WORKLOAD_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind)
 BACKOFF_RATIO = 0.02
 MAX_BACKOFF_POLLS = 6
-"""The query interval is BACKOFF_RATIO of the outage, from 1 to 6 times ``cadence.powerPoll``."""
+"""The query interval is BACKOFF_RATIO of the outage, from 1 to 6 times
+``timing.powerPollInterval``."""
 
 
 def query_power_state(view: View, node: Node, since: float, moment: Moment) -> Step[Any]:
     """Query each power state source that is due. Results before ``since`` are stale."""
-    poll_s = view.settings.cadence.power_poll_s
+    poll_s = view.settings.timing.power_poll_interval_s
     interval_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_BACKOFF_POLLS * poll_s)
     effects, wake_at = [], moment.after(interval_s)
     for kind, subject in power_state.list_power_queries(view, node):

@@ -1,8 +1,8 @@
 """Resolves an AWSNodeTemplate's selectors and writes its status and hash annotation.
 
-The cloud is queried when a selector changes and every ``cadence.nodeTemplateRefresh``. A selector
-that matches nothing gets an event and causes no drift. A failed refresh keeps the status. Only
-templates of managed provisioners are written.
+The cloud is queried when a selector changes and every ``timing.nodeTemplateRefreshInterval``. A
+selector that matches nothing gets an event and causes no drift. A failed refresh keeps the status.
+Only templates of managed provisioners are written.
 """
 
 from __future__ import annotations
@@ -129,10 +129,10 @@ def _sync_status(
 
 
 def _refresh_at(view: View, observation: Observation[Selection]) -> float:
-    timing = view.settings.cadence
-    interval_s = timing.node_template_refresh_s
+    timing = view.settings.timing
+    interval_s = timing.node_template_refresh_interval_s
     if observation.problem is not None and observation.problem.kind is not ProblemKind.INVALID:
-        interval_s = min(interval_s, timing.pending_pod_retry_s)
+        interval_s = min(interval_s, timing.pending_pod_retry_interval_s)
     return observation.retry_at(interval_s)
 
 

@@ -6,7 +6,8 @@ types are known. ``karpenter.sh/provisioner-hash`` is updated only while the spe
 a typo causes no drift.
 
 The spec is never written, nor is a provisioner whose instances all belong to another controller. If
-another writer overwrites the status, it is restored only after ``cadence.provisionerMetrics``.
+another writer overwrites the status, it is restored only after
+``timing.provisionerMetricsInterval``.
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         return Step(memory=memory)  # The cached object is stale or about to be deleted.
     version = provisioner.metadata.resource_version
     if memory is not None and memory.resource_version == version:
-        due = memory.checked_at + view.settings.cadence.provisioner_status_s
+        due = memory.checked_at + view.settings.timing.provisioner_status_interval_s
         if moment.mono < due:
             return Step(memory=memory, wake_at=due)
     errors, usage = validate(provisioner), compute_usage(view, key)
@@ -126,7 +127,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         view, publish_all(verdicts), memory.published if memory else {}, moment
     )
     if type_check is None and not errors:
-        retry_s = view.settings.cadence.pending_pod_retry_s
+        retry_s = view.settings.timing.pending_pod_retry_interval_s
         wake_at = earliest(wake_at, moment.after(retry_s))
     gauges = _gauges(provisioner, usage.capacity)
     gauge_keys = tuple(gauges)
@@ -243,7 +244,7 @@ def _next_patch(
     if not usage.is_managed or not view.identity.cluster or not view.identity.scheme:
         return (), None, None
     if synced is not None and synced[0] == desired:
-        retry_at = synced[1] + view.settings.cadence.provisioner_metrics_s
+        retry_at = synced[1] + view.settings.timing.provisioner_metrics_interval_s
         if moment.mono < retry_at:
             return (), synced, retry_at
     if not is_hash_current:

@@ -154,12 +154,12 @@ def _out_of_service_phase(
     volumes = volume_detach.volumes_awaiting_taint(view, node, moment)
     started_at = memory_for_node(node, memory, moment).instance_gone_at
     since = moment.mono if started_at is None else started_at
-    is_in_time = moment.mono < since + view.settings.cadence.detach_limit_s
+    is_in_time = moment.mono < since + view.settings.timing.volume_detach_timeout_s
     return AwaitingOutOfService(node, volumes, since) if volumes and is_in_time else None
 
 
 def _when_drained(view: View, node: Node, progress: drain.DrainProgress, moment: Moment) -> Phase:
-    until = _detaching_since(progress, moment) + view.settings.cadence.detach_limit_s
+    until = _detaching_since(progress, moment) + view.settings.timing.volume_detach_timeout_s
     volumes = volume_detach.pending_volumes(view, node)
     is_in_time = not progress.is_past_deadline and moment.mono < until
     if volumes and is_in_time and not volume_detach.is_wait_futile(view, node, moment):
@@ -271,7 +271,7 @@ def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
     """Check periodically whether the instance still exists."""
     if not node.provider_id:
         return Step()
-    interval_s = view.settings.cadence.instance_look_s
+    interval_s = view.settings.timing.instance_check_interval_s
     observation = view.instance(node.provider_id)
     due = moment.mono if observation is None else observation.retry_at(interval_s)
     if moment.mono < due:
@@ -292,15 +292,15 @@ def _wait_for_detach(view: View, phase: AwaitingDetach, moment: Moment) -> Step[
         method=Method.TERMINATION,
         reason=Reason.VOLUMES_ATTACHED,
         message=(
-            f"waiting up to {view.settings.cadence.detach_limit_s:g}s (cadence.detachLimit) for "
-            f"{pluralize(len(volumes), 'volume')} of evicted pods to detach before terminating the "
-            f"instance: {', '.join(volumes[:3])}"
+            f"waiting up to {view.settings.timing.volume_detach_timeout_s:g}s "
+            f"(timing.volumeDetachTimeout) for {pluralize(len(volumes), 'volume')} of evicted pods "
+            f"to detach before terminating the instance: {', '.join(volumes[:3])}"
         ),
         evidence={"volumes": len(volumes), "left_s": round(phase.until - moment.mono)},
         event="AwaitingVolumeDetachment",
     )
     state = msgspec.structs.replace(phase.progress.memory, detaching_at=since)
-    poll_at = moment.after(view.settings.cadence.drain_poll_s)
+    poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
     waiting = join(
         _report(view, node, verdict, state, moment),
         Step(wake_at=earliest(poll_at, phase.until)),
@@ -312,15 +312,16 @@ def _wait_for_out_of_service(
     view: View, phase: AwaitingOutOfService, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
     """The out-of-service controller sets the taint, on the same proof as for any node."""
-    node, timing = phase.node, view.settings.cadence
+    node, timing = phase.node, view.settings.timing
     volumes = format_items(phase.volumes, "volume")
     verdict = Verdict(
         subject=object_ref(node),
         method=Method.TERMINATION,
         reason=Reason.VOLUMES_ATTACHED,
         message=(
-            f"keeping node {node.name} for up to {timing.detach_limit_s:g}s (cadence.detachLimit) "
-            f"after its instance, until the out-of-service taint has freed {volumes}"
+            f"keeping node {node.name} for up to {timing.volume_detach_timeout_s:g}s "
+            "(timing.volumeDetachTimeout) after its instance, until the out-of-service taint has "
+            f"freed {volumes}"
         ),
         evidence={"volumes": len(phase.volumes)},
         event="AwaitingVolumeDetachment",
@@ -331,7 +332,9 @@ def _wait_for_out_of_service(
     cordon_patch = cordon(node, claim=Method.TERMINATION.value, cause="its instance is gone")
     waiting = Step[Memory](
         effects=() if node.is_cordoned else (cordon_patch,),
-        wake_at=min(moment.after(timing.power_poll_s), phase.since + timing.detach_limit_s),
+        wake_at=min(
+            moment.after(timing.power_poll_interval_s), phase.since + timing.volume_detach_timeout_s
+        ),
     )
     return join(
         join(_delete_machines(view, node), waiting), _report(view, node, verdict, state, moment)
@@ -357,7 +360,7 @@ def _terminate(
         machine=object_ref(machine) if machine is not None else None,
         cause=progress.summary,
     )
-    retry_at = moment.after(view.settings.cadence.terminate_again_s)
+    retry_at = moment.after(view.settings.timing.terminate_retry_interval_s)
     return join(delete_step, Step(effects=(terminate,), wake_at=retry_at))
 
 

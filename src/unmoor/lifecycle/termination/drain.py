@@ -105,14 +105,14 @@ def determine_phase(
     takes_over = options.method is Method.DRAIN and node.has_shutdown_claim
     if not node.is_cordoned or takes_over or missing_labels(node, options):
         return Cordoning()
-    timing = view.settings.cadence
+    timing = view.settings.timing
     cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono
     returning = eviction.returning_uids(view, node, memory)
     skipped = eviction.skipped_uids(view, node, memory, returning)
     plan = drain.plan_drain(
         view.pods_on(node.name),
         moment,
-        timeouts=StuckPodTimeouts(timing.stuck_terminating_s, memory.terminating),
+        timeouts=StuckPodTimeouts(timing.stuck_terminating_timeout_s, memory.terminating),
         deadline=options.deadline,
         abandoned=skipped,
         returning=returning,
@@ -132,12 +132,12 @@ def determine_phase(
                 until = min(until, moment.after(reclaim_s - longest_s))
             if moment.mono < until:
                 return AwaitingLoadBalancers(until)
-        is_cut_off = left_s is not None and left_s <= -timing.drain_cut_off_s  # E12
+        is_cut_off = left_s is not None and left_s <= -timing.forced_drain_timeout_s  # E12
         if is_cut_off and _has_cutoff_elapsed(view, memory, moment):
             remaining = (*(pod.key for pod in plan.waiting), *(key for key, _ in undecodable))
             return Drained(tuple("/".join(key) for key in remaining))
         return Evicting(plan, undecodable)
-    if moment.mono < (until := cordoned_at + timing.cordon_quiet_s):
+    if moment.mono < (until := cordoned_at + timing.cordon_propagation_delay_s):
         return AwaitingScheduler(until)
     skipped_pods = (pod for pod in view.pods_on(node.name) if pod.uid in skipped)
     skipped_names = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *skipped_pods))
@@ -151,7 +151,7 @@ def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
 
 def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
     """Pods are deleted before the cutoff even if the controller missed the deadline (E12)."""
-    cut_off_s = view.settings.cadence.drain_cut_off_s
+    cut_off_s = view.settings.timing.forced_drain_timeout_s
     return (
         memory.deadline_passed_at is not None
         and moment.mono >= memory.deadline_passed_at + cut_off_s
@@ -172,7 +172,7 @@ def reconcile(
 ) -> DrainProgress:
     """Take one step of the drain, with events deduplicated."""
     state = eviction.memory_for_node(node, memory, moment)
-    min_s = view.settings.cadence.deadline_least_s
+    min_s = view.settings.timing.min_drain_deadline_s
     deadline = options.deadline.with_min_duration(min_s, state.started_at, moment)
     options = msgspec.structs.replace(options, deadline=deadline)
     progress = _reconcile_phase(view, node, options, state, moment)
@@ -208,7 +208,7 @@ def _ensure_pods_listed(
 ) -> Step[Memory] | None:
     """List the pods live once no more can be bound. Returns None when that is done."""
     cordoned_at = moment.mono if memory.cordoned_at is None else memory.cordoned_at
-    since = cordoned_at + view.settings.cadence.cordon_quiet_s
+    since = cordoned_at + view.settings.timing.cordon_propagation_delay_s
     return live_reads.ensure_fresh(view, live_reads.list_pods(view, node, method), since, moment)
 
 
@@ -237,7 +237,7 @@ def _reconcile_phase(
             return _evict(view, node, options, phase, observed, moment)
         case AwaitingScheduler(until):
             verdict = events.recent_cordon_verdict(
-                node, options.method, view.settings.cadence.cordon_quiet_s
+                node, options.method, view.settings.timing.cordon_propagation_delay_s
             )
             return _to_progress(report_step(verdict, wake_at=until), observed)
         case Drained(cut_off, skipped):
@@ -294,7 +294,9 @@ def _evict(
         ),
         memory=evict_step.memory,
         verdicts=verdicts,
-        wake_at=earliest(evict_step.wake_at, moment.after(view.settings.cadence.drain_poll_s)),
+        wake_at=earliest(
+            evict_step.wake_at, moment.after(view.settings.timing.drain_poll_interval_s)
+        ),
     )
     return _to_progress(step if read_step is None else join(step, read_step), observed)
 

@@ -124,7 +124,7 @@ def record_results(
     for uid, attempt in sorted(memory.attempts.items()):
         observation = view.observation(QueryKind.EVICTION, uid)
         if not attempt.is_accepted and observation is not None and observation.result is True:
-            retry_at = observation.at.after(view.settings.cadence.admitted_wait_s)
+            retry_at = observation.at.after(view.settings.timing.accepted_eviction_timeout_s)
             attempt = msgspec.structs.replace(  # noqa: PLW2901 - the same try, one fact later
                 attempt, is_accepted=True, not_before=retry_at
             )
@@ -172,7 +172,7 @@ def _owner_uid(pod: Pod) -> str:
 
 def is_returning(view: View, memory: Memory, pod: Pod) -> bool:
     """Check whether the pod's owner has returned to this node for enough rounds (R1)."""
-    return _completed_rounds(memory, pod) >= view.settings.returning_pods_rounds
+    return _completed_rounds(memory, pod) >= view.settings.returning_pods_threshold
 
 
 def _completed_rounds(memory: Memory, pod: Pod) -> int:
@@ -299,7 +299,7 @@ def _returning_due_at(
     if _find_restrictive_pdbs(view, plan, pdbs_by_pod, memory):
         return (
             max(memory.returning_retry_at, memory.started_at)
-            + view.settings.cadence.returning_retry_s
+            + view.settings.timing.returning_pod_retry_interval_s
         )
     observations = (view.observation(QueryKind.EVICTION, pod.uid) for pod in plan.waiting)
     is_blocked = any(
@@ -359,8 +359,8 @@ def _next_attempt_at(view: View, uid: str, attempt: EvictionAttempt) -> float:
 
 
 def _backoff_s(view: View, attempts: int) -> float:
-    timing = view.settings.cadence
-    return exponential_delay_s(timing.eviction_backoff_s, attempts, timing.eviction_backoff_most_s)
+    timing = view.settings.timing
+    return exponential_delay_s(timing.eviction_backoff_s, attempts, timing.max_eviction_backoff_s)
 
 
 def _pdb_state(pdbs: tuple[PodDisruptionBudget, ...]) -> tuple[tuple[str, int], ...]:

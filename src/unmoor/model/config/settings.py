@@ -1,13 +1,13 @@
 """Cluster-wide settings from the ``karpenter-global-settings`` ConfigMap.
 
-Karpenter's keys and defaults, plus the groups ``unmoor.*`` and ``cadence.*``. Changes apply without
+Karpenter's keys and defaults, plus the groups ``unmoor.*`` and ``timing.*``. Changes apply without
 a restart, except for ``STARTUP_KEYS``. An invalid value must not stop a running controller: it is
 reported, and the key keeps its last valid value. A removed key returns to its default.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, get_type_hints
 
 import msgspec
@@ -15,6 +15,7 @@ from msgspec import Meta
 
 from unmoor.model import duration, names
 from unmoor.model.config import parsers
+from unmoor.model.config.aliases import ALIASES, IGNORED_KEYS, current_key
 from unmoor.model.config.parsers import OFF
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import HOUR, MINUTE
@@ -75,7 +76,7 @@ CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
 METHODS = ("expiration", "drift", "emptiness", "consolidation")
 """The disruption methods, in order of precedence."""
 
-_OWN_PREFIXES = ("unmoor.", "cadence.")
+_OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
@@ -103,10 +104,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     load_balancer_wait_s: Annotated[
         float, Meta(description="delay between load balancer exclusion and the first eviction")
     ] = 0.0
-    returning_pods_rounds: Annotated[
+    returning_pods_threshold: Annotated[
         int, Meta(description="how often pods may return to a draining node before it is reported")
     ] = 3
-    kept_disruptions: Annotated[
+    disruption_history_limit: Annotated[
         int, Meta(description="number of finished Disruptions to keep as history")
     ] = 100
     paused: Annotated[
@@ -121,13 +122,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             )
         ),
     ] = ()
-    quiet_after_start_s: Annotated[
+    startup_delay_s: Annotated[
         float, Meta(description="disruption is on hold for this long after controller startup")
     ] = 0.0
-    not_ready_share_most: Annotated[
+    max_not_ready_ratio: Annotated[
         float, Meta(description="disruption stops while a larger fraction of nodes is NotReady")
     ] = 0.45
-    failed_commands_most: Annotated[
+    max_consecutive_failures: Annotated[
         int,
         Meta(
             description=(
@@ -135,10 +136,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             )
         ),
     ] = 5
-    nodes_going_most: Annotated[
+    max_disrupted_nodes: Annotated[
         int | None, Meta(description="maximum number of nodes disrupted at once; off: unlimited")
     ] = None
-    nodes_going_most_of_one: Annotated[
+    max_disrupted_nodes_per_provisioner: Annotated[
         int | None,
         Meta(
             description="maximum number of nodes disrupted at once per Provisioner; off: unlimited"
@@ -153,11 +154,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     spot_to_spot: Annotated[
         bool, Meta(description="allow replacing a spot node with a cheaper spot node (R9)")
     ] = False
-    least_saving: Annotated[
+    min_savings_ratio: Annotated[
         float,
         Meta(description="minimum fraction of the price that a replacement must save; 0: any"),
     ] = 0.1
-    moved_workload_respect_s: Annotated[
+    workload_move_cooldown_s: Annotated[
         float,
         Meta(description="cooldown before a replacement may move the same workload again"),
     ] = 30 * MINUTE
@@ -170,10 +171,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             )
         ),
     ] = None
-    moved_workload_respect_deletions: Annotated[
+    workload_move_cooldown_on_delete: Annotated[
         bool, Meta(description="apply the workload cooldown to delete commands too")
     ] = False
-    replaced_type_respect_s: Annotated[
+    instance_type_cooldown_s: Annotated[
         float,
         Meta(
             description=(
@@ -182,7 +183,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             )
         ),
     ] = 6 * HOUR
-    drift_share_most: Annotated[
+    max_drifted_ratio: Annotated[
         float,
         Meta(
             description=(
@@ -191,11 +192,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             )
         ),
     ] = 1.0
-    steering: Annotated[
+    soft_taints: Annotated[
         bool,
         Meta(description="soft-taint likely next candidates, so that replacement pods avoid them"),
     ] = True
-    rehearsal: Annotated[
+    simulate_drains: Annotated[
         bool,
         Meta(
             description=(
@@ -204,7 +205,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             )
         ),
     ] = True
-    instance_gc_start_rounds: Annotated[
+    instance_gc_startup_runs: Annotated[
         int,
         Meta(
             description="number of instance garbage collections that use the short startup interval"
@@ -216,12 +217,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             description="taint an unreachable node out-of-service once it is confirmed powered off"
         ),
     ] = False
-    kept_shutdown_pods: Annotated[
+    shutdown_pod_history_limit: Annotated[
         int | None,
         Meta(description="number of pods terminated by node shutdown to keep per owner; off: all"),
     ] = None
     aws: AWSSettings = AWSSettings()
-    cadence: Timing = Timing()
+    timing: Timing = Timing()
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -261,6 +262,13 @@ class Setting(msgspec.Struct, frozen=True):
             case _:
                 return str(value)
 
+    def is_same_value(self, first: str, second: str) -> bool:
+        """Check whether two texts mean the same, as ``60s`` and ``1m`` do."""
+        try:
+            return self.parse(first) == self.parse(second)
+        except ValueError:
+            return first == second
+
     def _accepts_off(self) -> bool:
         try:
             return self.parse(OFF) is None
@@ -281,28 +289,29 @@ def read(
     """Parse a ConfigMap's ``data`` into settings and errors, sorted by key.
 
     A missing key has its default. An invalid value keeps that of ``last_good``, or the default.
-    Unknown keys are ignored unless they have one of unmoor's prefixes. ``name`` is the ConfigMap's
-    name, for messages.
+    A current key wins over its alias. Unknown keys are ignored unless they have one of unmoor's
+    prefixes. ``name`` is the ConfigMap's name, for messages.
     """
     fallback = DEFAULTS if last_good is None else last_good
-    values: dict[str, dict[str, object]] = {"": {}, "aws": {}, "cadence": {}}
-    errors = []
+    written = {current_key(key): key for key in data if current_key(key) not in data}
+    values: dict[str, dict[str, object]] = {"": {}, "aws": {}, "timing": {}}
+    errors = [*_check_unknown_keys(data), *_check_alias_conflicts(data)]
     for setting in SETTINGS:
-        raw = data.get(setting.key)
+        key = written.get(setting.key, setting.key)
+        raw = data.get(key)
         try:
             value = setting.value(DEFAULTS) if raw is None else setting.parse(raw)
         except ValueError as error:
             value = setting.value(fallback)
             problem = f"invalid value, keeping {setting.text(fallback) or 'it unset'}"
-            errors.append(FieldError("", f"data[{setting.key}]", raw or "", problem, str(error)))
+            errors.append(FieldError("", f"data[{key}]", raw or "", problem, str(error)))
         values[setting.group][setting.attribute] = value
-    errors += _check_unknown_keys(data)
     settings = Settings(
         aws=msgspec.structs.replace(DEFAULTS.aws, **values["aws"]),
-        cadence=msgspec.structs.replace(DEFAULTS.cadence, **values["cadence"]),
+        timing=msgspec.structs.replace(DEFAULTS.timing, **values["timing"]),
     )
     settings = msgspec.structs.replace(settings, **values[""])
-    settings, conflicts = _enforce_ordering(settings, fallback)
+    settings, conflicts = _enforce_ordering(settings, fallback, written)
     all_errors = sorted((*errors, *conflicts))
     return settings, tuple(
         msgspec.structs.replace(e, object=f"configmap/{name}") for e in all_errors
@@ -313,54 +322,67 @@ def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timin
     match group:
         case "aws":
             return settings.aws
-        case "cadence":
-            return settings.cadence
+        case "timing":
+            return settings.timing
         case _:
             return settings
 
 
-def _check_unknown_keys(data: Mapping[str, str]) -> list[FieldError]:
-    keys = [setting.key for setting in SETTINGS]
-    errors = []
-    for key, value in data.items():
-        if key.startswith(_OWN_PREFIXES) and key not in keys:
-            suggestion = names.closest_match(key, keys)
+def suggest_key(unknown: str) -> str | None:
+    """Return the current key that is closest to an unknown one, also by way of its alias."""
+    match = names.closest_match(unknown, [*BY_KEY, *ALIASES])
+    return current_key(match) if match else None
+
+
+def _check_unknown_keys(data: Mapping[str, str]) -> Iterator[FieldError]:
+    for key, raw in data.items():
+        if key.startswith(_OWN_PREFIXES) and key not in ACCEPTED_KEYS:
+            suggestion = suggest_key(key)
             remedy = f"did you mean {suggestion}?" if suggestion else "remove it"
-            errors.append(FieldError("", f"data[{key}]", value, "unknown key", remedy))
-    return errors
+            yield FieldError("", f"data[{key}]", raw, "unknown key", remedy)
 
 
-def _enforce_ordering(settings: Settings, fallback: Settings) -> tuple[Settings, list[FieldError]]:
+def _check_alias_conflicts(data: Mapping[str, str]) -> Iterator[FieldError]:
+    for old, new in ALIASES.items():
+        if old in data and new in data and not BY_KEY[new].is_same_value(data[old], data[new]):
+            problem = f"overridden by its new name {new}, which is {data[new]!r}"
+            yield FieldError("", f"data[{old}]", data[old], problem, f"remove {old}")
+
+
+def _enforce_ordering(
+    settings: Settings, fallback: Settings, written: Mapping[str, str]
+) -> tuple[Settings, list[FieldError]]:
     """Reset each group of timings that is out of order to its last valid values."""
     errors = []
     for attributes in _ASCENDING:
-        values = [getattr(settings.cadence, attribute) for attribute in attributes]
+        values = [getattr(settings.timing, attribute) for attribute in attributes]
         if values == sorted(values):
             continue
-        keys = [_camel_case(attribute.removesuffix("_s")) for attribute in attributes]
+        keys = [written.get(key, key) for key in map(_timing_key, attributes)]
         shown = " > ".join(duration.format_duration(value) for value in values)
-        previous = {attribute: getattr(fallback.cadence, attribute) for attribute in attributes}
-        timing = msgspec.structs.replace(settings.cadence, **previous)
-        settings = msgspec.structs.replace(settings, cadence=timing)
-        remedy = f"keep {' <= '.join(f'cadence.{key}' for key in keys)}"
+        previous = {attribute: getattr(fallback.timing, attribute) for attribute in attributes}
+        timing = msgspec.structs.replace(settings.timing, **previous)
+        settings = msgspec.structs.replace(settings, timing=timing)
+        remedy = f"keep {' <= '.join(keys)}"
         problem = "conflicting values, keeping the last valid ones"
-        errors.append(FieldError("", f"data[cadence.{keys[0]}]", shown, problem, remedy))
+        errors.append(FieldError("", f"data[{keys[0]}]", shown, problem, remedy))
     return settings, errors
 
 
 _ASCENDING = (
-    ("lease_retry_s", "lease_renew_limit_s", "lease_duration_s"),
-    ("eviction_backoff_s", "eviction_backoff_most_s"),
-    ("replacement_poll_s", "replacement_poll_most_s"),
-    ("replacement_backoff_s", "replacement_backoff_most_s"),
-    ("watch_retry_s", "watch_retry_most_s"),
+    ("lease_retry_interval_s", "lease_renew_timeout_s", "lease_duration_s"),
+    ("eviction_backoff_s", "max_eviction_backoff_s"),
+    ("replacement_poll_interval_s", "max_replacement_poll_interval_s"),
+    ("replacement_backoff_s", "max_replacement_backoff_s"),
+    ("watch_backoff_s", "max_watch_backoff_s"),
 )
 """Groups of timings in which each must not exceed the next."""
 
 
-def _camel_case(attribute: str) -> str:
-    first, *others = attribute.split("_")
-    return first + "".join(word.capitalize() for word in others)
+def _timing_key(attribute: str) -> str:
+    first, *others = attribute.removesuffix("_s").split("_")
+    words = (word.upper() if word in {"gc", "ttl"} else word.capitalize() for word in others)
+    return f"timing.{first}{''.join(words)}"
 
 
 SETTINGS: tuple[Setting, ...] = (
@@ -374,16 +396,16 @@ SETTINGS: tuple[Setting, ...] = (
         parsers.optional_duration_parser(MIN_INTERVAL_S),
     ),
     Setting("unmoor.loadBalancerWait", "", "load_balancer_wait_s", parsers.duration_parser(0.0)),
-    Setting("unmoor.returningPodsRounds", "", "returning_pods_rounds", parsers.int_parser(1)),
-    Setting("unmoor.keptDisruptions", "", "kept_disruptions", parsers.int_parser(0)),
-    Setting("unmoor.quietAfterStart", "", "quiet_after_start_s", parsers.duration_parser(0.0)),
-    Setting("unmoor.notReadyShareMost", "", "not_ready_share_most", parsers.parse_ratio),
-    Setting("unmoor.failedCommandsMost", "", "failed_commands_most", parsers.int_parser(0)),
-    Setting("unmoor.nodesGoingMost", "", "nodes_going_most", parsers.optional_int_parser(0)),
+    Setting("unmoor.returningPodsThreshold", "", "returning_pods_threshold", parsers.int_parser(1)),
+    Setting("unmoor.disruptionHistoryLimit", "", "disruption_history_limit", parsers.int_parser(0)),
+    Setting("unmoor.startupDelay", "", "startup_delay_s", parsers.duration_parser(0.0)),
+    Setting("unmoor.maxNotReadyRatio", "", "max_not_ready_ratio", parsers.parse_ratio),
+    Setting("unmoor.maxConsecutiveFailures", "", "max_consecutive_failures", parsers.int_parser(0)),
+    Setting("unmoor.maxDisruptedNodes", "", "max_disrupted_nodes", parsers.optional_int_parser(0)),
     Setting(
-        "unmoor.nodesGoingMostPerProvisioner",
+        "unmoor.maxDisruptedNodesPerProvisioner",
         "",
-        "nodes_going_most_of_one",
+        "max_disrupted_nodes_per_provisioner",
         parsers.optional_int_parser(0),
     ),
     Setting("unmoor.paused", "", "paused", parsers.parse_text),
@@ -396,26 +418,31 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting("unmoor.applyOnly", "", "apply_only", parsers.parse_bool),
     Setting("unmoor.spotToSpot", "", "spot_to_spot", parsers.parse_bool),
-    Setting("unmoor.leastSaving", "", "least_saving", parsers.parse_ratio),
+    Setting("unmoor.minSavingsRatio", "", "min_savings_ratio", parsers.parse_ratio),
     Setting(
-        "unmoor.movedWorkloadRespect", "", "moved_workload_respect_s", parsers.duration_parser(0.0)
+        "unmoor.workloadMoveCooldown", "", "workload_move_cooldown_s", parsers.duration_parser(0.0)
     ),
     Setting("unmoor.balanced", "", "balanced_factor", parsers.parse_factor),
     Setting(
-        "unmoor.movedWorkloadRespectDeletions",
+        "unmoor.workloadMoveCooldownOnDelete",
         "",
-        "moved_workload_respect_deletions",
+        "workload_move_cooldown_on_delete",
         parsers.parse_bool,
     ),
     Setting(
-        "unmoor.replacedTypeRespect", "", "replaced_type_respect_s", parsers.duration_parser(0.0)
+        "unmoor.instanceTypeCooldown", "", "instance_type_cooldown_s", parsers.duration_parser(0.0)
     ),
-    Setting("unmoor.driftShareMost", "", "drift_share_most", parsers.parse_ratio),
-    Setting("unmoor.steering", "", "steering", parsers.parse_bool),
-    Setting("unmoor.rehearsal", "", "rehearsal", parsers.parse_bool),
-    Setting("unmoor.instanceGcStartRounds", "", "instance_gc_start_rounds", parsers.int_parser(0)),
+    Setting("unmoor.maxDriftedRatio", "", "max_drifted_ratio", parsers.parse_ratio),
+    Setting("unmoor.softTaints", "", "soft_taints", parsers.parse_bool),
+    Setting("unmoor.simulateDrains", "", "simulate_drains", parsers.parse_bool),
+    Setting("unmoor.instanceGCStartupRuns", "", "instance_gc_startup_runs", parsers.int_parser(0)),
     Setting("unmoor.outOfService", "", "out_of_service", parsers.parse_bool),
-    Setting("unmoor.keptShutdownPods", "", "kept_shutdown_pods", parsers.optional_int_parser(0)),
+    Setting(
+        "unmoor.shutdownPodHistoryLimit",
+        "",
+        "shutdown_pod_history_limit",
+        parsers.optional_int_parser(0),
+    ),
     Setting("aws.assumeRoleARN", "aws", "assume_role_arn", parsers.parse_text),
     Setting(
         "aws.assumeRoleDuration",
@@ -443,29 +470,18 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("aws.reservedENIs", "aws", "reserved_enis", parsers.int_parser(0)),
     *(
         Setting(
-            f"cadence.{_camel_case(attribute.removesuffix('_s'))}",
-            "cadence",
-            attribute,
-            parsers.duration_parser(MIN_INTERVAL_S),
+            _timing_key(attribute), "timing", attribute, parsers.duration_parser(MIN_INTERVAL_S)
         )
         for attribute in Timing.__struct_fields__
     ),
 )
 """Every key, in the order of the reference page."""
 
-UNUSED_KEYS = frozenset(
-    {
-        "cadence.unsyncedWait",
-        "cadence.multiConsolidationLimit",
-        "cadence.singleConsolidationLimit",
-        "cadence.consolidationMemory",
-        "cadence.notFoundGrace",
-        "cadence.launchMemory",
-        "cadence.nodeMetrics",
-    }
+BY_KEY = {setting.key: setting for setting in SETTINGS}
+ACCEPTED_KEYS = frozenset({*BY_KEY, *ALIASES, *IGNORED_KEYS})
+STARTUP_KEYS = frozenset(
+    {"timing.leaseDuration", "timing.leaseRenewTimeout", "timing.leaseRetryInterval"}
 )
-"""Keys that are validated but have no effect yet."""
-STARTUP_KEYS = frozenset({"cadence.leaseDuration", "cadence.leaseRenewLimit", "cadence.leaseRetry"})
 """Keys that are read only at process start."""
 
 DEFAULTS = Settings()

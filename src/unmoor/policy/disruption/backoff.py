@@ -21,7 +21,7 @@ from unmoor.policy.verdict import Method, Reason
 
 def is_recent_failure(finished_at: datetime | None, timing: Timing, moment: Moment) -> bool:
     """Return whether a failure is recent enough to count towards the backoff."""
-    return moment.is_recent(finished_at, 2 * timing.replacement_backoff_most_s)
+    return moment.is_recent(finished_at, 2 * timing.max_replacement_backoff_s)
 
 
 def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment) -> datetime | None:
@@ -29,7 +29,7 @@ def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment)
     times = sorted(failures)
     if not times:
         return None
-    max_delay_s = timing.replacement_backoff_most_s
+    max_delay_s = timing.max_replacement_backoff_s
     delay_s = exponential_delay_s(timing.replacement_backoff_s, len(times) - 1, max_delay_s)
     return add_seconds(times[-1], delay_s) if moment.is_recent(times[-1], delay_s) else None
 
@@ -44,7 +44,7 @@ def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRej
     This applies to all nodes and methods: an image that does not boot fails for every node, and
     retrying each one would block all other commands.
     """
-    timing = ctx.view.settings.cadence
+    timing = ctx.view.settings.timing
     for provisioner in sorted({machine.provisioner for machine in removal.plan.machines}):
         failed = _list_consecutive_failures(ctx, provisioner)
         # A single failure may be specific to its node.
@@ -63,7 +63,7 @@ def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRej
 
 def _list_consecutive_failures(ctx: DisruptionContext, provisioner: str) -> Sequence[Disruption]:
     """Return the provisioner's failed replacement commands since its last success."""
-    timing = ctx.view.settings.cadence
+    timing = ctx.view.settings.timing
     commands = [
         command
         for command in ctx.view.sorted(DISRUPTIONS)
@@ -91,7 +91,7 @@ def check_validation_backoff(
     backoff, the next pass would propose it again and the nodes would flap between cordoned and
     schedulable. The key is (method, node UIDs, delete or replace); the delay starts at one minute.
     """
-    timing = ctx.view.settings.cadence
+    timing = ctx.view.settings.timing
     failures = _list_validation_failures(ctx, removal, method)
     retry_at = get_retry_time((finished_at for finished_at, _ in failures), timing, ctx.moment)
     if retry_at is None:
@@ -108,7 +108,7 @@ def _list_validation_failures(
     ctx: DisruptionContext, removal: Removal, method: Method
 ) -> Sequence[tuple[datetime, Disruption]]:
     nodes = {candidate.node.uid for candidate in removal.nodes}
-    timing = ctx.view.settings.cadence
+    timing = ctx.view.settings.timing
     return [
         (finished_at, command)
         for command in ctx.view.sorted(DISRUPTIONS)

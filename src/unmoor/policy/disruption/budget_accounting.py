@@ -33,8 +33,8 @@ from unmoor.policy.disruption.types import (
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-CLUSTER_LIMIT_KEY = "unmoor.nodesGoingMost"
-PROVISIONER_LIMIT_KEY = "unmoor.nodesGoingMostPerProvisioner"
+CLUSTER_LIMIT_KEY = "unmoor.maxDisruptedNodes"
+PROVISIONER_LIMIT_KEY = "unmoor.maxDisruptedNodesPerProvisioner"
 
 
 class _NodeCounts(msgspec.Struct):
@@ -164,12 +164,12 @@ class _BudgetTracker:
             return Reason.BUDGET_EXHAUSTED, message
         limits = (
             (
-                settings.nodes_going_most_of_one,
+                settings.max_disrupted_nodes_per_provisioner,
                 counts.disrupting[name],
                 f" of {name}",
                 PROVISIONER_LIMIT_KEY,
             ),
-            (settings.nodes_going_most, counts.disrupting.total(), "", CLUSTER_LIMIT_KEY),
+            (settings.max_disrupted_nodes, counts.disrupting.total(), "", CLUSTER_LIMIT_KEY),
         )
         for limit, disrupting, scope, key in limits:
             if limit is not None and disrupting >= limit:
@@ -199,7 +199,7 @@ class _BudgetTracker:
 
 def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
     settings = ctx.view.settings
-    if (settings.nodes_going_most, settings.nodes_going_most_of_one) != (None, None):
+    if (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner) != (None, None):
         return True
     return any(budgets.has_budgets(candidate.provisioner) for candidate in ordered)
 

@@ -195,7 +195,7 @@ def _check_shutdown(view: View, node: Node, moment: Moment) -> str:
         return "it is shutting down"
     ready = find_condition(node.status.conditions, "Ready") if node.has_shutdown_taint else None
     since = ready.last_transition_time if ready else None
-    limit_s = view.settings.cadence.reboot_limit_s
+    limit_s = view.settings.timing.reboot_timeout_s
     if since is None or not moment.is_recent(since, limit_s):
         return ""
     return f"it may be rebooting; skipped until {rfc3339(add_seconds(since, limit_s))}"
@@ -206,7 +206,7 @@ def _check_exclusion_cooldown(
 ) -> Verdict | None:
     """Block a node that a recent command had to exclude, using the latest such command."""
     node, machine = candidate.node, candidate.machine
-    cooldown_s = view.settings.cadence.uncordon_respect_s
+    cooldown_s = view.settings.timing.uncordon_cooldown_s
     for command in view.disruptions_excluding(node.uid):
         since = command.status.finished_at
         is_expired = since is None or not moment.is_recent(since, cooldown_s)
@@ -232,7 +232,7 @@ def _check_replacement_backoff(
 
     Empty nodes need no replacement, and other methods may choose a different one.
     """
-    timing, uid = view.settings.cadence, candidate.node.uid
+    timing, uid = view.settings.timing, candidate.node.uid
     failed = [
         (command.status.finished_at, command.name)
         for command in view.disruptions_excluding(uid)

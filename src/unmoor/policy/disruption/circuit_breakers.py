@@ -2,10 +2,10 @@
 
 | condition | rationale |
 |---|---|
-| many nodes are NotReady | fewer nodes do not help (``unmoor.notReadyShareMost``) |
+| many nodes are NotReady | fewer nodes do not help (``unmoor.maxNotReadyRatio``) |
 | moved pods are unschedulable | the last simulation was wrong, so the next may be too |
-| consecutive commands failed | an operator should check (``unmoor.failedCommandsMost``) |
-| the controller just started | its view may be incomplete (``unmoor.quietAfterStart``) |
+| consecutive commands failed | an operator should check (``unmoor.maxConsecutiveFailures``) |
+| the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
 
 A running command continues, since its nodes are already cordoned. Manual deletions and cloud
 interruptions are not affected.
@@ -52,10 +52,10 @@ def check_apply_only(view: View) -> tuple[str, ...]:
 
 
 def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[str]:
-    delay_s = view.settings.quiet_after_start_s
+    delay_s = view.settings.startup_delay_s
     if moment.mono < started_at + delay_s:  # a constant message, so that it is one event
         delay = format_duration(delay_s)
-        yield f"disruption is on hold for {delay} after controller startup (unmoor.quietAfterStart)"
+        yield f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
 
 
 def _check_not_ready(view: View) -> Iterator[str]:
@@ -64,11 +64,11 @@ def _check_not_ready(view: View) -> Iterator[str]:
         node for node in view.sorted(NODES) if not node.is_deleting and node.is_initialized
     ]
     not_ready = tuple(node.name for node in initialized if not node.is_ready)
-    max_ratio = view.settings.not_ready_share_most
+    max_ratio = view.settings.max_not_ready_ratio
     if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
         yield (
             f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are NotReady "
-            f"({format_names(not_ready)}), more than unmoor.notReadyShareMost ({max_ratio:g}) "
+            f"({format_names(not_ready)}), more than unmoor.maxNotReadyRatio ({max_ratio:g}) "
             "allows"
         )
 
@@ -78,7 +78,7 @@ def _check_failed_commands(view: View) -> Iterator[str]:
 
     A command cancelled by a resource limit neither extends nor ends a series of failures.
     """
-    max_failures = view.settings.failed_commands_most
+    max_failures = view.settings.max_consecutive_failures
     executed = [command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed]
     finished = [
         command
@@ -91,13 +91,13 @@ def _check_failed_commands(view: View) -> Iterator[str]:
         yield (
             f"the last {pluralize(max_failures, 'command')} failed, most recently {last[-1].name}: "
             f"{last[-1].status.message}; fix the cause, then run kubectl delete disruption "
-            f"{last[-1].name} (unmoor.failedCommandsMost)"
+            f"{last[-1].name} (unmoor.maxConsecutiveFailures)"
         )
 
 
 def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[str]:
     """Unschedulable moved pods count for the recovery timeout after their command ends (R3)."""
-    limit_s = view.settings.cadence.moved_pods_limit_s
+    limit_s = view.settings.timing.workload_recovery_timeout_s
     for command in view.sorted(DISRUPTIONS):
         finished_at = command.status.finished_at
         if finished_at is None or not moment.is_recent(finished_at, limit_s):

@@ -60,7 +60,7 @@ def check_workload_cooldown(
                 f"{cooldown.owner.kind} {cooldown.owner.namespace}/{cooldown.owner.name} was moved "
                 f"by {cooldown.command_name}{detail}: no "
                 f"{'consolidation' if cooldown.blocks_deletions else 'replacement'} moves it again "
-                f"until {rfc3339(cooldown.until)} (unmoor.movedWorkloadRespect)"
+                f"until {rfc3339(cooldown.until)} (unmoor.workloadMoveCooldown)"
             )
     return ""
 
@@ -69,7 +69,7 @@ def get_instance_type_cooldowns(
     ctx: DisruptionContext, nodes: Iterable[Candidate]
 ) -> Mapping[str, str]:
     """Return the instance types that these nodes recently replaced, each with a message."""
-    cooldown_s = ctx.view.settings.replaced_type_respect_s
+    cooldown_s = ctx.view.settings.instance_type_cooldown_s
     messages: dict[str, str] = {}
     for candidate in nodes:
         created_at = candidate.machine.metadata.creation_timestamp
@@ -80,7 +80,7 @@ def get_instance_type_cooldowns(
             messages.setdefault(
                 name,
                 f"node {candidate.node.name} replaced a node of type {name}, so it is not replaced "
-                f"by that type until {until} (unmoor.replacedTypeRespect)",
+                f"by that type until {until} (unmoor.instanceTypeCooldown)",
             )
     return messages
 
@@ -100,8 +100,8 @@ def get_workload_cooldowns(ctx: DisruptionContext) -> tuple[WorkloadCooldown, ..
 def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
     settings = ctx.view.settings
     cooldown_s, blocks_deletions = (
-        settings.moved_workload_respect_s,
-        settings.moved_workload_respect_deletions,
+        settings.workload_move_cooldown_s,
+        settings.workload_move_cooldown_on_delete,
     )
     for command in ctx.view.sorted(DISRUPTIONS):
         finished_at = command.status.finished_at

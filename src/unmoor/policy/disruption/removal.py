@@ -110,11 +110,11 @@ def evaluate_outcome(
         return cheaper
     plan = msgspec.structs.replace(outcome.plan, machines=(cheaper,))
     saving = price - _get_replacement_price(simulation, cheaper)
-    min_saving = ctx.view.settings.least_saving * price
+    min_saving = ctx.view.settings.min_savings_ratio * price
     if saving < min_saving:
         message = (
             f"a replacement would save {format_usd_per_h(saving)} of {format_usd_per_h(price)}, "
-            f"less than unmoor.leastSaving ({ctx.view.settings.least_saving:g})"
+            f"less than unmoor.minSavingsRatio ({ctx.view.settings.min_savings_ratio:g})"
         )
         return RemovalRejection(Reason.NOT_WORTH_IT, message)
     # Checked last: its message has a time, which users read as when the node is removed.

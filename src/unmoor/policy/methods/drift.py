@@ -2,7 +2,7 @@
 
 Nodes are never updated in place. Three safeguards block replacement:
 
-- More of a provisioner's machines have drifted than ``unmoor.driftShareMost`` allows.
+- More of a provisioner's machines have drifted than ``unmoor.maxDriftedRatio`` allows.
 - A replacement drifted in the same way. Similar nodes wait, and one is retried later (R54).
 - A selector of the node template matches nothing, so no machine can be launched.
 """
@@ -93,7 +93,7 @@ def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> Candidat
 
 
 def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
-    max_ratio = ctx.view.settings.drift_share_most
+    max_ratio = ctx.view.settings.max_drifted_ratio
     if max_ratio >= 1:
         return scan
     blocked = {}
@@ -103,7 +103,7 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
         if drifted > max_ratio * len(machines):
             blocked[name] = (
                 f"{drifted} of the {len(machines)} machines of provisioner {name} have drifted, "
-                f"more than unmoor.driftShareMost ({max_ratio:g}) allows"
+                f"more than unmoor.maxDriftedRatio ({max_ratio:g}) allows"
             )
     return _reject_candidates(
         scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
@@ -189,7 +189,7 @@ def _check_replacement_drifted(
 ) -> str | None:
     """Return a message if a recent replacement has the drift that it was meant to fix."""
     created_at = candidate.machine.metadata.creation_timestamp
-    backoff_s = ctx.view.settings.cadence.replacement_backoff_most_s
+    backoff_s = ctx.view.settings.timing.max_replacement_backoff_s
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.machine)]

@@ -40,12 +40,12 @@ CommandValidator: TypeAlias = Callable[
 
 
 def _get_cordon_delay_s(timing: Timing) -> float:
-    return timing.cordon_quiet_s
+    return timing.cordon_propagation_delay_s
 
 
 def _get_consolidation_delay_s(timing: Timing) -> float:
     """The nodes are cordoned during this delay, so they cannot fill up again."""
-    return max(timing.cordon_quiet_s, timing.consolidation_validation_s)
+    return max(timing.cordon_propagation_delay_s, timing.consolidation_validation_delay_s)
 
 
 class MethodSpec(msgspec.Struct, frozen=True):
@@ -181,8 +181,8 @@ def revalidate_budgets(
 
 def get_validation_delay_s(view: View, disruption: Disruption) -> float:
     """Return how long a command's nodes stay cordoned before validation."""
-    spec, timing = get_method_spec(disruption), view.settings.cadence
-    return timing.cordon_quiet_s if spec is None else spec.validation_delay_s(timing)
+    spec, timing = get_method_spec(disruption), view.settings.timing
+    return timing.cordon_propagation_delay_s if spec is None else spec.validation_delay_s(timing)
 
 
 def check_still_managed(view: View, disruption: Disruption, node: Node) -> Verdict | None:

@@ -5,7 +5,7 @@ longest, with as many machines as its pods need, whatever they cost. A node whos
 unschedulable gets a verdict, and the next one is tried.
 
 Pods are not planned onto nodes that are due for the same method, or they would move again with each
-step. ``unmoor.steering`` disables this together with the soft taint that enforces it.
+step. ``unmoor.softTaints`` disables this together with the soft taint that enforces it.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def rank_outcomes(
     node is preferred, but limits or capacity errors may rule it out. Each outcome is preceded by
     its variant with surge machines, if it needs any.
     """
-    is_enabled = ctx.view.settings.steering
+    is_enabled = ctx.view.settings.soft_taints
     due_nodes = (
         {node.name for node in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
     )

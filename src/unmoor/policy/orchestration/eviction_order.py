@@ -172,7 +172,7 @@ def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool
     if command.phase is not DisruptionPhase.DELETING or since is None or since > moment.wall:
         return False
     limit_s = (
-        max(view.settings.cadence.moved_pods_limit_s, ORDERING_TIMEOUT_S)
+        max(view.settings.timing.workload_recovery_timeout_s, ORDERING_TIMEOUT_S)
         if priorities
         else ORDERING_TIMEOUT_S
     )
@@ -196,7 +196,7 @@ def _is_rescheduling(
     ]
     unbound = [pod for pod in pods if not (pod.node_name or pod.is_gated) and _is_new(pod, command)]
     # A new pod is briefly unschedulable while its PVC is created or the old pod terminates.
-    retry_s = view.settings.cadence.scheduler_retry_s
+    retry_s = view.settings.timing.unschedulable_timeout_s
     unschedulable_since = (
         pod.metadata.creation_timestamp for pod in unbound if pod.is_unschedulable
     )
@@ -253,7 +253,7 @@ def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:
     if not pod.is_unschedulable:
         return True
     # The pod is unschedulable until its PVC is created.
-    retry_s = view.settings.cadence.scheduler_retry_s
+    retry_s = view.settings.timing.unschedulable_timeout_s
     return has_ephemeral_volume(pod) and moment.is_recent(pod.metadata.creation_timestamp, retry_s)
 
 

@@ -48,7 +48,7 @@ def find_machine_nominee(view: View, machine: Machine, moment: Moment) -> Pod | 
 def get_window_s(view: View) -> float:
     """Return how long a nomination protects a node without being renewed."""
     settings = view.settings
-    return max(settings.cadence.nomination_least_s, 2 * settings.batch_max_duration_s)
+    return max(settings.timing.min_nomination_ttl_s, 2 * settings.batch_max_duration_s)
 
 
 def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dict[Key, str]:

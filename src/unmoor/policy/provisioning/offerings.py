@@ -1,8 +1,8 @@
 """Tracks offerings that are temporarily unavailable. All state is a cache in the view.
 
-Instance types are refreshed every ``cadence.instanceTypesMemory``. After an insufficient capacity
-error, an offering is skipped for ``cadence.stockOutMemory``, doubling with each consecutive error
-up to a limit. Its price stays known.
+Instance types are refreshed every ``timing.instanceTypesTTL``. After an insufficient capacity
+error, an offering is skipped for ``timing.unavailableOfferingTTL``, doubling with each consecutive
+error up to a limit. Its price stays known.
 
 If a machine's node never registers, its provisioner skips that offering with a similar backoff,
 since the cause (no route to the API server, an incompatible image) probably persists. Other
@@ -61,7 +61,7 @@ def build_registration_failure(
     subject = f"{_get_provisioner_key(provisioner)} {offering}"
     previous, attempts = view.observation(QueryKind.REGISTRATION_FAILURES, subject), 1
     if previous is not None and previous.result is not None:
-        retry_window_s = 2 * view.settings.cadence.registration_limit_s
+        retry_window_s = 2 * view.settings.timing.registration_timeout_s
         if moment.mono <= previous.at.after(
             _get_registration_backoff_s(view, previous.result) + retry_window_s
         ):
@@ -117,8 +117,10 @@ def _is_launched_by(machine: Machine, provisioner: Provisioner) -> bool:
 
 def _get_registration_backoff_s(view: View, attempts: int) -> float:
     """By default 15 minutes, doubling up to four hours."""
-    timing = view.settings.cadence
-    return exponential_delay_s(timing.no_show_memory_s, attempts - 1, timing.no_show_memory_most_s)
+    timing = view.settings.timing
+    return exponential_delay_s(
+        timing.failed_offering_ttl_s, attempts - 1, timing.max_failed_offering_ttl_s
+    )
 
 
 ObservedInstanceTypes: TypeAlias = Observation[tuple[InstanceType, ...]]
@@ -139,10 +141,10 @@ def get_types_by_name(view: View) -> dict[str, InstanceType]:
 
 def get_refresh_time(view: View, observation: ObservedInstanceTypes) -> float:
     """Return when to refresh the instance types (monotonic), sooner after an error."""
-    timing = view.settings.cadence
+    timing = view.settings.timing
     is_known = observation.problem is None
     return observation.retry_at(
-        timing.instance_types_memory_s if is_known else timing.pending_pod_retry_s
+        timing.instance_types_ttl_s if is_known else timing.pending_pod_retry_interval_s
     )
 
 
@@ -187,7 +189,7 @@ def count_capacity_errors(view: View, offering: str, moment: Moment) -> int:
     backoff_s = _get_capacity_backoff_s(view, attempts)
     if moment.mono < previous.at.after(backoff_s):
         return attempts
-    window_s = backoff_s + view.settings.cadence.stock_out_memory_s
+    window_s = backoff_s + view.settings.timing.unavailable_offering_ttl_s
     return attempts + 1 if moment.mono < previous.at.after(window_s) else 1
 
 
@@ -205,17 +207,17 @@ def get_recent_capacity_error(
     Return None if there is none, or if it is older than the longest backoff.
     """
     observation = view.observation(QueryKind.CAPACITY, provisioner.uid)
-    timing = view.settings.cadence
-    longest_s = timing.stock_out_memory_most_s + timing.stock_out_memory_s
+    timing = view.settings.timing
+    longest_s = timing.max_unavailable_offering_ttl_s + timing.unavailable_offering_ttl_s
     is_recent = observation is not None and moment.mono < observation.at.after(longest_s)
     return observation.problem if observation is not None and is_recent else None
 
 
 def _get_capacity_backoff_s(view: View, attempts: int) -> float:
     """By default 3 minutes, doubling up to 15."""
-    timing = view.settings.cadence
+    timing = view.settings.timing
     return exponential_delay_s(
-        timing.stock_out_memory_s, attempts - 1, timing.stock_out_memory_most_s
+        timing.unavailable_offering_ttl_s, attempts - 1, timing.max_unavailable_offering_ttl_s
     )
 
 

@@ -28,7 +28,7 @@ def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
     """Return the names of nodes that have had ephemeral taints for too long.
 
     Time counts from the node's creation or its last Ready transition. A node that was ready gets
-    ``cadence.unreadyNodeLimit``, by default Kubernetes' eviction timeout. A provisioned node that
+    ``timing.notReadyNodeTimeout``, by default Kubernetes' eviction timeout. A provisioned node that
     was never ready gets the registration timeout.
     """
     return frozenset(
@@ -102,8 +102,10 @@ def get_provisioner_backoffs(
 
 def _get_backoff_s(view: View, count: int) -> float:
     """Counted from the last node's creation: 30 minutes after two, doubling to four hours."""
-    timing = view.settings.cadence
-    return exponential_delay_s(timing.registration_limit_s, count - 1, timing.no_show_memory_most_s)
+    timing = view.settings.timing
+    return exponential_delay_s(
+        timing.registration_timeout_s, count - 1, timing.max_failed_offering_ttl_s
+    )
 
 
 def _get_unready_duration_s(node: Node, moment: Moment) -> float:
@@ -114,6 +116,6 @@ def _get_unready_duration_s(node: Node, moment: Moment) -> float:
 
 
 def _get_timeout_s(view: View, node: Node) -> float:
-    timing = view.settings.cadence
+    timing = view.settings.timing
     was_ready = node.is_initialized or not node.provisioner_name
-    return timing.unready_node_limit_s if was_ready else timing.registration_limit_s
+    return timing.not_ready_node_timeout_s if was_ready else timing.registration_timeout_s

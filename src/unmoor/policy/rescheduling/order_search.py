@@ -90,7 +90,7 @@ def simulate_best_order(
     """
     nodes = len(ctx.view.all(kinds.NODES))
     cost = nodes * (len(plan.placements) + SETUP_COST_PODS)
-    is_enabled = ctx.view.settings.rehearsal and plan.placements and not ctx.assumed_removed
+    is_enabled = ctx.view.settings.simulate_drains and plan.placements and not ctx.assumed_removed
     if (
         not is_enabled
         or nodes > drain_simulation.MAX_FULLY_SCORED_NODES
@@ -148,7 +148,7 @@ def find_best_order(
 def get_max_attempts(view: View, pods: int) -> int:
     """Return how many orders may be simulated for this many pods, at least 1."""
     nodes = len(view.all(kinds.NODES))
-    if pods <= 1 or nodes > MAX_ORDER_SEARCH_NODES or not view.settings.rehearsal:
+    if pods <= 1 or nodes > MAX_ORDER_SEARCH_NODES or not view.settings.simulate_drains:
         return 1
     return min(max(MAX_SCORES // (nodes * pods), 1), MAX_ATTEMPTS)
 

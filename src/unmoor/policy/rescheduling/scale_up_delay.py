@@ -80,7 +80,9 @@ def is_waiting_for_claim(view: View, pod: Pod, moment: Moment) -> bool:
 def _is_moving_pods(view: View, command: Disruption, moment: Moment) -> bool:
     """After the command, let the scheduler retry first: a removed node may unblock pods."""
     if command.phase is DisruptionPhase.SUCCEEDED:
-        return moment.is_recent(command.status.finished_at, view.settings.cadence.scheduler_retry_s)
+        return moment.is_recent(
+            command.status.finished_at, view.settings.timing.unschedulable_timeout_s
+        )
     is_draining = command.phase in {DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY}
     return command.is_running and is_draining
 

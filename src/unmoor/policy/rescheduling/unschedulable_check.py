@@ -86,7 +86,7 @@ def check_reschedulable(
             simulation, removal, forced, is_cost_driven=is_cost_driven
         ):
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-        if forced.binder.on_down_node and view.settings.rehearsal:
+        if forced.binder.on_down_node and view.settings.simulate_drains:
             return RemovalRejection(
                 Reason.PODS_UNSCHEDULABLE,
                 _describe_down_node(*min(forced.binder.on_down_node.items())),
@@ -136,8 +136,8 @@ def _describe_fragmentation(pod: Pod) -> str:
     return (
         f"pod {'/'.join(pod.key)} would stay Pending: all pods fit when bin packed, but "
         "kube-scheduler is expected to leave no capacity for it in any eviction order that was "
-        "tried; free capacity on ready nodes, or disable unmoor.rehearsal if your scheduler bin "
-        "packs"
+        "tried; free capacity on ready nodes, or disable unmoor.simulateDrains if your scheduler "
+        "bin packs"
     )
 
 

@@ -104,11 +104,11 @@ def read_power_state(view: View, node: Node, since: float, moment: Moment) -> Po
             if kind is QueryKind.INSTANCE
             else _from_fencing(observation)
         )
-        max_age_s = view.settings.cadence.power_proof_s
+        max_age_s = view.settings.timing.power_state_ttl_s
         if reading.state is PowerState.OFF and moment.mono - observation.requested_at > max_age_s:
             stale = (
                 f"{reading.detail}, but that response is over {max_age_s:g} s old "
-                "(cadence.powerProof)"
+                "(timing.powerStateTTL)"
             )
             reading = PowerReading(PowerState.UNKNOWN, stale)
         readings.append(

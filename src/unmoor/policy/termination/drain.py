@@ -167,12 +167,12 @@ def plan_drain(
 def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None) -> bool:
     """Return whether the deadline is too near for these pods to wait for eviction ordering.
 
-    They wait up to ``cadence.movedPodsLimit``, and as much time again must remain for PDBs.
+    They wait up to ``timing.workloadRecoveryTimeout``, and as much time again must remain for PDBs.
     """
     if left_s is None:
         return False
     grace_s = max((pod.grace_s for pod in node_pods), default=0)
-    return left_s <= grace_s + 2 * view.settings.cadence.moved_pods_limit_s
+    return left_s <= grace_s + 2 * view.settings.timing.workload_recovery_timeout_s
 
 
 def _is_urgent(pod: Pod, left_s: float | None) -> bool:

@@ -91,4 +91,6 @@ def _awaits_replacement(view: View, pod: Pod, moment: Moment, draining_s: float)
         return not pod.is_unmanaged and draining_s < PLANNING_S
     if _is_ready_for_pods(view, view.get_by_ref(planned.result)):
         return False
-    return moment.mono < planned.at.after(view.settings.cadence.pending_pod_retry_s + PLANNING_S)
+    return moment.mono < planned.at.after(
+        view.settings.timing.pending_pod_retry_interval_s + PLANNING_S
+    )

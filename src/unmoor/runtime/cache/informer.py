@@ -5,7 +5,7 @@ failures are retried from the last version with jittered exponential backoff, an
 after a few attempts, so no change is missed.
 
 A connection can die silently. The server sends a bookmark about once a minute, so a watch that is
-silent for ``watch_silence_s`` is reopened, and a second silent one causes a relist.
+silent for ``watch_idle_timeout_s`` is reopened, and a second silent one causes a relist.
 
 Undecodable objects are passed on as such. An event without a readable UID may have been a deletion,
 so it schedules a relist.
@@ -196,7 +196,7 @@ class Informer:
 
     async def _watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
         timeout = asyncio.timeout_at(cursor.relist_at)
-        idle_timer = _IdleTimer(self._timing().watch_silence_s, timeout)
+        idle_timer = _IdleTimer(self._timing().watch_idle_timeout_s, timeout)
         try:
             async with timeout:
                 async for event in self._api.watch(resource, query, since=cursor.version):
@@ -296,8 +296,8 @@ class Informer:
     def _backoff_s(self, failures: int, retry_after_s: float) -> float:
         """Return the jittered backoff, or the server's capped Retry-After if that is longer."""
         timing = self._timing()
-        backoff_s: float = timing.watch_retry_s * 2 ** min(failures - 1, 10)
-        capped_s = min(backoff_s, timing.watch_retry_most_s)
+        backoff_s: float = timing.watch_backoff_s * 2 ** min(failures - 1, 10)
+        capped_s = min(backoff_s, timing.max_watch_backoff_s)
         return max(capped_s * (0.5 + 0.5 * self._jitter()), min(retry_after_s, MAX_RETRY_AFTER_S))
 
 

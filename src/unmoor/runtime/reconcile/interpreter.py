@@ -185,7 +185,7 @@ class Interpreter:
         if not may_act():
             return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
         try:
-            repeat_s = event_dedupe.dedupe_interval_s(effect, self._store.settings.cadence)
+            repeat_s = event_dedupe.dedupe_interval_s(effect, self._store.settings.timing)
             self._recorder.publish(effect, self._clock.now().wall, repeat_s)
         except Exception:  # noqa: BLE001  # a bug; reported as a crash
             return EffectOutcome(effect, _INTERNAL_ERROR, traceback.format_exc())

@@ -25,14 +25,14 @@ class InterruptionInbox:
 
     async def fetch(self, kind: QueryKind, subject: str) -> int:
         """Store queue messages or scheduled events as observations, and return their number."""
-        timing = self._store.settings.cadence
+        timing = self._store.settings.timing
         if kind is QueryKind.SCHEDULED_EVENTS:
             notices = await self._require_port().scheduled()
         else:
             notices = await self._require_port().receive(
                 subject,
-                wait_s=timing.interruption_wait_s,
-                visibility_s=timing.interruption_visibility_s,
+                wait_s=timing.interruption_poll_timeout_s,
+                visibility_s=timing.interruption_visibility_timeout_s,
             )
         for notice in notices:
             self._store.record(

@@ -77,7 +77,7 @@ def map_shutdown_pod_to_owner(view: View, old: Pod | None, new: Pod | None) -> I
     """If cleanup is enabled, the controller of a pod that a node shutdown terminated."""
     return (
         ()
-        if view.settings.kept_shutdown_pods is None
+        if view.settings.shutdown_pod_history_limit is None
         else _shutdown_pod_owners((new_or_old(old, new),))
     )
 
@@ -86,7 +86,7 @@ def map_node_to_shutdown_pod_owners(
     view: View, old: Node | None, new: Node | None
 ) -> Iterable[str]:
     """The same for all pods of a node, when it is first seen."""
-    if view.settings.kept_shutdown_pods is None or old is not None or new is None:
+    if view.settings.shutdown_pod_history_limit is None or old is not None or new is None:
         return ()
     return _shutdown_pod_owners(view.pods_on(new.name))
 
@@ -407,7 +407,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Node", map_disrupted_node),
             WatchSpec("Machine", map_replacement_machine),
         ),
-        resync_s=lambda view: view.settings.cadence.deprovisioning_poll_s,
+        resync_s=lambda view: view.settings.timing.disruption_interval_s,
         is_singleton=True,
         mode=ExecutionMode.WORKER,
     ),
@@ -448,7 +448,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="garbage",
         step=garbage_collection.reconcile,
-        resync_s=lambda view: view.settings.cadence.machine_gc_s,
+        resync_s=lambda view: view.settings.timing.machine_gc_interval_s,
         is_singleton=True,
         mode=ExecutionMode.WORKER,
     ),
@@ -473,7 +473,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Machine", map_machine_to_provisioner, at_start=False),
             WatchSpec("Node", map_node_to_provisioner, at_start=False),
         ),
-        resync_s=lambda view: view.settings.cadence.provisioner_metrics_s,
+        resync_s=lambda view: view.settings.timing.provisioner_metrics_interval_s,
         mode=ExecutionMode.WORKER,
     ),
     Reconciler(
@@ -487,7 +487,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="unreadable",
         step=undecodable.reconcile,
-        resync_s=lambda view: view.settings.cadence.resync_s,
+        resync_s=lambda view: view.settings.timing.resync_interval_s,
         is_singleton=True,
     ),
     Reconciler(

@@ -239,7 +239,7 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _is_circuit_breaker_open(truth: GroundTruth) -> bool:
-    max_failures = Settings().failed_commands_most
+    max_failures = Settings().max_consecutive_failures
     finished = [
         ((command["metadata"]["creationTimestamp"], status["finishedAt"]), status)
         for command in truth.all("Disruption")

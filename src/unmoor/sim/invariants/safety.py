@@ -218,7 +218,7 @@ class InvariantChecker:
             return False
         age_s = self.truth.time_s() - launch[2]
         # One wrong clock writes the launch time, another reads it.
-        seems_old = age_s + 2 * tolerances.skew_s >= Timing().instance_visibility_s
+        seems_old = age_s + 2 * tolerances.skew_s >= Timing().instance_visibility_timeout_s
         return seems_old and age_s <= tolerances.invisible_s + tolerances.staleness_s
 
     def may_terminate_under(self, node: JSON, pod: JSON) -> bool:

@@ -183,7 +183,7 @@ def _is_late(truth: GroundTruth, node: JSON, slack_s: float) -> bool:
     was_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
     timing = Timing()
     is_booting = truth.is_managed_node(node) and not was_initialized
-    limit_s = timing.registration_limit_s if is_booting else timing.unready_node_limit_s
+    limit_s = timing.registration_timeout_s if is_booting else timing.not_ready_node_timeout_s
     return age_s + slack_s >= limit_s
 
 

@@ -402,7 +402,7 @@ def _watch_lag_s(scenario: SwarmScenario) -> float:
 def _staleness_s(scenario: SwarmScenario) -> float:
     """Return the maximum cache age, including the hung watch timeout if watches can hang."""
     hangs = scenario.api.watch_silent != NEVER
-    return _watch_lag_s(scenario) + (Timing().watch_silence_s if hangs else 0.0)
+    return _watch_lag_s(scenario) + (Timing().watch_idle_timeout_s if hangs else 0.0)
 
 
 def _invisible_s(scenario: SwarmScenario) -> float:
@@ -413,7 +413,7 @@ def _invisible_s(scenario: SwarmScenario) -> float:
 
 
 def _cooldown_s(scenario: SwarmScenario) -> float:
-    value = scenario.settings.get("unmoor.movedWorkloadRespect", "")
+    value = scenario.settings.get("unmoor.workloadMoveCooldown", "")
     return COOLDOWNS_S.get(value, InvariantTolerances(watch_lag_s=0.0).cooldown_s)
 
 

@@ -96,7 +96,7 @@ def draw_cooldown_setting(seed: int) -> dict[str, str]:
     """Return the workload cooldown setting, or {} for the default."""
     rng = Random(f"swarm/respect/{seed}")
     value = "5m" if _is_oversized(seed) else rng.choice((None, None, *COOLDOWNS_S))
-    return {} if value is None else {"unmoor.movedWorkloadRespect": value}
+    return {} if value is None else {"unmoor.workloadMoveCooldown": value}
 
 
 def _with_expiration(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
@@ -375,9 +375,9 @@ def _draw_settings(rng: Random) -> dict[str, str]:
     """Intervals are longer than the defaults, to keep long simulations fast."""
     data = {
         "aws.clusterName": CLUSTER,
-        "cadence.drainPoll": rng.choice(("5s", "10s")),
-        "cadence.deprovisioningPoll": rng.choice(("15s", "30s")),
-        "cadence.evictionBackoffMost": rng.choice(("20s", "40s")),
+        "timing.drainPollInterval": rng.choice(("5s", "10s")),
+        "timing.disruptionInterval": rng.choice(("15s", "30s")),
+        "timing.maxEvictionBackoff": rng.choice(("20s", "40s")),
     }
     if rng.randrange(4) == 0:
         data["unmoor.drainDeadline"] = rng.choice(("3m", "10m"))
@@ -388,17 +388,17 @@ def _draw_settings(rng: Random) -> dict[str, str]:
 
 VALID_SETTINGS = (
     {"unmoor.loadBalancerWait": "20s"},
-    {"unmoor.returningPodsRounds": "2"},
-    {"unmoor.keptDisruptions": "3"},
-    {"cadence.drainPoll": "3s"},
-    {"cadence.machineGc": "45s"},
+    {"unmoor.returningPodsThreshold": "2"},
+    {"unmoor.disruptionHistoryLimit": "3"},
+    {"timing.drainPollInterval": "3s"},
+    {"timing.machineGCInterval": "45s"},
     {"unmoor.drainDeadline": "8m"},
 )
 INVALID_SETTINGS = (
     {"unmoor.drainDeadline": "soon"},
-    {"cadence.drainPoll": "-1s"},
-    {"unmoor.returningPodsRounds": "many"},
-    {"cadence.evictionBackoff": "1h", "cadence.evictionBackoffMost": "1s"},
+    {"timing.drainPollInterval": "-1s"},
+    {"unmoor.returningPodsThreshold": "many"},
+    {"timing.evictionBackoff": "1h", "timing.maxEvictionBackoff": "1s"},
     {"no.such.key": "1"},
 )
 

@@ -266,7 +266,7 @@ async def edit_settings(user: UserClient) -> None:
     if user.rng.randrange(3) == 0:
         change = dict.fromkeys(change)
     user.allow_deadline(change.get("unmoor.drainDeadline"))
-    rounds = change.get("unmoor.returningPodsRounds")
+    rounds = change.get("unmoor.returningPodsThreshold")
     if rounds:
         user.tolerances.returning_pod_rounds = min(
             user.tolerances.returning_pod_rounds, int(rounds)

@@ -200,7 +200,7 @@ def test_controller_executes_planned_command_in_simulation() -> None:
             await process.start()
             seen: dict[str, JSON] = {}
             for _ in range(20):
-                await env.clock.sleep(snapshot.store.settings.cadence.deprovisioning_poll_s)
+                await env.clock.sleep(snapshot.store.settings.timing.disruption_interval_s)
                 seen |= {
                     live_node.name: live_node.metadata.labels
                     for live_node in (await env.api.list(kinds.NODES)).items

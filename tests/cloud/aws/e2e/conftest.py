@@ -25,10 +25,10 @@ USER_DATA_SECRET = "s3cret-join-token"
 AWS_SETTINGS = {
     "aws__defaultInstanceProfile": "nodes",
     "aws__interruptionQueueName": QUEUE,
-    "cadence__discoveryMemory": "1s",
-    "cadence__interruptionWait": "1s",
+    "timing__discoveryTTL": "1s",
+    "timing__interruptionPollTimeout": "1s",
     # The default: a restart must not let garbage collection hide a second instance.
-    "cadence__instanceGcGrace": "30s",
+    "timing__instanceGCGracePeriod": "30s",
 }
 
 

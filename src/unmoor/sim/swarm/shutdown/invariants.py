@@ -167,7 +167,7 @@ def _volumes_in_use(node: JSON) -> set[str]:
 AGENT_PREFIX = "agent of "
 """Followed by the node name, an agent's identity in the audit log."""
 FORCE_DETACH_S = 360.0
-MAX_PROOF_AGE_S = Timing().power_proof_s
+MAX_PROOF_AGE_S = Timing().power_state_ttl_s
 """A proof can be this old, because no lock spans the cloud and the API server."""
 SHUTDOWN_MESSAGES = ("imminent node shutdown.", "the node is shutting down.")
 

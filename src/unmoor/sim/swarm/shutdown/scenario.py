@@ -22,7 +22,7 @@ from unmoor.sim.swarm.provisioning_scenario import ProvisioningScenario
 from unmoor.sim.swarm.scenario import APPS_NAMESPACE, SwarmScenario
 
 OUT_OF_SERVICE_SETTING = "unmoor.outOfService"
-KEPT_PODS_SETTING = "unmoor.keptShutdownPods"
+KEPT_PODS_SETTING = "unmoor.shutdownPodHistoryLimit"
 PRIORITIES = {"low": -10, "middle": 1000, "high": 100_000}
 CRITICAL = 2_000_000_000
 PRIORITY_TABLES = (
