@@ -192,6 +192,8 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     evidence: dict[str, str | int | float | bool] = {}
     event: str = ""
     is_warning: bool = False
+    is_routine: bool = False
+    """An ordinary wait. It is not logged as a warning, whatever the type of its event."""
     is_refusal: bool = True
     also_on: tuple[Ref, ...] = ()
     """Other objects on which the event is published, such as the node's Machine."""

@@ -16,7 +16,7 @@ from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import OperatorIdentity
-from unmoor.runtime.cache.informer import ErrorHandler, Informer, ignore_error
+from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.leader_election import (
     LEASE_NAME,
@@ -207,11 +207,12 @@ class Operator:
         if kind != "ConfigMap" or config_map is None or config_map.key != key:
             return
         if new is None:
-            self._report(kinds.CONFIG_MAPS, f"configmap/{key[1]}: {SETTINGS_DELETED_MESSAGE}")
+            message = f"configmap/{key[1]}: {SETTINGS_DELETED_MESSAGE}"
+            self._report(kinds.CONFIG_MAPS, InvalidObjectMessage(message))
             return
         parsed, errors = config_settings.read(new.data, self.store.settings, name=new.name)
         for error in errors:
-            self._report(kinds.CONFIG_MAPS, str(error))
+            self._report(kinds.CONFIG_MAPS, InvalidObjectMessage(error))
         if parsed == self.store.settings:
             return
         if not self.options.cluster and parsed.aws.cluster_name:

@@ -33,6 +33,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.runtime.cache.informer import InvalidObjectMessage
 from unmoor.runtime.trace import EffectOutcome, StepRecord, Trace
 
 NODE = Ref("Node", "a", uid="u1")
@@ -299,14 +300,14 @@ def test_invalid_object_is_error_and_failed_watch_is_warning(stream: io.StringIO
     observer = LogObserver(FakeClock())
 
     observer.log_informer_error(
-        CONFIG_MAPS, "configmap/mine: data[batchMaxDuration] is 'x': it cannot be used"
+        CONFIG_MAPS, InvalidObjectMessage("configmap/mine: data[batchMaxDuration] is 'x'")
     )
-    observer.log_informer_error(PODS, "pod/shop/web-1 cannot be read: expected str")
+    observer.log_informer_error(PODS, InvalidObjectMessage("pod/shop/web-1: expected str"))
     observer.log_informer_error(PODS, "GET /api/v1/pods: ConnectionResetError")
 
     assert [(line["level"], line["message"]) for line in logged_lines(stream)] == [
-        ("error", "object refused"),
-        ("error", "object refused"),
+        ("error", "invalid object"),
+        ("error", "invalid object"),
         ("warning", "watch interrupted"),
     ]
 
@@ -333,11 +334,11 @@ def test_invalid_object_is_logged_once(stream: io.StringIO) -> None:
     observer = LogObserver(clock)
 
     for _ in range(10):
-        observer.log_informer_error(PODS, "pod/shop/web-1 cannot be read: expected str")
-        observer.log_informer_error(PODS, "pod/shop/web-2 cannot be read: expected str")
+        observer.log_informer_error(PODS, InvalidObjectMessage("pod/shop/web-1: expected str"))
+        observer.log_informer_error(PODS, InvalidObjectMessage("pod/shop/web-2: expected str"))
         clock.mono += 600.0
 
-    assert [line["error"].split()[0] for line in logged_lines(stream)] == [
+    assert [line["error"].split(":")[0] for line in logged_lines(stream)] == [
         "pod/shop/web-1",
         "pod/shop/web-2",
     ]

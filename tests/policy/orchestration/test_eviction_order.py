@@ -357,7 +357,7 @@ def test_drain_and_explain_name_the_priority_owner() -> None:
     plan = eviction_order.apply_eviction_order(
         view, node_b, DrainPlan(waiting=(OTHER,), to_evict=(OTHER,)), moment(1), None
     )
-    assert expected in remaining_pod_verdicts(node_b, Method.TERMINATION, plan)[0].message
+    assert expected in remaining_pod_verdicts(node_b, Method.TERMINATION, plan, 0.0)[0].message
     assert expected in str(
         eviction.build_drain_section(DisruptionContext(view, moment(1)), node_b).failures
     )

@@ -56,7 +56,7 @@ def format_verdict(verdict: Verdict) -> LogLine:
     """Return a verdict's line: debug for a wait, info for a decision, higher for a warning."""
     if not verdict.is_refusal:
         level, message = "info", "decided"
-    elif verdict.is_warning:
+    elif verdict.is_warning and not verdict.is_routine:
         level = "error" if verdict.reason in ERROR_REASONS else "warning"
         message = "needs attention"
     else:

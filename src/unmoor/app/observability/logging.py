@@ -37,6 +37,7 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Reason, Verdict
+from unmoor.runtime.cache.informer import InvalidObjectMessage
 from unmoor.runtime.ports import Clock
 from unmoor.runtime.trace import EffectOutcome, StepRecord, Trace, format_trace
 
@@ -89,8 +90,6 @@ ERROR_REPEAT_INTERVAL_S = 60.0
 """An unchanged watch or lease error is logged again after this long."""
 MAX_FIELD_CHARS = 2_000
 """Objects and API responses can contain arbitrarily long text."""
-DECODE_ERROR_MARKER = "failed to decode "
-"""Identifies the informer's message for an object that cannot be decoded."""
 DISRUPTION_RECONCILER = "deprovisioning"
 """The reconciler that evaluates the whole cluster every few seconds."""
 SLOW_PASS_INTERVAL_S = 60.0
@@ -191,8 +190,7 @@ class LogObserver:
 
         During an outage, each kind is logged periodically, not on every retry.
         """
-        is_object = problem.startswith("configmap/") or DECODE_ERROR_MARKER in problem
-        if is_object:
+        if isinstance(problem, InvalidObjectMessage):
             if self._should_log(problem, problem, self._dedupe_interval_s):
                 self._log.error("invalid object", kind=resource.kind, error=problem)
         elif self._should_log(resource.kind, problem, ERROR_REPEAT_INTERVAL_S):
@@ -272,7 +270,14 @@ class LogObserver:
         for verdict in record.step.verdicts:
             if verdict.reason is Reason.SETTINGS_INVALID:
                 continue  # every replica already logs this when it applies the settings
-            key = (record.reconciler, verdict.subject, verdict.method, verdict.reason)
+            # A wait that stops being routine is logged again, as a warning.
+            key = (
+                record.reconciler,
+                verdict.subject,
+                verdict.method,
+                verdict.reason,
+                verdict.is_routine,
+            )
             grouped.setdefault(key, {})[verdict.message] = verdict
         now_s, repeat_s = record.moment.mono, self._dedupe_interval_s
         return [

@@ -39,6 +39,7 @@ class ConsistencyIssue(msgspec.Struct, frozen=True):
 
     check: str
     message: str
+    is_routine: bool = False
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -72,6 +73,7 @@ def _to_verdict(machine: Machine, issue: ConsistencyIssue) -> Verdict:
         evidence={"check": issue.check},
         event="FailedConsistencyCheck",
         is_warning=True,
+        is_routine=issue.is_routine,
     )
 
 
@@ -87,7 +89,10 @@ def check_termination(
         if blocking:
             return [
                 ConsistencyIssue(
-                    "Termination", f"cannot drain: {describe_pdb_block(pod, blocking)}"
+                    "Termination",
+                    f"cannot drain: {describe_pdb_block(pod, blocking)}",
+                    # The drain itself warns if such a PDB does not recover.
+                    is_routine=not any(pdb.needs_all_pods for pdb in blocking),
                 )
             ]
     return []

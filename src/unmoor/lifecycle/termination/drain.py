@@ -277,9 +277,10 @@ def _evict(
     pdbs = {pod.uid: drain.get_pdbs(view, pod) for pod in plan.to_evict}
     evict_step = eviction.evict_due(view, plan, pdbs, memory, moment)
     deletions = _enforce_deadline(options, plan, moment)
-    blocked = eviction.blocked_verdicts(view, node, plan, pdbs, evict_step, options.method)
+    idle_s = moment.mono - memory.progressed_at
+    blocked = eviction.blocked_verdicts(view, node, plan, evict_step, options.method, idle_s)
     verdicts = (
-        *events.remaining_pod_verdicts(node, options.method, plan),
+        *events.remaining_pod_verdicts(node, options.method, plan, idle_s),
         *events.undecodable_pod_verdicts(node, options.method, phase.undecodable),
         *events.invalid_deadline_verdicts(node, options.method, options.deadline),
         *(verdict for _, verdict in deletions),

@@ -22,6 +22,11 @@ from unmoor.policy.termination.drain import (
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_POD_EVENTS_PER_STEP = 5
+STALLED_S = 600.0
+"""A drain without progress for this long is logged as a warning. A replacement pod that needs a new
+node is normally ready sooner."""
+STRICT_PDB_STALLED_S = 30.0
+"""The same for a PDB that needs all its pods. Any PDB may do so while a pod is recreated."""
 
 
 def drain_warning(
@@ -54,8 +59,10 @@ def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
     )
 
 
-def remaining_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verdict]:
-    """Report the pods that the drain waits for."""
+def remaining_pod_verdicts(
+    node: Node, method: Method, plan: DrainPlan, idle_s: float
+) -> list[Verdict]:
+    """Report the pods that the drain waits for, ``idle_s`` after it last made progress."""
     count = len(plan.waiting)
     if not count:
         return []
@@ -70,7 +77,7 @@ def remaining_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[
         terminating=sum(pod.is_deleting for pod in plan.waiting),
         asked_now=len(plan.to_evict),
     )
-    return [verdict]
+    return [msgspec.structs.replace(verdict, is_routine=idle_s < STALLED_S)]
 
 
 def describe_eviction_priority(owner: EvictionPriority) -> str:
@@ -179,6 +186,7 @@ def eviction_error_verdict(
     problem: Problem,
     pdbs: tuple[PodDisruptionBudget, ...],
     method: Method,
+    idle_s: float,
 ) -> Verdict:
     """Report a rejected eviction on both the node and the pod."""
     if len(pdbs) > 1:
@@ -200,4 +208,8 @@ def eviction_error_verdict(
         budgets=", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs),
         code=problem.code,
     )
-    return msgspec.structs.replace(verdict, also_on=(object_ref(pod),))
+    stalled_s = STRICT_PDB_STALLED_S if any(pdb.needs_all_pods for pdb in pdbs) else STALLED_S
+    is_wait = problem.kind is ProblemKind.TOO_MANY_REQUESTS and reason is not Reason.MULTIPLE_PDBS
+    return msgspec.structs.replace(
+        verdict, also_on=(object_ref(pod),), is_routine=is_wait and idle_s < stalled_s
+    )

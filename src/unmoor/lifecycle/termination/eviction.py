@@ -31,7 +31,7 @@ from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.pods import filter_awaited, get_stuck_timeouts
-from unmoor.policy.termination.drain import DrainPlan, is_blocked_by_pdbs
+from unmoor.policy.termination.drain import DrainPlan, get_pdbs, is_blocked_by_pdbs
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_EVICTIONS_PER_STEP = 1_000
@@ -74,6 +74,8 @@ class Memory(msgspec.Struct, frozen=True):
     cordoned_at: float | None = None
     """Since when the cordon and the load balancer label have been seen in place."""
     started_at: float = 0.0
+    progressed_at: float = 0.0
+    """When a pod was last seen evicted, or terminating within its grace period."""
     terminating: dict[str, float] = {}
     """Since when each pod has been seen terminating, by UID."""
     deadline_passed_at: float | None = None
@@ -100,7 +102,7 @@ def memory_for_node(node: Node, memory: Memory | None, moment: Moment) -> Memory
     """Return the memory of this node's drain, or a new one if the UID differs."""
     if memory is not None and memory.node_uid == node.uid:
         return memory
-    return Memory(node_uid=node.uid, started_at=moment.mono)
+    return Memory(node_uid=node.uid, started_at=moment.mono, progressed_at=moment.mono)
 
 
 def record_results(
@@ -145,8 +147,14 @@ def record_results(
     # An uncordon lets pods bind again, so a new cordon restarts the wait.
     since = moment.mono if memory.cordoned_at is None else memory.cordoned_at
     cordoned_at = since if is_cordoned else None
+    is_progressing = bool(evicted_events) or any(pod.is_deleting for pod in live)
     updated = msgspec.structs.replace(
-        memory, attempts=attempts, rounds=rounds, cordoned_at=cordoned_at, terminating=terminating
+        memory,
+        attempts=attempts,
+        rounds=rounds,
+        cordoned_at=cordoned_at,
+        terminating=terminating,
+        progressed_at=moment.mono if is_progressing else memory.progressed_at,
     )
     verdicts = _returning_verdicts(view, node, updated, live, method)
     return EvictionUpdate(updated, (*evicted_events, *publish_all(verdicts)), verdicts)
@@ -371,14 +379,16 @@ def blocked_verdicts(
     view: View,
     node: Node,
     plan: DrainPlan,
-    pdbs_by_pod: PdbsByPod,
     evict_step: Step[Memory],
     method: Method,
+    idle_s: float,
 ) -> tuple[Verdict, ...]:
     """Report the pods whose eviction is rejected, with the cause and the remedy.
 
-    A 429 is omitted if the PDB now allows the eviction and this step retries it.
+    A 429 is omitted if the PDB now allows the eviction and this step retries it. ``idle_s`` is
+    the time since the drain last made progress.
     """
+    pdbs_by_pod = {pod.uid: get_pdbs(view, pod) for pod in plan.to_evict}
     restrictive = _find_restrictive_pdbs(view, plan, pdbs_by_pod, evict_step.memory or Memory())
     verdicts = [
         drain_warning(
@@ -399,5 +409,7 @@ def blocked_verdicts(
         pdbs = pdbs_by_pod[pod.uid]
         if pod.uid in retried and is_throttled and not is_blocked_by_pdbs(pod, pdbs):
             continue
-        verdicts.append(eviction_error_verdict(node, pod, observation.problem, pdbs, method))
+        verdicts.append(
+            eviction_error_verdict(node, pod, observation.problem, pdbs, method, idle_s)
+        )
     return tuple(verdicts)

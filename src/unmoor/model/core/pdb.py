@@ -38,6 +38,11 @@ class PodDisruptionBudget(Object):
     spec: PodDisruptionBudgetSpec = PodDisruptionBudgetSpec()
     status: PodDisruptionBudgetStatus = PodDisruptionBudgetStatus()
 
+    @property
+    def needs_all_pods(self) -> bool:
+        """True if it would allow no disruption even with all its pods healthy."""
+        return self.status.desired_healthy >= self.status.expected_pods
+
 
 def compute_pdb_counts(
     spec: PodDisruptionBudgetSpec, expected: int, healthy: int

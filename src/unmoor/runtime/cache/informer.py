@@ -90,6 +90,12 @@ ErrorHandler = Callable[[Resource[Any], str], None]
 """Called with a kind and an error message, for logs and metrics."""
 
 
+class InvalidObjectMessage(str):
+    """An error message about one object that cannot be used, as opposed to a failed request."""
+
+    __slots__ = ()
+
+
 def ignore_error(_resource: Resource[Any], _problem: str) -> None:
     """Discard the error."""
 
@@ -251,7 +257,7 @@ class Informer:
         for _ in self._sink.replace_steps(resource, objects, page.resource_version, undecodable):
             await asyncio.sleep(0)  # A long list must not delay lease renewal and probes.
         for item in undecodable:
-            self._report(resource, f"failed to decode {item.ref}: {item.problem}")
+            self._report(resource, _describe_undecodable(item))
         return page.resource_version
 
     async def _next_page(
@@ -282,7 +288,7 @@ class Informer:
                 return _resource_version(event.object) or version
             case Undecodable():
                 self._sink.mark_undecodable(resource, event)
-                self._report(resource, f"failed to decode {event.ref}: {event.problem}")
+                self._report(resource, _describe_undecodable(event))
                 return event.resource_version or version
             case _:
                 bookmark: Bookmark = event
@@ -325,6 +331,10 @@ class _IdleTimer:
         elif not self._timeout.expired():
             self.has_fired = True
             self._timeout.reschedule(self._loop.time())
+
+
+def _describe_undecodable(item: Undecodable) -> InvalidObjectMessage:
+    return InvalidObjectMessage(f"failed to decode {item.ref}: {item.problem}")
 
 
 def _needs_relist(event: Any) -> bool:
