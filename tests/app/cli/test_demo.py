@@ -42,7 +42,7 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
 
 
 def test_timeline_is_printed_in_order() -> None:
-    output = run_demo().stdout
+    output = run_demo("-v").stdout
 
     milestones = [
         "The cluster comes up",
@@ -91,6 +91,22 @@ def test_timeline_is_printed_in_order() -> None:
     for milestone in milestones:
         _, match, output = output.partition(milestone)
         assert match, f"not told, or not in its place: {milestone}"
+
+
+def test_default_output_fits_on_two_screens() -> None:
+    short, full = run_demo().stdout.splitlines(), run_demo("-v").stdout.splitlines()
+
+    assert len(short) <= 85
+    assert max(map(len, short)) <= 100
+    assert [line for line in short if line not in full] == ["12 nodes removed"]
+    assert [line for line in short if line.startswith("PASS")] == [
+        line for line in full if line.startswith("PASS")
+    ]
+    text = "\n".join(short)
+    assert text.count("; now ") == 6, "each stage ends with its outcome"
+    assert "launched 1 node, evicted 3 pods, removed 1 node; now 9 nodes, 1.0517 USD/h" in text
+    assert "consolidation: deleted 3 nodes, saves 0.459 USD/h" in text
+    assert text.count("drift: replaced ") == 5
 
 
 def test_same_seed_gives_same_output() -> None:

@@ -21,8 +21,10 @@ if TYPE_CHECKING:
 
     from unmoor.app.demo.runner import DemoCheck, DemoResult
     from unmoor.app.demo.shutdown import ShutdownDemoResult
+    from unmoor.app.demo.timeline import TimelineEntry
 
-DEFAULT_PACE = 25.0
+DEFAULT_PACE = 100.0
+VERBOSE_PACE = 25.0
 """Simulated seconds per real second, on a terminal."""
 
 BASELINE_LABEL = "before any node was removed"
@@ -33,6 +35,7 @@ BASELINE_LABEL = "before any node was removed"
     cls=CliCommand,
     examples=(
         "unmoor demo",
+        "unmoor demo -v",
         "unmoor demo ./manifests --pace 10",
         "unmoor demo --only shutdown",
         "unmoor demo --prices +10%",
@@ -47,7 +50,7 @@ BASELINE_LABEL = "before any node was removed"
     default=None,
     help=(
         f"Simulated seconds per real second; 0 for full speed.  [default: {DEFAULT_PACE:g} on a "
-        "terminal, else 0]"
+        f"terminal, {VERBOSE_PACE:g} with -v; else 0]"
     ),
 )
 @click.option(
@@ -55,16 +58,10 @@ BASELINE_LABEL = "before any node was removed"
     type=click.Choice(["deprovisioning", "shutdown"]),
     help="Run one part only: node removal, or the reboot and power loss.",
 )
+@click.option("-v", "--verbose", is_flag=True, help="Print the whole timeline.")
 @price_options
 @output_option
-def demo(
-    folder: Path | None,
-    seed: int,
-    pace: float | None,
-    only: str | None,
-    output: str,
-    **price_args: Any,
-) -> None:
+def demo(folder: Path | None, seed: int, only: str | None, output: str, **options: Any) -> None:
     """Apply manifests to a simulated cluster and watch unmoor remove nodes.
 
     FOLDER contains Provisioners, workloads, PDBs and optionally Machines, as YAML. The default is a
@@ -83,21 +80,16 @@ def demo(
     from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
     from rich.console import Console  # noqa: PLC0415
 
-    if only == "shutdown" and (folder or any(price_args.values())):
+    if only == "shutdown" and (folder or options["prices"] or options["keep_rest"]):
         raise click.UsageError(
             "--only shutdown uses its own cluster: omit FOLDER and the price options"
         )
     console = Console(highlight=False, quiet=output == "json")
-    if pace is None:
-        pace = DEFAULT_PACE if console.is_terminal else 0.0
+    printer = _DemoPrinter(console, options["pace"], is_verbose=options["verbose"])
     result = (
-        None
-        if only == "shutdown"
-        else _run_deprovisioning_demo(console, folder, seed, pace, price_args)
+        None if only == "shutdown" else _run_deprovisioning_demo(printer, folder, seed, options)
     )
-    shutdowns = (
-        None if folder or only == "deprovisioning" else _run_shutdown_demo(console, seed, pace)
-    )
+    shutdowns = None if folder or only == "deprovisioning" else _run_shutdown_demo(printer, seed)
     checks = [check for part in (result, shutdowns) if part for check in part.checks]
     failed = "; ".join(check.description for check in checks if not check.passed)
     if output == "json":
@@ -109,19 +101,16 @@ def demo(
 
 
 def _run_deprovisioning_demo(
-    console: Console, folder: Path | None, seed: int, pace: float, price_args: dict[str, Any]
+    printer: _DemoPrinter, folder: Path | None, seed: int, options: dict[str, Any]
 ) -> DemoResult:
     from unmoor.app import pricing  # noqa: PLC0415 - heavy
-    from unmoor.app.cli import timeline_format  # noqa: PLC0415
     from unmoor.app.demo.runner import Demo  # noqa: PLC0415
     from unmoor.app.manifests.reader import ManifestReport, read_manifests  # noqa: PLC0415 - heavy
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
     manifest_report = ManifestReport()
     objects = read_manifests(folder or find_example("shop"), report=manifest_report)
-    catalog, price_warning = pricing.load_catalog(
-        price_args["prices"], keep_rest=price_args["keep_rest"]
-    )
+    catalog, price_warning = pricing.load_catalog(options["prices"], keep_rest=options["keep_rest"])
     for warning in filter(None, (manifest_report.warning, price_warning)):
         click.echo(f"unmoor: {warning}", err=True)
 
@@ -131,51 +120,59 @@ def _run_deprovisioning_demo(
             catalog=catalog,
             seed=seed,
             manifest_report=manifest_report,
-            on_entry=lambda line: timeline_format.print_entry(console, line),
-            on_stage=partial(_print_title, console),
+            on_entry=printer.print_entry,
+            on_stage=printer.print_title,
         ).run()
 
-    result = virtual_time.run(run_demo(), on_jump=_make_pacer(pace))
-    _print_summary(console, result)
+    result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())
+    _print_summary(printer.console, result, is_verbose=printer.is_verbose)
     return result
 
 
-def _run_shutdown_demo(console: Console, seed: int, pace: float) -> ShutdownDemoResult:
-    from unmoor.app.cli import timeline_format  # noqa: PLC0415 - heavy
-    from unmoor.app.demo.shutdown import ShutdownDemo  # noqa: PLC0415
+def _run_shutdown_demo(printer: _DemoPrinter, seed: int) -> ShutdownDemoResult:
+    from unmoor.app.demo.shutdown import ShutdownDemo  # noqa: PLC0415 - heavy
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
     async def run_demo() -> ShutdownDemoResult:
-        echo, on_stage = (
-            partial(timeline_format.print_entry, console),
-            partial(_print_title, console),
-        )
-        return await ShutdownDemo(seed, echo, on_stage).run()
+        return await ShutdownDemo(seed, printer.print_entry, printer.print_title).run()
 
-    result = virtual_time.run(run_demo(), on_jump=_make_pacer(pace))
-    _print_checks(console, result.checks)
+    result = virtual_time.run(run_demo(), on_jump=printer.make_pacer())
+    _print_checks(printer.console, result.checks)
     return result
 
 
-def _print_title(console: Console, title: str) -> None:
-    console.print(f"\n[bold]{title}[/bold]\n")
+class _DemoPrinter:
+    """Prints the timeline: all of it, or only its highlights and warnings."""
+
+    def __init__(self, console: Console, pace: float | None, *, is_verbose: bool) -> None:
+        self.console, self.is_verbose = console, is_verbose
+        terminal_pace = VERBOSE_PACE if is_verbose else DEFAULT_PACE
+        self._pace = pace if pace is not None else terminal_pace if console.is_terminal else 0.0
+
+    def print_title(self, title: str) -> None:
+        self.console.print(f"\n[bold]{title}[/bold]")
+
+    def print_entry(self, entry: TimelineEntry) -> None:
+        from unmoor.app.cli import timeline_format  # noqa: PLC0415 - heavy
+
+        if self.is_verbose or entry.is_highlight or entry.is_warning:
+            timeline_format.print_entry(self.console, entry)
+
+    def make_pacer(self) -> Callable[[float], object] | None:
+        """Return a callback that sleeps in proportion to simulated time; None for full speed."""
+        if self._pace <= 0:
+            return None
+        never_set = threading.Event()
+        return lambda seconds: never_set.wait(min(seconds / self._pace, threading.TIMEOUT_MAX))
 
 
-def _make_pacer(pace: float) -> Callable[[float], object] | None:
-    """Return a callback that sleeps in proportion to simulated time, or None for full speed."""
-    if pace <= 0:
-        return None
-    never_set = threading.Event()
-    return lambda seconds: never_set.wait(min(seconds / pace, threading.TIMEOUT_MAX))
-
-
-def _print_summary(console: Console, result: DemoResult) -> None:
+def _print_summary(console: Console, result: DemoResult, *, is_verbose: bool) -> None:
     echo = partial(console.print, soft_wrap=True)
     minutes, seconds = divmod(result.duration_s, 60)
     removed = result.nodes_removed
     echo(
         f"{pluralize(len(removed), 'node')} removed"
-        + (f": {', '.join(removed)}" if removed else "")
+        + (f": {', '.join(removed)}" if removed and is_verbose else "")
     )
     echo(
         f"{pluralize(result.evictions, 'eviction')} succeeded, {result.blocked_evictions} blocked "

@@ -55,9 +55,11 @@ class CostReport(msgspec.Struct, frozen=True, kw_only=True):
         before = CostSum(self.usd_per_h_before or 0.0, self.unpriced_before).describe("USD/h")
         after = CostSum(self.usd_per_h_after or 0.0, self.unpriced_after).describe("USD/h")
         spent = CostSum(self.spent_usd or 0.0, self.unpriced_spent).describe("USD")
-        text = f"cost now: {after}; {baseline_label}: {before}; {spent_label} {spent} "
-        text += f"(prices: {self.prices})"
-        return (text, f"without a price: {self._unpriced_names}") if self.unpriced else (text,)
+        lines = (
+            f"cost now: {after}; {baseline_label}: {before}",
+            f"{spent_label} {spent} (prices: {self.prices})",
+        )
+        return (*lines, f"without a price: {self._unpriced_names}") if self.unpriced else lines
 
     @property
     def _unpriced_names(self) -> str:

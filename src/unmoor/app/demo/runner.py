@@ -7,6 +7,7 @@ consolidation, image drift, a spot interruption, and the final checks.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from random import Random
 from typing import Any
@@ -56,6 +57,12 @@ NO_MACHINES = (
     "the manifests contain no Provisioner or Machine, so there are no nodes to disrupt: add one, "
     "as in examples/shop/1-provisioners.yaml"
 )
+OUTCOMES = (
+    ("launches", "launched", "node"),
+    ("evictions", "evicted", "pod"),
+    ("nodes removed", "removed", "node"),
+)
+"""The timeline's counters that make up the outcome of a stage."""
 WATCHED = (
     kinds.NODES,
     kinds.PODS,
@@ -123,6 +130,7 @@ class Demo:
         self._on_stage = on_stage
         self._pdb_tracker = PdbViolationTracker()
         self._changed_at = 0.0
+        self._counts_before_stage: Counter[str] = Counter()
 
     async def run(self) -> DemoResult:
         """Run all stages in virtual time."""
@@ -148,6 +156,9 @@ class Demo:
         timeline, costs = self._timeline, self._timeline.costs
         self._on_stage("Cluster startup")
         timeline.add("cluster", f"prices: {self._prices}")
+        timeline.highlight(
+            "you", f"apply {pluralize(len(self._objects), 'manifest')} to an empty cluster"
+        )
         await self._create_namespaces()
         machines = await self._apply(is_workload=False)
         await self._wait_until(lambda: self._are_initialized(machines), STARTUP_TIMEOUT_S)
@@ -176,6 +187,19 @@ class Demo:
             nodes_removed=sorted(timeline.removed_at),
             duration_s=round(timeline.at_s, 1),
         )
+
+    def _next_stage(self, title: str) -> None:
+        """Report the outcome of the current stage, then begin the next one."""
+        timeline = self._timeline
+        counts = timeline.counts - self._counts_before_stage
+        self._counts_before_stage = timeline.counts.copy()
+        changes = [
+            f"{verb} {pluralize(counts[key], noun)}" for key, verb, noun in OUTCOMES if counts[key]
+        ]
+        nodes = pluralize(len(self._store.all(kinds.NODES)), "node")
+        cost = timeline.costs.hourly_cost().describe("USD/h")
+        timeline.highlight("cluster", f"{', '.join(changes) or 'no change'}; now {nodes}, {cost}")
+        self._on_stage(title)
 
     # Stage 1: startup.
 
@@ -243,15 +267,15 @@ class Demo:
     # Stage 2: node deletion.
 
     async def _delete_busiest_node(self) -> list[DemoCheck]:
-        self._on_stage("Node deletion")
+        self._next_stage("Node deletion")
         if not self._store.sorted(kinds.PODS):
-            self._timeline.add("cluster", "there are no pods, so there is nothing to drain")
+            self._timeline.highlight("cluster", "there are no pods, so there is nothing to drain")
             return []
         busiest = stages.find_busiest_node(self._store)
         if busiest is None:
             return [DemoCheck("a managed node has evictable pods", passed=False)]
         before = stages.count_ready_by_owner(self._store)
-        self._timeline.add("you", f"kubectl delete node {busiest.name}")
+        self._timeline.highlight("you", f"kubectl delete node {busiest.name}")
         await self._env.api.delete(kinds.NODES.ref(busiest.name))
         is_gone = await self._wait_until(
             lambda: self._store.node(busiest.name) is None, DRAIN_TIMEOUT_S
@@ -268,10 +292,10 @@ class Demo:
     # Stage 3: emptiness.
 
     async def _remove_empty_nodes(self) -> list[DemoCheck]:
-        self._on_stage("Empty nodes")
+        self._next_stage("Empty nodes")
         ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.PROVISIONERS)}
         if not any(ttl is not None for ttl in ttls.values()):
-            self._timeline.add(
+            self._timeline.highlight(
                 "unmoor", "no Provisioner sets ttlSecondsAfterEmpty, so empty nodes are kept"
             )
             return []
@@ -315,12 +339,12 @@ class Demo:
         # Scale just after a disruption pass, so that the next pass sees the surplus pods gone.
         poll_s, clock = self._store.settings.timing.disruption_interval_s, self._env.clock
         await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
-        self._on_stage("Consolidation")
+        self._next_stage("Consolidation")
         timeline, before = self._timeline, stages.summarize_consolidation(self._store)
         cost_before = timeline.costs.hourly_cost()
         timeline.add("cluster", f"cluster cost: {cost_before.describe('USD/h')}")
         for ref, replicas in scale_targets:
-            timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
+            timeline.highlight("you", f"kubectl scale {ref} --replicas={replicas}")
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
@@ -332,7 +356,6 @@ class Demo:
             DemoCheck(
                 "consolidation reduced the cost",
                 summary.commands > before.commands and has_fallen,
-                str(summary),
             ),
         ]
 
@@ -341,9 +364,9 @@ class Demo:
     async def _roll_image(self) -> list[DemoCheck]:
         if not (images := stages.find_new_images(self._objects)):
             return []
-        self._on_stage("Image drift")
+        self._next_stage("Image drift")
         ready = stages.count_ready_by_owner(self._store)
-        self._timeline.add("you", stages.describe_new_images(images))
+        self._timeline.highlight("you", stages.describe_new_images(images))
         ref, body = stages.build_image_config_map(images)
         if await self._get_or_none(ref) is None:
             await self._env.api.create(ref, body)
@@ -366,11 +389,11 @@ class Demo:
         scaled = stages.find_scale_targets(self._objects, SPOT_INTERRUPTION)
         if not scaled:
             return []
-        self._on_stage("Spot interruption")
+        self._next_stage("Spot interruption")
         timeline, store = self._timeline, self._store
         await self._enable_interruptions()
         for ref, replicas in scaled:
-            timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
+            timeline.highlight("you", f"kubectl scale {ref} --replicas={replicas}")
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         await self._wait_for_scheduling()
@@ -407,7 +430,7 @@ class Demo:
     # Stage 7: final checks.
 
     def _run_final_checks(self) -> list[DemoCheck]:
-        self._on_stage("Summary")
+        self._next_stage("Summary")
         store = self._store
         annotated_nodes = [
             n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations

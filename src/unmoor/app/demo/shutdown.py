@@ -98,9 +98,13 @@ class ShutdownDemo:
         running = sorted(map(get_priority, self._view.pods_on(host.name)))
         regular, critical = (bucket.period_s for bucket in CONFIG.buckets)
         self._begin_stage("Graceful reboot")
-        self._add_entry("cluster", "new cluster: two nodes, and a StatefulSet with a volume")
         self._add_entry(
-            "you", f"give regular pods {regular} s to stop, then critical ones {critical} s"
+            "cluster", "new cluster: two nodes, and a StatefulSet with a volume", is_detail=True
+        )
+        self._add_entry(
+            "you",
+            f"give regular pods {regular} s to stop, then critical ones {critical} s",
+            is_detail=True,
         )
         self._add_entry("you", f"systemctl reboot on {host.name}")
         host.reboot()
@@ -148,14 +152,19 @@ class ShutdownDemo:
         if isinstance(old, Node) and new is not None:
             self._on_node_change(old, new)
         elif isinstance(old, Pod):
+            is_detail = old.is_of_its_node and not (new and is_ended_by_shutdown(new))
             for text in self._describe_pod_change(old, new):
-                self._add_entry("cluster", f"pod {'/'.join(old.key)} {text}")
+                self._add_entry("cluster", f"pod {'/'.join(old.key)} {text}", is_detail=is_detail)
         elif isinstance(old, VolumeAttachment):
             volume = f"volume {old.spec.source.persistent_volume_name}"
             if new is None:
-                self._add_entry("cluster", f"{volume} is detached from {old.spec.node_name}")
+                self._add_entry(
+                    "cluster", f"{volume} is detached from {old.spec.node_name}", is_detail=True
+                )
             elif new.status.attached and not old.status.attached:
-                self._add_entry("cluster", f"{volume} is attached to {old.spec.node_name}")
+                self._add_entry(
+                    "cluster", f"{volume} is attached to {old.spec.node_name}", is_detail=True
+                )
 
     def _on_node_change(self, old: Node, new: Node) -> None:
         state, record = get_outage_state(new), read_taint_record(new)
@@ -164,13 +173,15 @@ class ShutdownDemo:
             and get_out_of_service_taints(new)
             and not get_out_of_service_taints(old)
         ):
-            self._add_entry("unmoor", f"confirmed power-off: {record.proof}")
+            self._add_entry("unmoor", record.proof)
             self._add_entry("unmoor", f"tainted {new.name} out-of-service")
         elif get_out_of_service_taints(old) and not get_out_of_service_taints(new):
             self._add_entry("unmoor", f"removed the taint from {new.name}")
         elif state != get_outage_state(old):
             self._add_entry(
-                "cluster", f"node {new.name} {state.description if state else 'is Ready'}"
+                "cluster",
+                f"node {new.name} {state.description if state else 'is Ready'}",
+                is_detail=new.is_ready,
             )
 
     def _describe_pod_change(self, old: Pod, new: Pod | None) -> Iterator[str]:
@@ -192,10 +203,9 @@ class ShutdownDemo:
         self._stage_started_s = self._now_s()
         self._on_stage(title)
 
-    def _add_entry(self, actor: str, text: str) -> None:
-        self._entries.append(
-            TimelineEntry(round(self._now_s() - self._stage_started_s, 1), actor, text)
-        )
+    def _add_entry(self, actor: str, text: str, *, is_detail: bool = False) -> None:
+        at_s = round(self._now_s() - self._stage_started_s, 1)
+        self._entries.append(TimelineEntry(at_s, actor, text, is_highlight=not is_detail))
         self._on_entry(self._entries[-1])
 
     async def _wait_until(self, condition: Callable[[], bool]) -> bool:

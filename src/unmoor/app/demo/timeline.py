@@ -31,7 +31,7 @@ from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
 from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_INITIALIZED, Machine
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
-from unmoor.policy.verdict import Method, Verdict
+from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 
@@ -49,7 +49,8 @@ DEDUPE_HISTORY = 8
 class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One event, ``at_s`` seconds after the start.
 
-    ``is_provisioning`` marks the creation or launch of a machine for pending pods.
+    ``is_provisioning`` marks the creation or launch of a machine for pending pods. ``is_highlight``
+    marks what the demo prints without ``--verbose``, in addition to warnings.
     """
 
     at_s: float
@@ -57,6 +58,7 @@ class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     text: str
     is_warning: bool = False
     is_provisioning: bool = msgspec.field(default=False, name="is_purchase")
+    is_highlight: bool = False
 
 
 def unschedulable_message(pod: Pod) -> str:
@@ -105,6 +107,10 @@ class Timeline:
         """Add an entry."""
         self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_warning))
 
+    def highlight(self, actor: str, text: str) -> None:
+        """Add an entry that the short form of the demo includes."""
+        self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_highlight=True))
+
     def _add_provisioning(self, text: str, *, is_for_pods: bool = True) -> None:
         self._on_entry(
             TimelineEntry(round(self.at_s, 1), "unmoor", text, is_provisioning=is_for_pods)
@@ -137,6 +143,7 @@ class Timeline:
         if new.node_name and (old is None or not old.node_name):
             self.machine_usage.machine_registered(new.name, new.node_name)
         if new.provider_id and (old is None or not old.provider_id):
+            self.counts["launches"] += 1
             price, book = self._look_up_price(new)
             self.costs.start(new.provider_id, self.at_s, price)
             offering = f"{new.instance_type} in {new.zone}, {new.capacity_type}"
@@ -274,11 +281,15 @@ class Timeline:
         nodes = ", ".join(node.name for node in new.spec.nodes)
         detail = f": {new.status.message}" if new.status.message else ""
         if old is None and new.spec.reason:
-            detail = f": {_describe_command(new)}"
-        elif new.phase is DisruptionPhase.SUCCEEDED and new.spec.moved_pods and not detail:
-            detail = f": {pluralize(new.spec.moved_pods, 'pod')} moved"
-        self.add("unmoor", f"disruption {new.name} ({nodes}) is {new.phase}{detail}")
-        if stages.is_cost_saving(new) and new.phase is DisruptionPhase.SUCCEEDED:
+            detail = f": {new.spec.reason}"
+            if new.spec.replacements:
+                detail += f"; replacement: {new.spec.replacement_summary}"
+        text = f"disruption {new.name} ({nodes}) is {new.phase}{detail}"
+        self.add("unmoor", text)
+        if new.phase is not DisruptionPhase.SUCCEEDED:
+            return
+        self.highlight("unmoor", _describe_result(new))
+        if stages.is_cost_saving(new):
             self.add("cluster", f"cluster cost: {self.costs.hourly_cost().describe('USD/h')}")
 
     def _on_instance_change(self, old: Instance | None, new: Instance | None) -> None:
@@ -324,14 +335,15 @@ class Timeline:
                 if others
                 else ""
             )
-            self.add("unmoor", f"{first.message}{suffix}", is_warning=True)
+            needs_action = not first.is_routine and first.reason is not Reason.INTERRUPTED
+            self.add("unmoor", f"{first.message}{suffix}", is_warning=needs_action)
         for outcome in record.outcomes:
             self._on_outcome(outcome)
 
     def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
         if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
             self.machine_usage.clear_nomination((verdict.subject.namespace, verdict.subject.name))
-        key = (record.reconciler, verdict.subject, verdict.reason)
+        key = (record.reconciler, verdict.subject, verdict.reason, verdict.is_routine)
         return self._is_due(key, verdict.message)
 
     def _is_due(self, key: Hashable, message: str) -> bool:
@@ -365,15 +377,15 @@ class Timeline:
             self._blocked_pods.add(pod)
 
 
-def _describe_command(command: Disruption) -> str:
-    """Describe the command's reason, savings and replacements."""
-    spec = command.spec
-    saving = 0.0 if "saves" in spec.reason else float(spec.saving_per_hour or 0.0)
-    saves = (
-        f", {'saves' if saving > 0 else 'adds'} {format_usd_per_h(abs(saving))}" if saving else ""
-    )
-    replacements = f"; replacement: {spec.replacement_summary}" if spec.replacements else ""
-    return f"{spec.reason}{saves}{replacements}"
+def _describe_result(command: Disruption) -> str:
+    spec, nodes = command.spec, command.nodes
+    subject = nodes[0].name if len(nodes) == 1 else pluralize(len(nodes), "node")
+    parts = [f"{'replaced' if spec.replacements else 'deleted'} {subject}"]
+    if spec.moved_pods:
+        parts.append(f"moved {pluralize(spec.moved_pods, 'pod')}")
+    if saving := float(spec.saving_per_hour or 0.0):
+        parts.append(f"{'saves' if saving > 0 else 'adds'} {format_usd_per_h(abs(saving))}")
+    return f"{spec.method}: {', '.join(parts)}"
 
 
 def _subject_name(verdict: Verdict) -> str:
@@ -383,7 +395,10 @@ def _subject_name(verdict: Verdict) -> str:
 
 def _grouping_key(verdict: Verdict) -> str:
     """Equal for verdicts that differ only in their subject, which are reported together."""
-    return f"{verdict.reason} {verdict.message.replace(_subject_name(verdict), '')}"
+    return (
+        f"{verdict.reason} {verdict.is_routine} "
+        f"{verdict.message.replace(_subject_name(verdict), '')}"
+    )
 
 
 def _workload_key(pod: Pod) -> tuple[str, str]:
