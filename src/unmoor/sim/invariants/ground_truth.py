@@ -50,76 +50,68 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
 
 TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
 FINAL_COMMAND_PHASES = {"Succeeded", "Failed", "Cancelled"}
-USER = "a person"
+USER = "a user"
 """The writer recorded for changes that unmoor did not make."""
 
 
-class GroundTruth:
+class GroundTruth(msgspec.Struct, eq=False):
     """The server's current state and the history that led to it."""
 
-    def __init__(
-        self,
-        server: ApiServer,
-        cluster: str,
-        time_s: Callable[[], float],
-        types: tuple[InstanceType, ...] = (),
-        has_unlimited_capacity: bool = True,  # noqa: FBT001, FBT002
-    ) -> None:
-        """``cluster`` is the name in the managed-by annotation of unmoor's Machines.
+    server: ApiServer
+    cluster: str
+    """The name in the managed-by annotation of unmoor's Machines."""
+    time_s: Callable[[], float]
+    types: tuple[InstanceType, ...] = ()
+    has_unlimited_capacity: bool = True
+    """Whether no launch fails with insufficient capacity."""
 
-        ``types`` are the cloud's instance types. ``has_unlimited_capacity`` means that no launch
-        fails with insufficient capacity.
-        """
-        self.server = server
-        self.types = types
-        self.has_unlimited_capacity = has_unlimited_capacity
-        self.cluster = cluster
-        self.time_s = time_s
-        self.bound_at: dict[str, float] = {}
-        """By pod UID."""
-        self.evicted: set[str] = set()
-        """UIDs of the pods whose eviction by unmoor was admitted."""
-        self.eviction_counts: Counter[tuple[str, str]] = Counter()
-        """Admitted evictions by (node name, owner UID)."""
-        self.launch_tokens: set[str] = set()
-        """Every launch token ever written to a Machine."""
-        self.cordoned_by: dict[str, str] = {}
-        """By node UID: the writer of the current cordon."""
-        self.pods_changed_at: dict[str, float] = {}
-        """By node name: when one of its pods was last added, changed or removed."""
-        self.command_counts: Counter[str] = Counter()
-        """Commands started, by method."""
-        self.command_starts: dict[str, tuple[str, float]] = {}
-        """By command UID: the process that started it, and when."""
-        self.user_deleted_commands: dict[str, tuple[JSON, float]] = {}
-        """By UID: the last state and deletion time of active commands that a user deleted."""
-        self.ended_at: dict[str, float] = {}
-        """By command name: when it finished or was deleted."""
-        self.initialized_machines: set[str] = set()
-        """UIDs of the Machines that were ever initialized."""
-        self.created_machines: dict[str, tuple[str, float]] = {}
-        """By UID of a Machine that unmoor created: the process and the time."""
-        self.nominations: dict[str, tuple[str, float]] = {}
-        """By pod UID: its latest nomination and the time."""
-        self.launched_at: dict[str, float] = {}
-        """By Machine UID: when its provider ID was first set."""
-        self.orphaned_at: dict[str, float] = {}
-        """By provider ID: when a Machine for the instance was last removed."""
-        self.needed_capacity_until: dict[str, float] = {}
-        """By pod UID: when it stopped needing capacity, by being bound or deleted."""
-        self.last_seen: dict[str, JSON] = {}
-        """The last state of each of those pods while it needed capacity."""
-        self.nominated_machines: set[str] = set()
-        """UIDs of the Machines to which unmoor has nominated pods."""
-        self.capacity_changed_at: dict[str, float] = {}
-        """By node or Machine name: when capacity was last freed, other than by unmoor creating the
-        Machine.
-        """
-        self.deleted_nodes: set[str] = set()
-        """Names of managed nodes that were deleted, directly or through their Machine. Names are
-        never reused.
-        """
-        self._typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
+    # History, filled in by ``record``.
+
+    bound_at: dict[str, float] = {}
+    """By pod UID."""
+    evicted: set[str] = set()
+    """UIDs of the pods whose eviction by unmoor was admitted."""
+    eviction_counts: Counter[tuple[str, str]] = msgspec.field(default_factory=Counter)
+    """Admitted evictions by (node name, owner UID)."""
+    launch_tokens: set[str] = set()
+    """Every launch token ever written to a Machine."""
+    cordoned_by: dict[str, str] = {}
+    """By node UID: the writer of the current cordon."""
+    pods_changed_at: dict[str, float] = {}
+    """By node name: when one of its pods was last added, changed or removed."""
+    command_counts: Counter[str] = msgspec.field(default_factory=Counter)
+    """Commands started, by method."""
+    command_starts: dict[str, tuple[str, float]] = {}
+    """By command UID: the process that started it, and when."""
+    user_deleted_commands: dict[str, tuple[JSON, float]] = {}
+    """By UID: the last state and deletion time of active commands that a user deleted."""
+    ended_at: dict[str, float] = {}
+    """By command name: when it finished or was deleted."""
+    initialized_machines: set[str] = set()
+    """UIDs of the Machines that were ever initialized."""
+    created_machines: dict[str, tuple[str, float]] = {}
+    """By UID of a Machine that unmoor created: the process and the time."""
+    nominations: dict[str, tuple[str, float]] = {}
+    """By pod UID: its latest nomination and the time."""
+    launched_at: dict[str, float] = {}
+    """By Machine UID: when its provider ID was first set."""
+    orphaned_at: dict[str, float] = {}
+    """By provider ID: when a Machine for the instance was last removed."""
+    needed_capacity_until: dict[str, float] = {}
+    """By pod UID: when it stopped needing capacity, by being bound or deleted."""
+    last_seen: dict[str, JSON] = {}
+    """The last state of each of those pods while it needed capacity."""
+    nominated_machines: set[str] = set()
+    """UIDs of the Machines to which unmoor has nominated pods."""
+    capacity_changed_at: dict[str, float] = {}
+    """By node or Machine name: when capacity was last freed, other than by unmoor creating the
+    Machine.
+    """
+    deleted_nodes: set[str] = set()
+    """Names of managed nodes that were deleted, directly or through their Machine. Names are
+    never reused.
+    """
+    _typed: dict[tuple[str, str, str], tuple[JSON, Any]] = {}
 
     # Queries.
 

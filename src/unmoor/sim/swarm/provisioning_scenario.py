@@ -196,16 +196,16 @@ def _pod_affinity(kind: str, key: str, *, required: bool, target_app: str = "") 
 
 
 TOPOLOGY_MUTATORS: dict[str, PodSpecMutator] = {
-    "apart": _pod_affinity("podAntiAffinity", names.HOSTNAME, required=True),
-    "apart from web0": _pod_affinity(
+    "anti-affinity": _pod_affinity("podAntiAffinity", names.HOSTNAME, required=True),
+    "anti-affinity to web0": _pod_affinity(
         "podAntiAffinity", names.HOSTNAME, required=True, target_app="web0"
     ),
     "in one zone": _pod_affinity("podAffinity", names.ZONE, required=True),
-    "rather apart": _pod_affinity("podAntiAffinity", names.HOSTNAME, required=False),
-    "rather in the zone of web0": _pod_affinity(
+    "preferred anti-affinity": _pod_affinity("podAntiAffinity", names.HOSTNAME, required=False),
+    "preferred co-location with web0": _pod_affinity(
         "podAffinity", names.ZONE, required=False, target_app="web0"
     ),
-    "rather spread over nodes": _spread(names.HOSTNAME, "ScheduleAnyway"),
+    "preferred spread over nodes": _spread(names.HOSTNAME, "ScheduleAnyway"),
     "spread over nodes": _spread(names.HOSTNAME, "DoNotSchedule"),
     "spread over zones": _spread(names.ZONE, "DoNotSchedule"),
 }
@@ -227,7 +227,7 @@ PORT_MUTATORS: dict[str, PodSpecMutator] = {
     "with a host port": lambda spec, _app: _set_host_port(spec, PORT)
 }
 POD_SPEC_MUTATORS = {**TOPOLOGY_MUTATORS, **SIZE_MUTATORS, **PORT_MUTATORS}
-"""Every constraint that can be drawn."""
+"""Drawn in sorted order: a new name that sorts differently changes every seed."""
 
 
 class ShortageInjector:

@@ -409,16 +409,16 @@ BASE_ACTIONS = (
     "create a machine",
     "create a bad machine",
     "scale",
-    "scale to nothing",
+    "scale to zero",
     "cordon",
     "uncordon",
     "edit the settings",
-    "edit the settings badly",
-    "remove a budget",
-    "create a budget",
+    "edit the settings with invalid values",
+    "remove a disruption budget",
+    "create a disruption budget",
     "create a pod",
     "delete a pod",
-    "force a pod",
+    "force-delete a pod",
     "interfere",
     "delete a command",
     "protect a node",
@@ -428,6 +428,7 @@ BASE_ACTIONS = (
     "annotate a deadline",
 )
 USER_ACTIONS = (*BASE_ACTIONS, EDIT_PROVISIONER)
+"""Drawn in sorted order: a new name that sorts differently changes every seed."""
 
 
 def _draw_drift_edits(seed: int) -> tuple[tuple[str, int], ...]:
@@ -439,7 +440,13 @@ def _draw_drift_edits(seed: int) -> tuple[tuple[str, int], ...]:
 def _draw_action_weights(rng: Random) -> tuple[tuple[str, int], ...]:
     """Draw a subset of the actions, with weights; a few are always included."""
     sampled = sorted(rng.sample(BASE_ACTIONS, rng.randint(6, len(BASE_ACTIONS))))
-    always = {"delete a node", "create a machine", "scale to nothing", "interfere", "force a pod"}
+    always = {
+        "delete a node",
+        "create a machine",
+        "scale to zero",
+        "interfere",
+        "force-delete a pod",
+    }
     weights = {action: rng.randint(1, 6) for action in sampled}
     weights |= {action: rng.randint(2, 6) for action in sorted(always - set(sampled))}
     return tuple(sorted(weights.items()))
