@@ -268,20 +268,20 @@ async def test_ratcheting_allows_only_unchanged_invalid_values(env: ApiEnv, numb
         "labels": (
             await custom.client.patch(custom.ref("a"), {"metadata": {"labels": {"a": "b"}}})
         ).code,
-        "one mended": (await patch_spec(custom, {"y": 1})).code,
-        "one still wrong": (await patch_spec(custom, {"x": -2})).code,
-        "its list touched": (await patch_spec(custom, {"list": [{"x": -1}, {"x": 2}]})).code,
-        "its map touched": (await patch_spec(custom, {"map": {"q": 2}})).code,
-        "its neighbour touched": (await patch_spec(custom, {"both": {"y": 2}})).code,
+        "one fixed": (await patch_spec(custom, {"y": 1})).code,
+        "one still invalid": (await patch_spec(custom, {"x": -2})).code,
+        "list changed": (await patch_spec(custom, {"list": [{"x": -1}, {"x": 2}]})).code,
+        "map changed": (await patch_spec(custom, {"map": {"q": 2}})).code,
+        "sibling changed": (await patch_spec(custom, {"both": {"y": 2}})).code,
     }
 
     assert codes == {
         "labels": 200,
-        "one mended": 200,
-        "one still wrong": 422,
-        "its list touched": 422,
-        "its map touched": 200,
-        "its neighbour touched": 200,
+        "one fixed": 200,
+        "one still invalid": 422,
+        "list changed": 422,
+        "map changed": 200,
+        "sibling changed": 200,
     }
 
 

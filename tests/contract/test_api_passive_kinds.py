@@ -13,7 +13,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 
 RBAC = "rbac.authorization.k8s.io"
-ALLOCATED = "given out"
+ALLOCATED = "allocated"
 WEB: JSON = {"selector": {"app": "web"}}
 SERVICE_DEFAULTS: JSON = {
     "clusterIP": ALLOCATED,
@@ -52,7 +52,7 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
         {"spec": {**WEB, "clusterIP": "None", "ports": [{"port": 80}]}},
         {"spec": {**HEADLESS, **WEB, "ports": [PORT]}, **EMPTY_LB_STATUS},
     ),
-    "headless service of nobody": (
+    "headless service without selector": (
         "Service",
         {"spec": {"clusterIP": "None", "ports": [{"port": 80}]}},
         {
@@ -179,7 +179,7 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
         {"spec": {"podSelector": {}}},
         {"spec": {"podSelector": {}, "policyTypes": ["Ingress"]}},
     ),
-    "network policy outward": (
+    "egress network policy": (
         "NetworkPolicy",
         {"spec": {"podSelector": {}, "egress": [{"ports": [{"port": 53}]}]}},
         {

@@ -195,7 +195,7 @@ async def test_conflicting_drop_in_is_reported_until_removed(machine: AgentHost)
     for expected in (
         "The phases need 300s; logind's InhibitDelayMaxSec is 30s.",
         "zz-test.conf: 30s (wins)",
-        "pod/default/web asks for 600s and gets 200s",
+        "pod/default/web has a grace period of 600s but gets 200s",
         "pod/default/web may be cut off",
         "pod/default/dns is not stopped",
     ):

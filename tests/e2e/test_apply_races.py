@@ -110,7 +110,9 @@ def test_apply_waits_for_pods_moved_by_larger_command(tmp_path: Path) -> None:
     async def scenario(harness: ApplyHarness) -> None:
         await apply_until_write(harness, ApplyMode.CONTROLLER, 1)
         harness.plan = split(harness.plan, "b")
-        assert "not ready again" in str((await harness.apply())[0].reasons)
+        assert "timed out waiting for moved pods to become ready" in str(
+            (await harness.apply())[0].reasons
+        )
 
     failing = pod("db-0", "b")
     failing["metadata"]["annotations"] = {READY: "false"}

@@ -207,7 +207,7 @@ async def test_expired_or_rejected_id_token_is_refreshed(
     plane: ControlPlane, issuer: FakeIssuer, tmp_path: Path, clock: OffsetClock
 ) -> None:
     wait_for_issuer_keys(plane, issuer)
-    for token in (issuer.id_token(-60), issuer.id_token(600, aud="somebody else")):
+    for token in (issuer.id_token(-60), issuer.id_token(600, aud="another party")):
         issuer.valid_refresh_tokens, before = {"refresh-0"}, issuer.refreshes
         async with make_client(plane, tmp_path / "config", issuer.user(token), clock) as api:
             assert await get_username(api) == "oidc:ann"
@@ -258,7 +258,7 @@ async def test_impersonation_requires_and_grants_permissions(
             await api.list(NODES)
 
         plane.create(*impersonation_rbac())
-        eventually("right to act as carol", lambda: can_impersonate(plane))
+        eventually("permission to impersonate carol", lambda: can_impersonate(plane))
 
         assert (await api.list(NODES)).items == ()
         with pytest.raises(ApiError, match='User "carol" cannot delete resource "nodes"'):

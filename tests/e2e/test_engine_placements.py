@@ -76,7 +76,7 @@ async def test_injected_bug_is_detected(
         ):
             break
     else:
-        pytest.fail("no cluster finds it")
+        pytest.fail("no generated cluster detects the bug")
 
 
 async def test_every_kind_of_constraint_occurs() -> None:

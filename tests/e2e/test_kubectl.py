@@ -71,20 +71,20 @@ IDENTICAL: dict[str, tuple[Script, ...]] = {
 }
 CONTAINERS = "containers do not run in a simulated cluster"
 UNSUPPORTED = {
-    "attach one": f"there is nothing to attach to: {CONTAINERS}",
-    "autoscale deployment web --max=3 --cpu=50%": "kubectl scale works",
+    "attach one": f"attach is not supported: {CONTAINERS}",
+    "autoscale deployment web --max=3 --cpu=50%": "use kubectl scale",
     "certificate approve one": "doesn't have a resource type",
-    "cluster-info dump": "there are no replicationcontrollers in a simulated cluster",
-    "cp one:/etc/hosts hosts": f"nothing can be executed: {CONTAINERS}",
-    "cp kubeconfig one:/tmp/kubeconfig": f"nothing can be executed: {CONTAINERS}",
-    "create cronjob one --image=img:1 --schedule='* * * * *'": "there are no cronjobs",
-    "create token default": "there are no tokens",
-    "debug one --image=img:1": f"pods cannot be debugged: {CONTAINERS}",
-    "exec one -- ls": f"nothing can be executed: {CONTAINERS}",
-    "get --raw /apis/metrics.k8s.io/v1beta1/nodes": "nothing is measured",
-    "logs one": f"there are no logs: {CONTAINERS}",
-    "logs deployment/web": f"there are no logs: {CONTAINERS}",
-    "port-forward one 8080:80": f"no port can be forwarded: {CONTAINERS}",
+    "cluster-info dump": "replicationcontrollers are not supported in a simulated cluster",
+    "cp one:/etc/hosts hosts": f"exec is not supported: {CONTAINERS}",
+    "cp kubeconfig one:/tmp/kubeconfig": f"exec is not supported: {CONTAINERS}",
+    "create cronjob one --image=img:1 --schedule='* * * * *'": "cronjobs are not supported",
+    "create token default": "tokens are not supported",
+    "debug one --image=img:1": f"ephemeral containers are not supported: {CONTAINERS}",
+    "exec one -- ls": f"exec is not supported: {CONTAINERS}",
+    "get --raw /apis/metrics.k8s.io/v1beta1/nodes": "the metrics API is not supported",
+    "logs one": f"logs are not supported: {CONTAINERS}",
+    "logs deployment/web": f"logs are not supported: {CONTAINERS}",
+    "port-forward one 8080:80": f"port-forward is not supported: {CONTAINERS}",
     "top nodes": "Metrics API not available",
 }
 LOCAL = {"completion", "config", "kuberc", "kustomize", "plugin"}

@@ -121,11 +121,13 @@ async def run_observing(cluster: KubectlCluster, scope: str) -> list[WriteReques
         proxy_kubeconfig = proxy.kubeconfig(cluster.directory / "through.kubeconfig")
         with run_process(proxy_kubeconfig, log, *RUN, f"--metrics-port={port}", *flags):
             recorded = partial(is_recorded, cluster)
-            await asyncio.to_thread(eventually, "both recorded", recorded, timeout_s=TIMEOUT_S)
+            await asyncio.to_thread(
+                eventually, "both commands are recorded", recorded, timeout_s=TIMEOUT_S
+            )
             reads = proxy.reads
             await asyncio.sleep(OBSERVATION_S)
             samples = await asyncio.to_thread(observed_metrics, port)
-    assert "disruptions" in {write.kind for write in proxy.writes}, "the proxy saw nothing of it"
+    assert "disruptions" in {write.kind for write in proxy.writes}, "the proxy recorded no requests"
     assert "forbidden" not in log.read_text()
     assert reads > 0
     for method in ("emptiness", "consolidation"):

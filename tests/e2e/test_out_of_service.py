@@ -47,7 +47,7 @@ async def recover_automatically(stage: ScenarioCluster) -> None:
     assert not await db.is_untainted()
 
     await db.set_power(is_on=True)
-    await stage.eventually("our taint is removed", db.is_untainted)
+    await stage.eventually("unmoor's taint is removed", db.is_untainted)
 
 
 async def recover_manually(stage: ScenarioCluster, kubeconfig: str) -> None:

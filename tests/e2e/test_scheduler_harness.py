@@ -57,8 +57,8 @@ async def test_pod_binds_only_to_predicted_node(scheduler_harness: SchedulerHarn
         "ac",
         "",
     ]
-    assert "1 Insufficient cpu, 2 fits, but is not the promised node" in incorrect.message
-    assert str(incorrect).startswith("default/y: promised b; nowhere: Unschedulable: 0/3 nodes")
+    assert "1 Insufficient cpu, 2 fits, but is not the nominated node" in incorrect.message
+    assert str(incorrect).startswith("default/y: predicted b; nowhere: Unschedulable: 0/3 nodes")
 
 
 async def test_schedulable_pod_predicted_unschedulable_is_reported(
@@ -69,7 +69,7 @@ async def test_schedulable_pod_predicted_unschedulable_is_reported(
     )
 
     assert not result.is_correct
-    assert str(result) == "default/x: promised nowhere; bound to a"
+    assert str(result) == "default/x: predicted nowhere; bound to a"
 
 
 async def test_pod_with_stricter_rule_is_scheduled_last_and_accepted(

@@ -33,8 +33,8 @@ on_one_loop = pytest.mark.asyncio(loop_scope="module")
 
 SEEDS = range(1, 61)
 UNIMPLEMENTED: Final[dict[str, str]] = {
-    "ImageLocality": "nodes of the simulated cluster have no images: none is nearer than another",
-    "DynamicResources": "nobody claims devices there",
+    "ImageLocality": "simulated nodes have no images",
+    "DynamicResources": "simulated pods claim no devices",
 }
 """Plugins that are not implemented, and why. They must score all nodes equally here."""
 BUGS = (
@@ -115,14 +115,14 @@ def compare_scores(
     """Describe how kube-scheduler's scores and choice differ from the simulated scores."""
     for score, by_node in simulated.items():
         if score not in real and not is_uniform(by_node):
-            yield f"{score}: it is not asked, we say {by_node}"
+            yield f"{score}: skipped by kube-scheduler, simulated {by_node}"
         if score in real and by_node != real[score]:
-            yield f"{score}: it says {real[score]}, we {by_node}"
+            yield f"{score}: real {real[score]}, simulated {by_node}"
     for plugin in real.keys() - simulated.keys():
         if plugin not in UNIMPLEMENTED or not is_uniform(real[plugin]):
-            yield f"{plugin}: it says {real[plugin]}, we nothing"
+            yield f"{plugin}: real {real[plugin]}, not simulated"
     if chosen not in best_nodes(simulated):
-        yield f"it takes {chosen}, we {best_nodes(simulated)}"
+        yield f"kube-scheduler chose {chosen}, the simulator {best_nodes(simulated)}"
 
 
 def is_uniform(by_node: ByNode) -> bool:
@@ -154,7 +154,7 @@ async def test_injected_bug_is_detected(
         if await find_differences(scheduler_harness, seed, bug):
             break
     else:
-        pytest.fail("no cluster finds it")
+        pytest.fail("no generated cluster detects the bug")
 
 
 def test_every_plugin_decides_some_placement() -> None:

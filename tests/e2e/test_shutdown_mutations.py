@@ -31,49 +31,49 @@ class Mutation(NamedTuple):
 
 
 MUTATIONS = {
-    "silence is proof": Mutation(
+    "taints without proof of power-off": Mutation(
         "lifecycle/shutdown/out_of_service.py",
         "if reading.state is not PowerState.OFF:",
         "if False:",
         "a-taint-needs-proof",
         2,
     ),
-    "stopped is no proof": Mutation(
+    "stopped instance counts as running": Mutation(
         "policy/shutdown/power_state.py",
-        "if found.state.is_powered_off else",
-        "if found.state.is_powered_off and found.state.is_going else",
+        "if instance.state.is_powered_off else",
+        "if instance.state.is_powered_off and instance.state.is_terminating else",
         "dead-nodes-are-tainted",
         8,
     ),
-    "any answer of fencing is unknown": Mutation(
+    "fencing result is ignored": Mutation(
         "policy/shutdown/power_state.py",
-        "answer.result or PowerState.UNKNOWN",
+        "observation.result or PowerState.UNKNOWN",
         "PowerState.UNKNOWN",
         "dead-nodes-are-tainted",
         5,
     ),
     "pod GC ignores the taint": Mutation(
         "policy/shutdown/controller_manager.py",
-        "one.key == names.OUT_OF_SERVICE",
+        "taint.key == names.OUT_OF_SERVICE",
         "False",
         "stateful-pods-leave-dead-nodes",
         8,
     ),
-    "any answer of fencing is off": Mutation(
+    "fencing always reports off": Mutation(
         "policy/shutdown/power_state.py",
-        "answer.result or PowerState.UNKNOWN",
+        "observation.result or PowerState.UNKNOWN",
         "PowerState.OFF",
         "a-taint-needs-proof",
         5,
     ),
-    "every taint is ours": Mutation(
+    "removes a user's taint": Mutation(
         "lifecycle/shutdown/out_of_service.py",
-        "(ours := out_of_service_taint.ours(view, node))",
-        "(ours := next(iter(out_of_service_taint.taints_of(node)), None))",
+        "out_of_service_taint.get_managed_taint(view, node)",
+        "next((t for t in node.spec.taints if t.key.endswith('/out-of-service')), None)",
         "a-taint-of-a-person-stays",
         4,
     ),
-    "our taint stays": Mutation(
+    "never removes its own taint": Mutation(
         "lifecycle/shutdown/out_of_service.py",
         "if not reason or view.identity.is_observing:",
         "if True:",
@@ -82,22 +82,22 @@ MUTATIONS = {
     ),
     "highest priority first": Mutation(
         "lifecycle/shutdown/phases.py",
-        "schedule.group(run.buckets, pods)",
-        "schedule.group(run.buckets, pods)[::-1]",
+        "schedule.group_by_priority(run.buckets, pods)",
+        "schedule.group_by_priority(run.buckets, pods)[::-1]",
         "lower-priorities-stop-first",
         2,
     ),
     "no lock after a cancel": Mutation(
         "lifecycle/shutdown/graceful.py",
-        "if isinstance(link.stage, Watching):",
+        "if isinstance(logind.stage, WatchingLogind):",
         "if False:",
         "the-lock-is-held-again",
         25,
     ),
     "pod GC needs no taint": Mutation(
         "policy/shutdown/controller_manager.py",
-        "one.key == names.OUT_OF_SERVICE",
-        'one.effect == "NoExecute"',
+        "taint.key == names.OUT_OF_SERVICE",
+        'taint.effect == "NoExecute"',
         "no-live-pod-is-force-deleted",
         9,
     ),
@@ -130,7 +130,7 @@ def apply_mutation(mutation: Mutation, path: Path) -> None:
     shutil.copytree(unmoor.__path__[0], path / "unmoor")
     module = path / "unmoor" / mutation.module
     text = module.read_text(encoding="utf-8")
-    assert text.count(mutation.old) == 1, f"{mutation} is to be planted anew"
+    assert text.count(mutation.old) == 1, f"{mutation} must match exactly once; update it"
     module.write_text(text.replace(mutation.old, mutation.new), encoding="utf-8")
 
 
@@ -144,5 +144,5 @@ def test_shutdown_mutation_is_detected(mutation: Mutation, tmp_path: Path) -> No
         (seed for seed in seeds if f" {mutation.invariant}: " in run_seed(seed, tmp_path)), None
     )
 
-    assert failing_seed is not None, f"no seed in {seeds} has found it"
+    assert failing_seed is not None, f"no seed in {seeds} detects the mutation"
     assert run_seed(failing_seed).startswith(f"seed={failing_seed} ok;")

@@ -68,8 +68,8 @@ def test_kubectl_walkthrough(tmp_path: Path) -> None:
     output = (tmp_path / "one" / "log").read_text()
     assert "you     kubectl creates deployment shop/cart" in output
     assert f"you     kubectl deletes node {deleted}" in output
-    assert "its budget says not yet" in output
-    assert "The cluster was up for" in output
+    assert "blocked by a PDB; retrying" in output
+    assert "The cluster ran for" in output
 
 
 def test_kubectl_dump_can_be_loaded(tmp_path: Path) -> None:

@@ -97,7 +97,7 @@ def test_describe_node_shows_pdb_and_no_cheaper_node_events(tmp_path: Path) -> N
             }
             for name, message in expected.items():
                 is_published = partial(has_event, cluster, nodes[name], message)
-                eventually(f"what is said of {name}", is_published, timeout_s=TIMEOUT_S)
+                eventually(f"events of {name}", is_published, timeout_s=TIMEOUT_S)
             events = [
                 event for node in nodes.values() for event in unconsolidatable_events(cluster, node)
             ]

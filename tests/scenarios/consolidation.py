@@ -109,5 +109,5 @@ async def do_not_consolidate_node_is_kept(cluster: ScenarioCluster) -> None:
         messages = await cluster.events("Unconsolidatable", kept)
         return [message for message in messages if names.DO_NOT_CONSOLIDATE in message]
 
-    await cluster.eventually("it is told", matching_events)
+    await cluster.eventually("the event is published", matching_events)
     assert await cluster.find(kinds.NODES.ref(kept)) is not None

@@ -20,7 +20,7 @@ async def manual_delete(cluster: ScenarioCluster) -> None:
     pods = await cluster.wait_for_pods(pool, "web", 3)
     assert {pod.node_name for pod in pods} == {second}
     await cluster.eventually(
-        "the instance is told to go", lambda: cluster.has_no_instance("manual-1")
+        "the instance is terminating", lambda: cluster.has_no_instance("manual-1")
     )
 
 
@@ -34,7 +34,8 @@ async def delete_by_label(cluster: ScenarioCluster) -> None:
     await cluster.wait_until_gone(*(kinds.NODES.ref(name) for name in nodes))
     await cluster.wait_until_gone(*(kinds.MACHINES.ref(f"label-{i}") for i in (1, 2, 3)))
     await cluster.eventually(
-        "no instance is left", lambda: cluster.has_no_instance("label-1", "label-2", "label-3")
+        "all instances are terminated",
+        lambda: cluster.has_no_instance("label-1", "label-2", "label-3"),
     )
 
 
@@ -60,7 +61,9 @@ async def _cascade(cluster: ScenarioCluster, pool: str, propagation: str) -> Non
     await cluster.wait_until_gone(*(kinds.NODES.ref(name) for name in nodes))
     await cluster.wait_until_gone(*(kinds.MACHINES.ref(name) for name in machines))
     await cluster.wait_until_gone(kinds.PROVISIONERS.ref(pool))
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance(*machines))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance(*machines)
+    )
 
 
 async def delete_machine(cluster: ScenarioCluster) -> None:
@@ -71,7 +74,9 @@ async def delete_machine(cluster: ScenarioCluster) -> None:
     await cluster.delete(kinds.MACHINES.ref("dm-1"))
 
     await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("dm-1"))
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("dm-1"))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance("dm-1")
+    )
 
 
 async def delete_one_of_two_machines(cluster: ScenarioCluster) -> None:
@@ -90,7 +95,7 @@ async def delete_one_of_two_machines(cluster: ScenarioCluster) -> None:
         node = await cluster.node(node_name)
         return node is not None and not node.is_deleting
 
-    await cluster.eventually("the second machine has the node, too", is_initialized)
+    await cluster.eventually("the second Machine also matches the node", is_initialized)
     await cluster.delete(kinds.MACHINES.ref("twice-1"))
     await cluster.wait_until_gone(kinds.MACHINES.ref("twice-1"))
     await cluster.consistently("the node stays", is_kept)
@@ -98,7 +103,9 @@ async def delete_one_of_two_machines(cluster: ScenarioCluster) -> None:
 
     await cluster.delete(kinds.MACHINES.ref("twice-2"))
     await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("twice-2"))
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("twice-1"))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance("twice-1")
+    )
 
 
 async def node_force_deleted(cluster: ScenarioCluster) -> None:
@@ -112,10 +119,14 @@ async def node_force_deleted(cluster: ScenarioCluster) -> None:
     async def lost_events() -> list[str]:
         return await cluster.events("NodeLost", "taken-1")
 
-    assert await cluster.eventually("it is told until when it may come back", lost_events)
+    assert await cluster.eventually(
+        "an event reports the deadline for the node to return", lost_events
+    )
     assert await cluster.find(kinds.MACHINES.ref("taken-1")) is not None
     await cluster.wait_until_gone(kinds.MACHINES.ref("taken-1"))
-    await cluster.eventually("its instance went", lambda: cluster.has_no_instance("taken-1"))
+    await cluster.eventually(
+        "its instance was terminated", lambda: cluster.has_no_instance("taken-1")
+    )
 
 
 async def instance_terminated_during_drain(cluster: ScenarioCluster) -> None:
@@ -146,9 +157,9 @@ async def third_party_finalizer(cluster: ScenarioCluster) -> None:
 
     await cluster.eventually("only the other finalizer is left", has_only_other_finalizer)
     await cluster.eventually(
-        "the instance is told to go", lambda: cluster.has_no_instance("finalizer-1")
+        "the instance is terminating", lambda: cluster.has_no_instance("finalizer-1")
     )
-    await cluster.consistently("the node waits for its other owner", has_only_other_finalizer)
+    await cluster.consistently("the other finalizer keeps the node", has_only_other_finalizer)
 
     await cluster.api.patch(kinds.NODES.ref(node_name), {"metadata": {"finalizers": None}})
 

@@ -17,12 +17,12 @@ async def pdb_blocks_drain_until_deleted(cluster: ScenarioCluster) -> None:
     async def drain_events() -> list[str]:
         return await cluster.events("FailedDraining", node_name)
 
-    messages = await cluster.eventually("the drain says what it waits for", drain_events)
+    messages = await cluster.eventually("an event reports what blocks the drain", drain_events)
     await cluster.eventually(
-        "an event names the budget", lambda: _has_drain_event(cluster, node_name, f"{pool}/web")
+        "an event names the PDB", lambda: _has_drain_event(cluster, node_name, f"{pool}/web")
     )
     assert messages
-    await cluster.consistently("the pod is spared", lambda: cluster.is_running(pool, pod.uid))
+    await cluster.consistently("the pod is not evicted", lambda: cluster.is_running(pool, pod.uid))
 
     await cluster.delete(kinds.PDBS.ref("web", pool))
 
@@ -42,7 +42,7 @@ async def drain_deadline(cluster: ScenarioCluster) -> None:
     (pod,) = await cluster.deploy_with_pdb(pool, 1, minAvailable=1)
     await cluster.begin_drain(node_name)
     await cluster.consistently(
-        "the pod is spared", lambda: cluster.is_running(pool, pod.uid), for_s=3.0
+        "the pod is not evicted", lambda: cluster.is_running(pool, pod.uid), for_s=3.0
     )
 
     await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("deadline-1"))
@@ -80,4 +80,6 @@ async def blanket_toleration(cluster: ScenarioCluster) -> None:
     await cluster.delete(kinds.NODES.ref(node_name))
 
     await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("blanket-1"))
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("blanket-1"))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance("blanket-1")
+    )

@@ -30,7 +30,7 @@ async def drift(cluster: ScenarioCluster) -> None:
     [command] = await wait_for_commands(cluster, "drifting-old")
 
     assert (command.spec.method, command.spec.action) == ("drift", "replace")
-    assert 'annotations: nothing -> {"edition":"2"}' in command.spec.reason
+    assert 'annotations: unset -> {"edition":"2"}' in command.spec.reason
     assert command.phase is DisruptionPhase.SUCCEEDED
     assert await cluster.find(kinds.NODES.ref(old)) is None
     [new] = await list_machines(cluster, pool)
@@ -53,7 +53,7 @@ async def new_image_drifts_all_nodes(cluster: ScenarioCluster) -> None:
         ]
         return [ami.id for ami in resolved.status.amis or ()] == ["ami-1"]
 
-    await cluster.eventually("the template says what it selects", is_resolved)
+    await cluster.eventually("the template reports its selected image", is_resolved)
     await _set_images(cluster, OLD_AND_NEW_IMAGES)
     commands = await wait_for_commands(cluster, "rolling-1", "rolling-2")
 
@@ -92,7 +92,7 @@ async def foreign_disruption_annotation_is_respected(cluster: ScenarioCluster) -
         messages = await cluster.events("DeprovisioningBlocked", node)
         return [message for message in messages if "rebooting" in message]
 
-    await cluster.eventually("it is told", matching_events)
+    await cluster.eventually("the event is published", matching_events)
     assert await cluster.find(kinds.NODES.ref(node)) is not None
 
 

@@ -22,7 +22,9 @@ async def emptiness(cluster: ScenarioCluster) -> None:
     await cluster.wait_until_gone(kinds.NODES.ref(empty), kinds.MACHINES.ref("empty-1"))
 
     assert await cluster.find(kinds.NODES.ref(pod.node_name)) is not None
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("empty-1"))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance("empty-1")
+    )
 
     async def has_succeeded() -> bool:
         commands = [
@@ -32,4 +34,4 @@ async def emptiness(cluster: ScenarioCluster) -> None:
         ]
         return [command.phase for command in commands] == [DisruptionPhase.SUCCEEDED]
 
-    await cluster.eventually("one command stands in the ledger as succeeded", has_succeeded)
+    await cluster.eventually("the history has one succeeded command", has_succeeded)

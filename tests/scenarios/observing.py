@@ -31,8 +31,8 @@ async def observed_command_is_recorded_but_not_executed(cluster: ScenarioCluster
         assert current is not None
         return not (current.is_deleting or current.is_cordoned or current.disruption)
 
-    await cluster.eventually("it is recorded", is_observed)
-    await cluster.consistently("it is recorded once", is_observed, for_s=4.0)
+    await cluster.eventually("the command is recorded", is_observed)
+    await cluster.consistently("the command is recorded once", is_observed, for_s=4.0)
     assert await is_untouched()
     assert await cluster.events("DeprovisioningObserved", node)
 
@@ -46,7 +46,7 @@ async def observed_command_is_recorded_but_not_executed(cluster: ScenarioCluster
             (DisruptionPhase.SUCCEEDED, False),
         ]
 
-    await cluster.eventually("the record says so", is_finished)
+    await cluster.eventually("the record is updated", is_finished)
 
 
 def _includes_node(command: Disruption, node: str) -> bool:

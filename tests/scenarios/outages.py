@@ -15,7 +15,7 @@ async def controller_restart_during_drain(cluster: ScenarioCluster) -> None:
 
     await cluster.unmoor.kill()
     await cluster.consistently(
-        "nothing happens while unmoor is away", lambda: cluster.is_draining(first)
+        "nothing changes while unmoor is stopped", lambda: cluster.is_draining(first)
     )
     await cluster.unmoor.start()
 
@@ -24,7 +24,9 @@ async def controller_restart_during_drain(cluster: ScenarioCluster) -> None:
         kinds.NODES.ref(first), kinds.MACHINES.ref("restart-1"), within_s=180
     )
     await cluster.wait_for_pods(pool, "web", 4)
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("restart-1"))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance("restart-1")
+    )
 
 
 async def api_server_restart_during_drain(cluster: ScenarioCluster) -> None:
@@ -38,5 +40,7 @@ async def api_server_restart_during_drain(cluster: ScenarioCluster) -> None:
 
     await cluster.wait_until_gone(kinds.NODES.ref(first), kinds.MACHINES.ref("outage-1"))
     await cluster.wait_for_pods(pool, "web", 4)
-    await cluster.eventually("its instance went", lambda: cluster.has_no_instance("outage-1"))
+    await cluster.eventually(
+        "its instance was terminated", lambda: cluster.has_no_instance("outage-1")
+    )
     assert len(await cluster.instances("outage-2")) == 1

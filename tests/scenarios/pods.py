@@ -58,7 +58,7 @@ async def daemon_and_static_pods(cluster: ScenarioCluster) -> None:
         alive = await cluster.find(kinds.NODES.ref(node_name)) is not None
         running = {pod.uid for pod in await cluster.pods(pool) if not pod.is_deleting}
         if alive and not {agent.uid, static.uid} <= running:
-            evicted.append("a pod of the node went before the node")
+            evicted.append("a pod was removed before its node")
         return not alive
 
     await cluster.delete(kinds.NODES.ref(node_name))

@@ -34,14 +34,14 @@ async def provisioner_status_tracks_resources(cluster: ScenarioCluster) -> None:
         current = await _get_provisioner(cluster, pool)
         return current.metadata.annotations[names.PROVISIONER_HASH] != before
 
-    await cluster.eventually("the hash has followed", has_new_hash)
+    await cluster.eventually("the hash is updated", has_new_hash)
     await cluster.delete(kinds.MACHINES.ref("counted-1"))
     await cluster.wait_until_gone(kinds.NODES.ref(node), kinds.MACHINES.ref("counted-1"))
 
     async def counts_nothing() -> bool:
         return (await _get_provisioner(cluster, pool)).status.resources == {}
 
-    await cluster.eventually("nothing is counted any more", counts_nothing)
+    await cluster.eventually("the usage is zero", counts_nothing)
 
 
 async def invalid_provisioner_reports_reason(cluster: ScenarioCluster) -> None:
@@ -52,13 +52,15 @@ async def invalid_provisioner_reports_reason(cluster: ScenarioCluster) -> None:
         active = find_condition((await _get_provisioner(cluster, pool)).status.conditions, "Active")
         return active.message or active.reason if active and active.status == status else ""
 
-    message = await cluster.eventually("it says that it is broken", lambda: active_message("False"))
-    assert message.startswith("spec.limits.resources.cpu is '1e30': it is more than can be counted")
-    await cluster.eventually("an event says so", lambda: cluster.events("Invalid", pool))
+    message = await cluster.eventually("Active is False", lambda: active_message("False"))
+    assert message.startswith("spec.limits.resources.cpu is '1e30': too large")
+    await cluster.eventually(
+        "an Invalid event is published", lambda: cluster.events("Invalid", pool)
+    )
 
     fix: JSON = {"spec": {"limits": {"resources": {"cpu": "10"}}}}
     await cluster.api.patch(_ref(pool), fix)
-    await cluster.eventually("it says that it is in order", lambda: active_message("True"))
+    await cluster.eventually("Active is True", lambda: active_message("True"))
 
 
 def _ref(name: str) -> Ref:

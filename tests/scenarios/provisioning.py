@@ -37,7 +37,9 @@ async def deleted_node_is_replaced(cluster: ScenarioCluster) -> None:
     pods = await cluster.wait_for_pods(pool, "web", 2)
     (new,) = await list_machines(cluster, pool)
     assert {pod.node_name for pod in pods} == {new.node_name}
-    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance(old.name))
+    await cluster.eventually(
+        "all instances are terminated", lambda: cluster.has_no_instance(old.name)
+    )
 
 
 async def unschedulable_pod_gets_an_event(cluster: ScenarioCluster) -> None:
@@ -48,8 +50,12 @@ async def unschedulable_pod_gets_an_event(cluster: ScenarioCluster) -> None:
 
     async def matching_events() -> list[str]:
         messages = await cluster.events("FailedScheduling", "huge")
-        return [message for message in messages if "nor can one be made" in message]
+        return [
+            message
+            for message in messages
+            if "is unschedulable on existing and new nodes" in message
+        ]
 
-    (message,) = await cluster.eventually("it is told", matching_events)
+    (message,) = await cluster.eventually("the event is published", matching_events)
     assert "cpu" in message
     assert await list_machines(cluster, pool) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from tests.support.scenarios import objects
@@ -32,8 +33,8 @@ async def node_is_kept_when_replacement_has_no_capacity(cluster: ScenarioCluster
     assert {left_out.reason for left_out in command.status.excluded.values()} == {
         ExclusionReason.REPLACEMENT_FAILED
     }
-    assert "did not come up" in command.status.message
-    await cluster.eventually("nothing of it is left", lambda: _is_rolled_back(cluster, pool))
+    assert re.match(r"replacement \S+ failed: .*capacity", command.status.message)
+    await cluster.eventually("the command is rolled back", lambda: _is_rolled_back(cluster, pool))
     assert {pod.uid for pod in await cluster.wait_for_pods(pool, "web", 2)} == before
 
 
@@ -44,7 +45,7 @@ async def uncordon_cancels_replacement(cluster: ScenarioCluster) -> None:
     )
     await enable_consolidation(cluster, pool)
     [machine] = await cluster.eventually(
-        "its replacement is there", lambda: _launched_replacements(cluster, pool)
+        "the replacement is launched", lambda: _launched_replacements(cluster, pool)
     )
     node = await cluster.wait_for_node("wanted-1")
     await cluster.api.patch(kinds.NODES.ref(node), {"spec": {"unschedulable": False}})
@@ -53,7 +54,7 @@ async def uncordon_cancels_replacement(cluster: ScenarioCluster) -> None:
     assert command.phase is DisruptionPhase.CANCELLED
     assert "uncordoned" in command.status.message
     await cluster.wait_until_gone(kinds.MACHINES.ref(machine.name))
-    await cluster.eventually("nothing of it is left", lambda: _is_rolled_back(cluster, pool))
+    await cluster.eventually("the command is rolled back", lambda: _is_rolled_back(cluster, pool))
 
 
 async def restart_during_replacement(cluster: ScenarioCluster) -> None:
@@ -63,7 +64,7 @@ async def restart_during_replacement(cluster: ScenarioCluster) -> None:
     )
     await enable_consolidation(cluster, pool)
     [machine] = await cluster.eventually(
-        "its replacement is there", lambda: _launched_replacements(cluster, pool)
+        "the replacement is launched", lambda: _launched_replacements(cluster, pool)
     )
     await cluster.unmoor.kill()
     await cluster.unmoor.start()
@@ -129,7 +130,7 @@ async def _wait_for_command(cluster: ScenarioCluster, machine: str) -> Disruptio
             and any(node.machine == machine for node in command.spec.nodes)
         ]
 
-    commands = await cluster.eventually(f"a command over {machine} is over", final_commands)
+    commands = await cluster.eventually(f"a command for {machine} has finished", final_commands)
     return min(commands, key=lambda command: len(command.name))
 
 

@@ -558,7 +558,7 @@ async def test_i08_polled_maintenance_is_an_ordinary_drain_without_a_deadline():
 @pytest.mark.parametrize(
     ("boot_s", "grace_s", "earliest_s", "latest_s"),
     [(50, 30, 50, 56), (300, 30, 75, 85), (50, 110, 0, 2)],
-    ids=["replacement in time", "replacement late", "grace needs all the time"],
+    ids=["replacement in time", "replacement late", "grace period fills the notice"],
 )
 @in_virtual_time
 async def test_i09_pods_run_until_the_replacement_is_ready_or_time_is_up(

@@ -86,7 +86,7 @@ async def test_pod_fails_over_and_node_recovers_at_any_crash_point(crash_after: 
             await unmoor.kill()
             await unmoor.start()
 
-        assert steps.empty(), "healthy and booting nodes cost no call"
+        assert steps.empty(), "healthy and booting nodes cause no cloud call"
         crashing = asyncio.create_task(crash())
         await db.set_power(is_on=False)
         await elapse(env, FAILOVER_S + 60)

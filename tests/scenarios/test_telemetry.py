@@ -158,8 +158,13 @@ EXPECTED_LOGS: list[tuple[str, str, str, dict[str, str]]] = [
         "created disruption",
         {"why": r"consolidation/replace of \S+ by m5.large: 2 pods fit elsewhere"},
     ),
-    (PROVISIONED, "info", "pods without a place", {"pods": "3"}),
-    (PROVISIONED, "info", "decided", {"because": "3 pods .*: provisioner pending makes 1 machine"}),
+    (PROVISIONED, "info", "found provisionable pods", {"pods": "3"}),
+    (
+        PROVISIONED,
+        "info",
+        "decided",
+        {"because": "provisioner pending is creating 1 machine for 3 unschedulable pods"},
+    ),
     (PROVISIONED, "info", "created machine", {"machine": "pending-", "why": "for 3 pods"}),
     (
         PROVISIONED,
@@ -178,12 +183,12 @@ EXPECTED_LOGS: list[tuple[str, str, str, dict[str, str]]] = [
     (REPLACED, "info", "deleted node", {"node": "i-", "why": "fit elsewhere"}),
     (REPLACED, "info", "deleted machine", {"machine": "large-1"}),
     ("expiration", "info", "deleted node", {"why": r"ttlSecondsUntilExpired \(0s\)"}),
-    ("drift", "info", "deleted node", {"why": "ProvisionerDrifted: annotations: nothing -> "}),
+    ("drift", "info", "deleted node", {"why": "ProvisionerDrifted: annotations: unset -> "}),
     (
         ANOMALIES,
         "info",
         "decided",
-        {"pod": "odd/hindering", "because": "may keep consolidation from"},
+        {"pod": "odd/hindering", "because": "may prevent consolidation of"},
     ),
     (ANOMALIES, "info", "decided", {"provisioner": "typeless", "because": "is skipped: "}),
     # Debug
@@ -193,19 +198,19 @@ EXPECTED_LOGS: list[tuple[str, str, str, dict[str, str]]] = [
         "drift",
         "debug",
         "machine qualifies for a disruption",
-        {"why": r"MachineDrifted is True \(ProvisionerDrifted: annotations: nothing -> "},
+        {"why": r"MachineDrifted is True \(ProvisionerDrifted: annotations: unset -> "},
     ),
     (
         ANOMALIES,
         "debug",
         "updated status of machine",
-        {"why": "MachineEmpty is not there any more"},
+        {"why": "MachineEmpty was removed"},
     ),
     (
         ANOMALIES,
         "debug",
         "waiting",
-        {"pod": "odd/preferring", "because": "without what it would prefer"},
+        {"pod": "odd/preferring", "because": "relaxed a scheduling preference"},
     ),
     (ANOMALIES, "info", "deleted machine", {"machine": "odd-2", "why": "its instance is gone"}),
     (ANOMALIES, "debug", "deleted lease", {"lease": "kube-node-lease/nobodys"}),
@@ -315,7 +320,7 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
             condition.type == "MachineEmpty" for condition in machine.status.conditions
         )
 
-    await cluster.eventually("it is told to be empty", is_empty)
+    await cluster.eventually("the Machine is marked empty", is_empty)
     term = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "x"}}}
     preferred = [{"weight": 1, "podAffinityTerm": term}]
     missing_zone = {"key": names.ZONE, "operator": "In", "values": ["nowhere"]}
@@ -332,7 +337,7 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
     async def all_run() -> bool:
         return all(pod.status.phase == "Running" for pod in await cluster.pods(pool))
 
-    await cluster.eventually("all run", all_run)
+    await cluster.eventually("all pods are Running", all_run)
     terminated = await cluster.machine("odd-2")
     assert terminated is not None
     await cluster.cloud.terminate(terminated.provider_id)
@@ -344,7 +349,7 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
     await cluster.unmoor.start()
     await cluster.wait_until_gone(lease, within_s=120.0)
     await cluster.eventually(
-        "it is told", lambda: cluster.events("FailedConsistencyCheck", "odd-1")
+        "the event is published", lambda: cluster.events("FailedConsistencyCheck", "odd-1")
     )
 
 
@@ -360,5 +365,5 @@ async def _observed_command(cluster: ScenarioCluster) -> None:
             for command in await cluster.list_objects(kinds.DISRUPTIONS)
         )
 
-    await cluster.eventually("it is recorded", is_recorded)
-    await cluster.consistently("it stands", is_recorded, for_s=4.0)
+    await cluster.eventually("the command is recorded", is_recorded)
+    await cluster.consistently("the record remains active", is_recorded, for_s=4.0)

@@ -30,7 +30,7 @@ def test_scenario(name: str) -> None:
 
 
 def test_each_method_has_a_scenario_named_after_it() -> None:
-    assert SCENARIOS.keys() >= METHOD_NAMES, "tests/scenarios needs a story called like each method"
+    assert SCENARIOS.keys() >= METHOD_NAMES, "each method needs a scenario of the same name"
 
 
 def test_every_scenario_is_registered_once() -> None:

@@ -29,7 +29,7 @@ async def volume_detached(cluster: ScenarioCluster) -> None:
     """The instance is terminated once the volume is detached."""
     node_name = await _draining_with_volume(cluster, "volume")
     await cluster.consistently(
-        "the volume is waited for", lambda: cluster.is_draining(node_name), for_s=2.0
+        "termination waits for the volume", lambda: cluster.is_draining(node_name), for_s=2.0
     )
     assert await cluster.instances("volume-1")
 

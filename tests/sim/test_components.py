@@ -109,4 +109,4 @@ async def test_two_hours_of_five_nodes_are_cheap() -> None:
         await cluster.wait(2 * 3600)
         spent_s = time.process_time() - start_s
 
-    assert spent_s < 2.0, "0.2 s on the machine this was written on; ten times that is a mistake"
+    assert spent_s < 2.0, "expected about 0.2 s of CPU time"

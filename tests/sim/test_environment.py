@@ -31,7 +31,7 @@ class CrashingController(SimController):
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
-        raise ZeroDivisionError(f"tripped over {key[0]}")
+        raise ZeroDivisionError(f"crashed on {key[0]}")
 
 
 class CrashingEnvironment(Environment):
@@ -55,7 +55,7 @@ def test_component_crash_is_raised_immediately() -> None:
     with pytest.raises(ExceptionGroup) as caught:
         virtual_time.run(main())
 
-    assert caught.group_contains(ZeroDivisionError, match="tripped over Node")
+    assert caught.group_contains(ZeroDivisionError, match="crashed on Node")
 
 
 def test_controller_crash_is_raised_when_checked() -> None:

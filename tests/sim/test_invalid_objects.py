@@ -141,7 +141,7 @@ class Harness:
     async def until(self, predicate: Callable[[], bool]) -> None:
         end = self.env.clock.now().mono + TIMEOUT_S
         while not predicate():
-            assert self.env.clock.now().mono < end, "the good machine does not go on"
+            assert self.env.clock.now().mono < end, "the valid Machine makes no progress"
             await self.env.clock.sleep(POLL_INTERVAL_S)
 
     def has(self, kind: str, name: str) -> bool:
@@ -178,8 +178,8 @@ def _good_machine_owners(harness: Harness) -> list[JSON]:
 
 def _check(harness: Harness, field: str) -> None:
     assert not harness.crashes, format_trace(harness.crashes)
-    assert field in harness.messages, f"nobody was told of {field}: {harness.messages!r}"
-    assert "bad" in harness.messages, "which object?"
+    assert field in harness.messages, f"no message mentions {field}: {harness.messages!r}"
+    assert "bad" in harness.messages, "no message names the object"
 
 
 @pytest.mark.parametrize(("spec", "field"), [pytest.param(s, f, id=n) for n, s, f in PROVISIONERS])
@@ -235,8 +235,8 @@ def test_undecodable_pod_blocks_only_its_own_node() -> None:
     harness = run(main())
 
     assert not harness.crashes, format_trace(harness.crashes)
-    assert "pod apps/odd cannot be read" in harness.messages
-    assert '`$.spec.hostNetwork`, where "yes" stands' in harness.messages
+    assert "pod apps/odd cannot be decoded" in harness.messages
+    assert '`$.spec.hostNetwork` (value: "yes")' in harness.messages
     assert not harness.has("Machine", "held")
 
 

@@ -85,6 +85,6 @@ def test_persistent_problem_is_logged_once(name: str, stream: io.StringIO) -> No
     counts = count_lines(stream)
     relevant = [line for line in counts if '"bad"' in line or "nonsense" in line or "i-1" in line]
 
-    assert relevant, "nobody was told"
+    assert relevant, "the problem was not logged"
     assert {line: count for line, count in counts.items() if count > MAX_REPEATS} == {}
     assert len(relevant) <= 6, relevant

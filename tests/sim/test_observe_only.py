@@ -75,7 +75,7 @@ async def _observe_commands(
     async def has_both() -> bool:
         return len(await observed_commands()) == len(POOLS)
 
-    await cluster.eventually("both are recorded", observed_commands)
+    await cluster.eventually("both commands are recorded", observed_commands)
     await cluster.consistently("each is recorded once", has_both, for_s=60.0)
     await observer.stop()
     return await observed_commands()

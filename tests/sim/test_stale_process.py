@@ -68,7 +68,7 @@ class FailThenSlowCloud(CloudWrapper):
     async def create(self, request: LaunchRequest) -> CloudInstance:
         self.launches += 1
         if self.launches == 1:
-            raise CloudError("failed", "not today")
+            raise CloudError("failed", "injected failure")
         instance = await super().create(request)
         await self.clock.sleep(RESPONSE_DELAY_S)
         return instance

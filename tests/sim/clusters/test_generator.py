@@ -53,9 +53,9 @@ import hashlib, msgspec
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.sim.clusters.generator import generate
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
-for mix in (hard_profile(7), ClusterProfile(nodes=10, seed=3)):
-    made = [body for _, body in generate(mix, ec2_types())]
-    print(hashlib.sha256(msgspec.json.encode(made)).hexdigest())
+for profile in (hard_profile(7), ClusterProfile(nodes=10, seed=3)):
+    bodies = [body for _, body in generate(profile, ec2_types())]
+    print(hashlib.sha256(msgspec.json.encode(bodies)).hexdigest())
 """
 
 

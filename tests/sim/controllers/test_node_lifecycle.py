@@ -116,9 +116,11 @@ async def test_recovered_kubelet_clears_the_taints() -> None:
 @pytest.mark.parametrize(
     ("tolerations", "stays_s"),
     [
-        pytest.param([], 0, id="who does not tolerate it goes at once"),
+        pytest.param([], 0, id="no toleration"),
         pytest.param(
-            [{"key": "bad", "operator": "Exists", "tolerationSeconds": 60}], 60, id="for a while"
+            [{"key": "bad", "operator": "Exists", "tolerationSeconds": 60}],
+            60,
+            id="tolerationSeconds",
         ),
         pytest.param(
             [
@@ -126,9 +128,9 @@ async def test_recovered_kubelet_clears_the_taints() -> None:
                 {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 20},
             ],
             60,
-            id="the first that matches counts",
+            id="first matching toleration wins",
         ),
-        pytest.param(TOLERATE_ALL, None, id="for ever"),
+        pytest.param(TOLERATE_ALL, None, id="no tolerationSeconds"),
     ],
 )
 @in_virtual_time

@@ -51,13 +51,15 @@ def pdb_spec(**spec: object) -> JSON:
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        pytest.param({"minAvailable": 2}, (5, 5, 2, 3), id="so many must stay"),
-        pytest.param({"minAvailable": "50%"}, (5, 5, 3, 2), id="a share, rounded up"),
-        pytest.param({"maxUnavailable": 1}, (5, 5, 4, 1), id="so many may go"),
-        pytest.param({"maxUnavailable": "30%"}, (5, 5, 3, 2), id="a share may go, rounded up"),
-        pytest.param({"maxUnavailable": 0}, (5, 5, 5, 0), id="none may go"),
-        pytest.param({"maxUnavailable": "100%"}, (5, 5, 0, 5), id="all may go"),
-        pytest.param({"minAvailable": 9}, (5, 5, 9, 0), id="more than there are"),
+        pytest.param({"minAvailable": 2}, (5, 5, 2, 3), id="minAvailable count"),
+        pytest.param({"minAvailable": "50%"}, (5, 5, 3, 2), id="minAvailable percentage rounds up"),
+        pytest.param({"maxUnavailable": 1}, (5, 5, 4, 1), id="maxUnavailable count"),
+        pytest.param(
+            {"maxUnavailable": "30%"}, (5, 5, 3, 2), id="maxUnavailable percentage rounds up"
+        ),
+        pytest.param({"maxUnavailable": 0}, (5, 5, 5, 0), id="no disruptions allowed"),
+        pytest.param({"maxUnavailable": "100%"}, (5, 5, 0, 5), id="all disruptions allowed"),
+        pytest.param({"minAvailable": 9}, (5, 5, 9, 0), id="more than the replicas"),
     ],
 )
 @in_virtual_time

@@ -314,7 +314,7 @@ async def test_ephemeral_volume_waits_for_a_stale_claim_to_be_deleted() -> None:
         await cluster.wait(5)
         assert placements(cluster) == "-"
         assert (
-            "its metadata.ownerReferences names no controller"
+            "its metadata.ownerReferences has no controller"
             in scheduled_condition(cluster, "db")["message"]
         )
 
@@ -349,7 +349,7 @@ async def test_missing_claim_is_reported_on_the_pod() -> None:
         await cluster.add_pod("db", volumes=DATA)
         await cluster.wait(2)
         assert scheduled_condition(cluster, "db")["message"] == (
-            '0/1 nodes are available: persistentvolumeclaim "data": there is no such claim.'
+            '0/1 nodes are available: persistentvolumeclaim "data": claim not found.'
         )
 
         await add_claim(cluster, "data", binding="Immediate")
@@ -365,7 +365,7 @@ async def test_a_claim_that_names_its_volume_is_bound_once_there_is_one() -> Non
         await cluster.create(CLAIMS, "data", {"storageClassName": "", "volumeName": "disk-1"})
         await cluster.add_pod("db", volumes=DATA)
         await cluster.wait(2)
-        assert "is not bound to it yet" in scheduled_condition(cluster, "db")["message"]
+        assert "not yet bound to volume disk-1" in scheduled_condition(cluster, "db")["message"]
 
         disk = {"csi": {"driver": "d", "volumeHandle": "h"}, "capacity": {"storage": "9Gi"}}
         await cluster.create(VOLUMES, "disk-1", disk)

@@ -93,7 +93,7 @@ async def test_a_deleted_replica_is_replaced_at_once_under_a_new_name() -> None:
         for name in before:
             await cluster.delete(PODS.ref(name, "default"))
         await cluster.wait(0.5)
-        assert len(cluster.pods("web")) == 4, "two that go, two that come"
+        assert len(cluster.pods("web")) == 4, "two terminating pods and two replacements"
 
         await cluster.until(lambda: len(cluster.pods("web")) == 2)
         assert not set(before) & {pod.name for pod in cluster.pods("web")}
@@ -233,7 +233,7 @@ async def test_recreated_stateful_pod_keeps_its_volume() -> None:
         await cluster.delete(PODS.ref("db-0", "default"))
         await cluster.wait(60)
 
-        assert "db-0" not in cluster.running("db"), "its volume is in the zone that is closed"
+        assert "db-0" not in cluster.running("db"), "its volume is in the unavailable zone"
         await cluster.patch(NODES.ref(first.node_name), {"spec": {"unschedulable": None}})
         await cluster.until(lambda: len(cluster.running("db")) == 2)
         volumes_after = {

@@ -209,7 +209,7 @@ async def volume(harness: CrashHarness) -> None:
     await harness.until(lambda: not harness.all("Pod"))
     await harness.env.clock.sleep(ATTACHED_FOR_S)
     if any(is_terminating(obj) for obj in harness.all("Instance")):
-        harness.failures.append("the machine was ended under an attached volume")
+        harness.failures.append("the instance was terminated with a volume attached")
     await harness.env.api.delete(ref, DeleteOptions())
 
 
@@ -241,7 +241,9 @@ def _check_order(harness: CrashHarness, entry: WriteRecord) -> None:
         return
     before = [other for other in harness.all("Pod") if _tier_index(other) < _tier_index(pod)]
     if "deletionTimestamp" in pod["metadata"] and before:
-        harness.failures.append(f"{pod['metadata']['name']} went before {len(before)} others")
+        harness.failures.append(
+            f"{pod['metadata']['name']} was evicted before {len(before)} pods of earlier groups"
+        )
 
 
 async def returning(harness: CrashHarness) -> None:

@@ -12,11 +12,11 @@ IN_DEFAULT = "/api/v1/namespaces/default"
 @pytest.mark.parametrize(
     ("path", "message"),
     [
-        (f"{IN_DEFAULT}/endpoints", "there are no endpoints in a simulated cluster"),
-        (f"{IN_DEFAULT}/endpoints/a", "there are no endpoints in a simulated cluster"),
-        ("/apis/batch/v1/namespaces/default/cronjobs", "there are no cronjobs"),
-        ("/apis/metrics.k8s.io/v1beta1/nodes", "nothing is measured"),
-        ("/apis/autoscaling/v2/namespaces/a/horizontalpodautoscalers", "kubectl scale works"),
+        (f"{IN_DEFAULT}/endpoints", "endpoints are not supported in a simulated cluster"),
+        (f"{IN_DEFAULT}/endpoints/a", "endpoints are not supported in a simulated cluster"),
+        ("/apis/batch/v1/namespaces/default/cronjobs", "cronjobs are not supported"),
+        ("/apis/metrics.k8s.io/v1beta1/nodes", "the metrics API is not supported"),
+        ("/apis/autoscaling/v2/namespaces/a/horizontalpodautoscalers", "use kubectl scale"),
     ],
 )
 async def test_unsupported_standard_resource_is_explained(
@@ -46,8 +46,8 @@ async def test_unknown_resource_gets_standard_404(client: HttpClient, path: str)
 @pytest.mark.parametrize(
     ("path", "message"),
     [
-        (f"{IN_DEFAULT}/serviceaccounts/default/token", "there are no tokens"),
-        (f"{IN_DEFAULT}/services/web/proxy", "nothing can be proxied"),
+        (f"{IN_DEFAULT}/serviceaccounts/default/token", "tokens are not supported"),
+        (f"{IN_DEFAULT}/services/web/proxy", "proxy is not supported"),
     ],
 )
 async def test_unsupported_subresource_is_explained(

@@ -199,4 +199,4 @@ def test_unrelated_change_does_not_excuse_the_nomination(case: Case) -> None:
 
     [(invariant, message)] = harness.violations
     assert invariant == NOMINATION_IS_FEASIBLE
-    assert message.startswith(f"unmoor-a: pod p was promised node/a: {VIOLATIONS[case]}")
+    assert message.startswith(f"unmoor-a: pod p was nominated to node/a: {VIOLATIONS[case]}")

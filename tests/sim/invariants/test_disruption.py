@@ -91,10 +91,10 @@ def do_not_disrupt(harness: InvariantHarness) -> None:
 
 
 PROTECTED_CASES: dict[Case, str] = {
-    do_not_evict: f'pod default/p carries the annotation "{names.DO_NOT_EVICT}"',
-    exhausted_pdb: "disruption budget b over pod default/p allows nothing",
-    two_pdbs: "pod default/p is under 2 disruption budgets",
-    do_not_disrupt: f'it carries the annotation "{names.DO_NOT_DISRUPT}"',
+    do_not_evict: f'pod default/p has the annotation "{names.DO_NOT_EVICT}"',
+    exhausted_pdb: "PDB b of pod default/p allows no disruptions",
+    two_pdbs: "pod default/p is covered by 2 PDBs",
+    do_not_disrupt: f'the node has the annotation "{names.DO_NOT_DISRUPT}"',
 }
 
 
@@ -207,7 +207,10 @@ def test_command_over_budget_is_reported() -> None:
     disrupt(harness, "a", "b")
 
     assert harness.messages_for(BUDGET) == [
-        "it takes 2 nodes of default for Empty, 0 are going, and 1 may",
+        (
+            "the command disrupts 2 nodes of default for Empty with 0 already disrupting, but the "
+            "budget allows 1"
+        ),
     ]
 
 
@@ -219,7 +222,10 @@ def test_disrupting_nodes_count_against_the_budget() -> None:
     disrupt(harness, "a", method="consolidation")
 
     assert harness.messages_for(BUDGET) == [
-        "it takes 1 nodes of default for Empty, 2 are going, and 2 may",
+        (
+            "the command disrupts 1 nodes of default for Empty with 2 already disrupting, but the "
+            "budget allows 2"
+        ),
     ]
 
 
@@ -229,7 +235,10 @@ def test_active_scheduled_budget_applies() -> None:
     disrupt(harness, "a")
 
     assert harness.messages_for(BUDGET) == [
-        "it takes 1 nodes of default for Empty, 0 are going, and 0 may",
+        (
+            "the command disrupts 1 nodes of default for Empty with 0 already disrupting, but the "
+            "budget allows 0"
+        ),
     ]
 
 
@@ -266,9 +275,9 @@ def test_disruption_unknown_to_the_process_does_not_count() -> None:
 @pytest.mark.parametrize(
     ("nodes", "ago_s", "is_reported"),
     [
-        pytest.param("ab", 1.0, False, id="it came just now"),
-        pytest.param("ab", LONG_S, False, id="everybody knows that it is there"),
-        pytest.param("", LONG_S, True, id="there was none"),
+        pytest.param("ab", 1.0, False, id="pod just arrived"),
+        pytest.param("ab", LONG_S, False, id="pod arrived long ago"),
+        pytest.param("", LONG_S, True, id="no pod"),
     ],
 )
 def test_budget_reason_is_ambiguous_when_a_pod_just_arrived(
@@ -281,7 +290,12 @@ def test_budget_reason_is_ambiguous_when_a_pod_just_arrived(
     harness.time_s -= LONG_S - ago_s
     disrupt(harness, "a", "b", method="consolidation")
 
-    expected = ["it takes 2 nodes of default for Empty, 0 are going, and 1 may"]
+    expected = [
+        (
+            "the command disrupts 2 nodes of default for Empty with 0 already disrupting, but the "
+            "budget allows 1"
+        )
+    ]
     assert harness.messages_for(BUDGET) == expected * is_reported
 
 
@@ -320,7 +334,7 @@ def test_replacement_within_cooldown_is_reported() -> None:
     evict_workload_pod(harness, "emptiness")
     replace_node(harness)
 
-    assert harness.messages_for(COOLDOWN) == ["pod p is of a workload that was moved at t=0s"]
+    assert harness.messages_for(COOLDOWN) == ["the workload of pod p was already moved at t=0s"]
 
 
 def test_eviction_after_user_deletion_starts_no_cooldown() -> None:
@@ -384,11 +398,11 @@ def test_replacement_that_is_not_cheaper_is_reported(instance_type: str) -> None
     replace_type(harness, SMALL_TYPE, instance_type)
 
     [message] = harness.messages_for(COST)
-    assert message.startswith("what goes costs ")
+    assert message.startswith("the nodes cost ")
 
 
 def test_unknown_price_is_reported() -> None:
     harness = InvariantHarness()
     replace_type(harness, DEFAULT_TYPE, "no-such-type")
 
-    assert harness.messages_for(COST) == ["nobody knows what it costs"]
+    assert harness.messages_for(COST) == ["the price of a node or replacement is unknown"]

@@ -41,16 +41,18 @@ def add_command(harness: InvariantHarness, number: int, phase: str, reason: str)
     ("commands", "is_reported"),
     [
         pytest.param([], True, id="none"),
-        pytest.param([("Cancelled", FAILED)] * 5, False, id="five failed: a person looks first"),
+        pytest.param(
+            [("Cancelled", FAILED)] * 5, False, id="five failures open the circuit breaker"
+        ),
         pytest.param([("Cancelled", FAILED)] * 4, True, id="four"),
-        pytest.param([("Cancelled", "Unfit")] * 5, True, id="they were withdrawn"),
+        pytest.param([("Cancelled", "Unfit")] * 5, True, id="cancelled by validation"),
         pytest.param(
             [("Cancelled", FAILED)] * 5 + [("Succeeded", "")], True, id="the last has succeeded"
         ),
         pytest.param(
             [("Succeeded", "")] + [("Cancelled", FAILED)] * 5, False, id="the first has succeeded"
         ),
-        pytest.param([("Succeeded", FAILED)] * 5, True, id="only some of their nodes stayed"),
+        pytest.param([("Succeeded", FAILED)] * 5, True, id="only some nodes were excluded"),
     ],
 )
 def test_overdue_node_is_reported_unless_the_circuit_breaker_is_open(
@@ -66,7 +68,8 @@ def test_overdue_node_is_reported_unless_the_circuit_breaker_is_open(
     ]
 
     assert messages == (
-        ["node a should have gone by emptiness: it is empty for longer than 30 s"] * is_reported
+        ["node a is overdue for removal by emptiness: it has been empty for longer than 30 s"]
+        * is_reported
     )
 
 
@@ -85,6 +88,6 @@ def test_soft_taint_must_be_gone_when_no_command_is_active(value: str) -> None:
             if name == invariant
         ]
 
-    assert messages() == ["node a is still tainted as if it went soon"] * (value == "true")
+    assert messages() == ["node a still has the unmoor.dev/going-soon taint"] * (value == "true")
     add_command(harness, 1, "Deleting", "")
     assert messages() == []

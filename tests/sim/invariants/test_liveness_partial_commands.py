@@ -26,7 +26,7 @@ def test_succeeded_command_must_leave_no_node() -> None:
     create_ready_node(harness)
     create_command(harness)
     set_phase(harness, "Succeeded")
-    assert violations(harness) == ["it has succeeded, and node a is there"]
+    assert violations(harness) == ["the command succeeded, but node a still exists"]
 
     status = {"status": {"leftOut": {"a": {"reason": "Unfit"}}}}
     harness.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
@@ -40,7 +40,7 @@ def test_unvalidated_command_must_delete_nothing() -> None:
     delete_as_unmoor(harness, "Node", "a")
     set_phase(harness, "Cancelled")
 
-    assert violations(harness) == ["it was never past its last look, and has deleted a"]
+    assert violations(harness) == ["the command deleted a without passing validation"]
 
 
 def test_cancelled_command_must_leave_no_replacement_in_flight() -> None:
@@ -49,7 +49,7 @@ def test_cancelled_command_must_leave_no_replacement_in_flight() -> None:
     create_command(harness)
     create_replacement(harness)
     set_phase(harness, "Cancelled")
-    assert violations(harness) == ["it was cancelled, and m still comes"]
+    assert violations(harness) == ["the command was cancelled, but m is still in flight"]
 
     harness.server.delete(MACHINES.ref("m"))
     assert violations(harness) == []

@@ -104,7 +104,7 @@ def cordon_for_command(harness: NominationHarness, phase: str, writer: str = "un
     ref = DISRUPTIONS.ref("c")
     harness.server.create(ref, {"metadata": {"name": "c"}, "spec": spec})
     harness.server.patch(ref, {"status": {"phase": phase}}, subresource="status")
-    harness.writer = "" if writer == "a person" else writer
+    harness.writer = "" if writer == "a user" else writer
     metadata = {"annotations": {names.DISRUPTION: "c"}}
     harness.server.patch(NODES.ref("a"), {"metadata": metadata, "spec": {"unschedulable": True}})
     harness.writer = ""
@@ -171,7 +171,7 @@ def cordoned_by_validated_command(harness: NominationHarness) -> None:
 def cordoned_by_user(harness: NominationHarness) -> None:
     """No command removes a user's cordon."""
     harness.node("a")
-    cordon_for_command(harness, "Pending", writer="a person")
+    cordon_for_command(harness, "Pending", writer="a user")
     harness.pod("p")
     harness.nominate(p="node/a")
 
@@ -256,63 +256,63 @@ def launched_machine_too_small(harness: NominationHarness) -> None:
 VIOLATIONS: dict[Case, tuple[str, str]] = {
     insufficient_cpu: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: resources: cpu: ",
+        "unmoor-a: pod p was nominated to node/a: resources: cpu: ",
     ),
     insufficient_cpu_for_both: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod q was promised node/a: resources: cpu: ",
+        "unmoor-a: pod q was nominated to node/a: resources: cpu: ",
     ),
     missing_target: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: it is not there",
+        "unmoor-a: pod p was nominated to node/a: the target does not exist",
     ),
     cordoned_by_validated_command: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: unschedulable: ",
+        "unmoor-a: pod p was nominated to node/a: unschedulable: ",
     ),
     cordoned_by_user: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: unschedulable: ",
+        "unmoor-a: pod p was nominated to node/a: unschedulable: ",
     ),
     untolerated_taint: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: taint: dedicated",
+        "unmoor-a: pod p was nominated to node/a: taint: dedicated",
     ),
     unmatched_selector: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: node selector: disk",
+        "unmoor-a: pod p was nominated to node/a: node selector: disk",
     ),
     host_port_conflict: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: host port: ",
+        "unmoor-a: pod p was nominated to node/a: host port: ",
     ),
     existing_pod_anti_affinity: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: pod anti-affinity",
+        "unmoor-a: pod p was nominated to node/a: pod anti-affinity",
     ),
     spread_violation: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised node/a: topology spread: ",
+        "unmoor-a: pod p was nominated to node/a: topology spread: ",
     ),
     machine_types_too_small: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod p was promised machine/m: instance type: resources: ",
+        "unmoor-a: pod p was nominated to machine/m: instance type: resources: ",
     ),
     affinity_to_unnominated_pod: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod follower was promised node/a: pod affinity: ",
+        "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
     ),
     affinity_to_failed_machine_elsewhere: (
         NOMINATION_IS_FEASIBLE,
-        "unmoor-a: pod follower was promised node/a: pod affinity: ",
+        "unmoor-a: pod follower was nominated to node/a: pod affinity: ",
     ),
     insufficient_cpu_with_daemon_set: (
         MACHINE_FITS_ITS_PODS,
-        "machine m was made for pod p: resources: cpu: ",
+        "machine m was created for pod p: resources: cpu: ",
     ),
     launched_machine_too_small: (
         MACHINE_FITS_ITS_PODS,
-        "machine m was made for pod p: resources: cpu: ",
+        "machine m was created for pod p: resources: cpu: ",
     ),
 }
 
@@ -332,17 +332,17 @@ def test_infeasible_nomination_is_reported(case: Case) -> None:
 
 CREATE = Create(ref=MACHINES.ref("m"), body={"metadata": {"name": "m"}})
 NOMINATE = Nominate(nominations={"machine/m": (("default", "p"),)})
-LOST_RESPONSE = Problem(ProblemKind.UNKNOWN, "no answer")
+LOST_RESPONSE = Problem(ProblemKind.UNKNOWN, "no response")
 
 
 @pytest.mark.parametrize(
     ("outcomes", "created", "failed"),
     [
-        pytest.param([(CREATE, None), (NOMINATE, None)], {"m"}, {}, id="made"),
+        pytest.param([(CREATE, None), (NOMINATE, None)], {"m"}, {}, id="created"),
         pytest.param(
             [(NOMINATE, None), (CREATE, LOST_RESPONSE)], set(), {"m": CREATE.body}, id="lost"
         ),
-        pytest.param([(NOMINATE, None)], set(), {}, id="nothing was to be made"),
+        pytest.param([(NOMINATE, None)], set(), {}, id="nothing to create"),
     ],
 )
 def test_nominations_are_extracted_from_a_step(

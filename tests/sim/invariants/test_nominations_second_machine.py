@@ -238,7 +238,7 @@ def twice_with_unrelated_machine_of_other_process(harness: NominationHarness) ->
     nominate_twice(harness, between=lambda: harness.machine("o", writer="unmoor-b"))
 
 
-MESSAGE = "unmoor-a: pod p had machine/m coming up and got machine/n"
+MESSAGE = "unmoor-a: pod p got machine/n although machine/m was in flight for it"
 VIOLATING_CASES = [
     nominate_twice,
     twice_with_unrelated_changes,
@@ -267,7 +267,7 @@ def test_limited_capacity_excuses_second_machine_for_constrained_pod() -> None:
     assert harness.violations == []
 
 
-@pytest.mark.parametrize("constraints", [{}, SPREAD], ids=["any pod", "a choosy pod"])
+@pytest.mark.parametrize("constraints", [{}, SPREAD], ids=["any pod", "constrained pod"])
 def test_limited_capacity_is_no_excuse_once_the_first_is_launched(
     constraints: dict[str, Any],
 ) -> None:

@@ -191,14 +191,14 @@ def node_without_machine_remains(harness: InvariantHarness) -> None:
 
 
 LIMIT_VIOLATIONS: dict[Case, str] = {
-    largest_type_exceeds_limit: "4 of cpu, and its limit is 2",
-    unlaunched_first_may_exceed_limit: "8 of cpu, and its limit is 6",
-    launches_larger_than_expected: "16 of cpu, and its limit is 4",
-    first_launches_larger_than_expected: "8 of cpu, and its limit is 6",
-    first_created_long_ago_by_other_process: "8 of cpu, and its limit is 4",
-    first_just_created_by_same_process: "8 of cpu, and its limit is 4",
-    node_without_machine_remains: "6 of cpu, and its limit is 4",
-    launched_user_machine: "6 of cpu, and its limit is 4",
+    largest_type_exceeds_limit: "4 of cpu, over its limit of 2",
+    unlaunched_first_may_exceed_limit: "8 of cpu, over its limit of 6",
+    launches_larger_than_expected: "16 of cpu, over its limit of 4",
+    first_launches_larger_than_expected: "8 of cpu, over its limit of 6",
+    first_created_long_ago_by_other_process: "8 of cpu, over its limit of 4",
+    first_just_created_by_same_process: "8 of cpu, over its limit of 4",
+    node_without_machine_remains: "6 of cpu, over its limit of 4",
+    launched_user_machine: "6 of cpu, over its limit of 4",
 }
 
 
@@ -330,12 +330,12 @@ def more_machines_than_constrained_pods(harness: InvariantHarness) -> None:
 
 
 NEED_VIOLATIONS: dict[Case, str] = {
-    machine_without_pods: "none, for 0 of them; made with it: 0",
-    machine_for_long_deleted_pod: "none, for 0 of them; made with it: 0",
-    two_machines_for_one_pod: "none, for 0 of them; made with it: 1",
-    second_for_covered_pods: "m, for 3 of them; made with it: 0",
-    second_after_other_process_is_seen: "m, for 1 of them; made with it: 0",
-    more_machines_than_constrained_pods: "m, for 1 of them; made with it: 0",
+    machine_without_pods: "none, covering 0 pods; created in the same batch: 0",
+    machine_for_long_deleted_pod: "none, covering 0 pods; created in the same batch: 0",
+    two_machines_for_one_pod: "none, covering 0 pods; created in the same batch: 1",
+    second_for_covered_pods: "m, covering 3 pods; created in the same batch: 0",
+    second_after_other_process_is_seen: "m, covering 1 pods; created in the same batch: 0",
+    more_machines_than_constrained_pods: "m, covering 1 pods; created in the same batch: 0",
 }
 
 
@@ -345,4 +345,4 @@ def test_unneeded_machine_is_reported(case: Case) -> None:
     case(harness)
 
     [message] = harness.messages_for(NEED)
-    assert message.endswith(f"machines on their way: {NEED_VIOLATIONS[case]}")
+    assert message.endswith(f"in-flight machines: {NEED_VIOLATIONS[case]}")

@@ -76,11 +76,11 @@ def already_launched(harness: InvariantHarness) -> None:
 
 
 VIOLATIONS: dict[Case, str] = {
-    no_command: "there is no command c under way",
-    command_ended_long_ago: "there is no command c under way",
-    not_listed_in_command: "command c has not asked for it",
+    no_command: "command c is not active",
+    command_ended_long_ago: "command c is not active",
+    not_listed_in_command: "command c does not list this replacement",
     command_still_pending: "command c is Pending",
-    already_launched: "command c has had it already",
+    already_launched: "command c has already launched this replacement",
 }
 
 
@@ -131,7 +131,7 @@ def test_node_deleted_before_its_replacement_initialized_is_reported() -> None:
     start_replacement(harness)
     delete_as_unmoor(harness, "Node", "a")
 
-    assert harness.messages_for(NODE) == ["its replacement m was never ready for pods"]
+    assert harness.messages_for(NODE) == ["replacement m was never initialized"]
 
 
 def restart_replacement(harness: InvariantHarness) -> None:
@@ -157,7 +157,7 @@ def test_one_of_two_commands_must_have_a_ready_replacement() -> None:
     restart_replacement(harness)
     delete_as_unmoor(harness, "Node", "a")
 
-    assert harness.messages_for(NODE) == ["its replacement m was never ready for pods"]
+    assert harness.messages_for(NODE) == ["replacement m was never initialized"]
 
 
 # Deleting the replacement.
@@ -186,7 +186,9 @@ def test_deleting_replacement_of_active_command_is_reported() -> None:
     create_ready_replacement(harness)
     delete_as_unmoor(harness, "Machine", "m")
 
-    assert harness.messages_for(MACHINE) == ["its node stays and its instance runs"]
+    assert harness.messages_for(MACHINE) == [
+        "its node is not being deleted and its instance is running"
+    ]
 
 
 def test_deleting_replacement_with_a_pod_is_reported() -> None:
@@ -210,4 +212,4 @@ def test_leftover_replacement_annotation_is_a_liveness_gap() -> None:
     [(_, message, _)] = [
         gap for gap in liveness.check_liveness(harness.truth) if gap[0] == invariant
     ]
-    assert message == "machine m still bears the name of c"
+    assert message == "machine m is still a replacement for c"

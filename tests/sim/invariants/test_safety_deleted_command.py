@@ -85,7 +85,7 @@ def test_deletion_without_a_command_is_reported(
     case(harness)
     delete_node(harness)
 
-    assert harness.messages_for(INVARIANT) == ["nobody has asked for the node's deletion"]
+    assert harness.messages_for(INVARIANT) == ["no command includes the node"]
 
 
 def test_deleted_emptiness_command_still_requires_an_empty_node(harness: InvariantHarness) -> None:
@@ -94,4 +94,4 @@ def test_deleted_emptiness_command_still_requires_an_empty_node(harness: Invaria
     command_just_deleted(harness)
     delete_node(harness)
 
-    assert harness.messages_for(INVARIANT) == ["it is not empty: pod default/app"]
+    assert harness.messages_for(INVARIANT) == ["the node is not empty: pod default/app"]

@@ -40,7 +40,7 @@ def test_deletion_after_the_deadline_is_allowed(gone_for_s: float | None) -> Non
 @pytest.mark.parametrize(
     ("for_s", "gone_for_s"),
     [(DEADLINE_S - 10.0, None), (DEADLINE_S - 10.0, 1.0), (DEADLINE_S + 10.0, STALENESS_S + 1.0)],
-    ids=["before it", "before it, of a node that is gone", "when the node is long gone"],
+    ids=["before the deadline", "before the deadline, node deleted", "node deleted long ago"],
 )
 def test_deletion_before_the_deadline_or_long_after_the_node_is_a_violation(
     for_s: float, gone_for_s: float | None
@@ -49,5 +49,5 @@ def test_deletion_before_the_deadline_or_long_after_the_node_is_a_violation(
     delete_pod_after_drain(harness, for_s=for_s, gone_for_s=gone_for_s)
 
     assert harness.messages_for(INVARIANT) == [
-        "the pod was removed past the Eviction API, and no deadline is over"
+        "the pod was deleted without an eviction, and no drain deadline has passed"
     ]

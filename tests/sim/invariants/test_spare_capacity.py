@@ -225,5 +225,5 @@ def test_machine_despite_spare_capacity_is_reported(case: Case) -> None:
     case(harness)
 
     assert harness.messages_for(INVARIANT)[-1:] == [
-        f"there was room without it: {VIOLATIONS[case]}"
+        f"the pods fit on existing capacity: {VIOLATIONS[case]}"
     ]

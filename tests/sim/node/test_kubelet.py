@@ -134,11 +134,11 @@ async def test_a_pod_starts_and_is_ready() -> None:
 @pytest.mark.parametrize(
     ("stop_s", "grace_s", "delete_grace_s", "gone_after_s"),
     [
-        pytest.param("10", 60, None, 10, id="as long as it takes"),
-        pytest.param("100", 20, None, 20, id="but not longer than its grace"),
-        pytest.param("100", 60, 5, 5, id="or the grace of the deletion"),
-        pytest.param("0", 60, None, 0, id="at once"),
-        pytest.param("nonsense", 60, None, 2, id="what is no number is drawn"),
+        pytest.param("10", 60, None, 10, id="stop time"),
+        pytest.param("100", 20, None, 20, id="capped by the grace period"),
+        pytest.param("100", 60, 5, 5, id="capped by the deletion's grace period"),
+        pytest.param("0", 60, None, 0, id="zero stop time"),
+        pytest.param("nonsense", 60, None, 2, id="invalid stop time uses a random one"),
     ],
 )
 @in_virtual_time
@@ -225,7 +225,7 @@ async def test_dead_instance_stops_all_kubelet_updates() -> None:
         assert cluster.pod("web") is not None
         node = cluster.node(name)
         assert node is not None
-        assert node.is_ready, "nobody is there to say otherwise"
+        assert node.is_ready, "no controller marks the node NotReady"
 
 
 @in_virtual_time
@@ -280,7 +280,7 @@ async def test_slow_responses_do_not_delay_lease_renewals() -> None:
             ages.append(age_s(cluster, "a"))
 
         assert sum(pod.is_ready for pod in cluster.pods()) == 20
-        assert max(ages) <= 25 + 25, "stamped, 25 s on its way, and 25 s for the next one"
+        assert max(ages) <= 25 + 25, "25 s in flight plus 25 s for the next renewal"
 
 
 @in_virtual_time

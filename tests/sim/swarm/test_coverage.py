@@ -15,7 +15,7 @@ def test_every_method_phase_and_fault_is_expected() -> None:
     assert set(scenario.FAULT_KINDS) < set(expected)
     assert {point.partition("/")[0] for point in expected} >= set(methods.METHODS)
     assert "consolidation/replace Launching" in expected
-    assert "emptiness/replace Launching" not in expected, "what is empty is not replaced"
+    assert "emptiness/replace Launching" not in expected, "empty nodes are not replaced"
 
 
 def test_uncovered_points_are_listed() -> None:

@@ -73,7 +73,7 @@ def test_a_planted_bug_is_found(bug: type[Interceptor], invariant: str) -> None:
     results = (planted_bugs.run_swarm_seed(seed, hours, bug()) for seed in seeds)
     failure = next((result for result in results if result.invariant == invariant), None)
 
-    assert failure is not None, f"no seed up to {MAX_SEED} has found it"
+    assert failure is not None, f"no seed up to {MAX_SEED} detects the bug"
     assert _failure_without_bug(failure, hours) == ""
 
 
@@ -98,7 +98,7 @@ def test_a_bug_planted_in_the_engine_is_found(
         results = (planted_bugs.run_swarm_seed(seed, HOURS, BuggyEngine(engine)) for seed in seeds)
         failure = next((result for result in results if result.invariant == invariant), None)
 
-    assert failure is not None, f"no seed from {first_seed} to {MAX_SEED} has found it"
+    assert failure is not None, f"no seed from {first_seed} to {MAX_SEED} detects the bug"
     assert _failure_without_bug(failure, HOURS) == ""
 
 

@@ -38,8 +38,8 @@ METHOD_SEEDS = range(1, 49)
 """Searched until the method acts; few seeds have a drift command."""
 SEED_COMPARED = 11
 TRACE_SCRIPT = """
-from tests.sim import sabotage
-print(sabotage.run_swarm_seed({seed}, 1.0).trace_hash)
+from tests.support.sim import planted_bugs
+print(planted_bugs.run_swarm_seed({seed}, 1.0).trace_hash)
 """
 
 
@@ -146,7 +146,7 @@ def test_every_method_has_a_contract() -> None:
     method_names = [spec.method for spec in METHODS]
 
     assert sorted(methods.METHODS) == sorted(method_names), (
-        "each method has a row in sim/invariants/methods.py"
+        "each method needs an entry in sim/invariants/methods.py"
     )
 
 
@@ -163,8 +163,10 @@ def test_every_method_is_drawn_and_acts(method: str) -> None:
         )
     ]
 
-    assert seeds, f"sim/swarm/scenario.py draws no Provisioner whose nodes go by {method}"
-    assert any(method in run_one_hour(seed).methods for seed in seeds), f"no node goes by {method}"
+    assert seeds, f"sim/swarm/scenario.py draws no Provisioner that enables {method}"
+    assert any(method in run_one_hour(seed).methods for seed in seeds), (
+        f"no seed starts a command for {method}"
+    )
 
 
 def test_unknown_method_is_a_violation() -> None:

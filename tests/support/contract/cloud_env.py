@@ -91,7 +91,7 @@ async def expect_cloud_error(call: Awaitable[object]) -> CloudError:
 async def eventually(env: CloudEnv, probe: Callable[[], Awaitable[bool]]) -> None:
     deadline = env.clock.now().mono + TIMEOUT_S
     while not await probe():
-        assert env.clock.now().mono < deadline, "it never happened"
+        assert env.clock.now().mono < deadline, "the condition was not met in time"
         await env.clock.sleep(POLL_INTERVAL_S)
 
 

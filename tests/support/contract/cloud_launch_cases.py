@@ -148,7 +148,7 @@ async def launches_cheapest_offering_that_fits(env: CloudEnv) -> None:
     known_prices = [price for price in prices.values() if price is not None]
 
     assert prices[instance.instance_type, instance.zone] == min(known_prices)
-    assert instance.price_usd_per_h in {None, min(known_prices)}, "a cloud may not know"
+    assert instance.price_usd_per_h in {None, min(known_prices)}, "a cloud may omit this"
 
 
 @case

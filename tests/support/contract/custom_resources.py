@@ -101,7 +101,7 @@ async def eventually(predicate: Callable[[], Awaitable[bool]]) -> None:
         if await predicate():
             return
         await asyncio.sleep(POLL_S)
-    raise AssertionError("it did not become so")
+    raise AssertionError("the condition was not met in time")
 
 
 class CustomKind:

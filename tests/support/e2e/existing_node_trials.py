@@ -104,9 +104,12 @@ def find_differences(
         if check.nomination.stricter_rule is not None:
             continue  # An earlier excused pod may have been bound.
         if only_engine := sorted(check.feasible - outcome.feasible):
-            yield f"{outcome.pod}: we take {only_engine}, it does not: {outcome.message}"
+            yield f"{outcome.pod}: only the engine accepts {only_engine}: {outcome.message}"
         if only_scheduler := sorted(outcome.feasible - check.feasible - check.excused.keys()):
-            yield f"{outcome.pod}: it takes {only_scheduler}, we do not, and no rule says why"
+            yield (
+                f"{outcome.pod}: only kube-scheduler accepts {only_scheduler}, and no rule excuses "
+                "it"
+            )
 
 
 # The engine's placements

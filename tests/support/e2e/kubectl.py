@@ -128,7 +128,7 @@ class Kubectl:
         async with self._running(f"{line} -v=6", stderr=PIPE) as process:
             assert process.stderr is not None
             while request not in (output_line := (await process.stderr.readline()).decode()):
-                assert output_line, f"{line} never asked for {request}"
+                assert output_line, f"{line} never requested {request}"
             await self.run(action)
             out, _ = await process.communicate()
         self.results.append(
@@ -159,7 +159,7 @@ class Kubectl:
                     await asyncio.sleep(POLL_INTERVAL_S)
                     result = await self.run(line)
         except TimeoutError:
-            raise AssertionError(f"never said {expected!r}: {result}") from None
+            raise AssertionError(f"never printed {expected!r}: {result}") from None
 
     async def follow(
         self, line: str, *, lines: int, action: Callable[[], Awaitable[Any]], after: int = 2

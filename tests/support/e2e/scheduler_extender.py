@@ -16,14 +16,14 @@ from aiohttp import web
 from tests.support import ports
 from unmoor.model.core.meta import JSON
 
-PROFILE: Final = "promised"
+PROFILE: Final = "nominated"
 """The scheduler name of the pods under test; no scheduler handles the others."""
 FLAGS: Final = (
     # Batching would evaluate one hinted node, and the test needs all.
     "--feature-gates=OpportunisticBatching=false",
     "--vmodule=schedule_one=10",  # Scores appear only in the log.
 )
-NOT_NOMINATED: Final = "fits, but is not the promised node"
+NOT_NOMINATED: Final = "fits, but is not the nominated node"
 
 
 @dataclass

@@ -76,7 +76,7 @@ class PredictionResult:
     def __str__(self) -> str:
         """Describe the prediction and the actual result."""
         actual = f"bound to {self.bound}" if self.bound else f"nowhere: {self.message}"
-        return f"{self.pod}: promised {self.predicted or 'nowhere'}; {actual}"
+        return f"{self.pod}: predicted {self.predicted or 'nowhere'}; {actual}"
 
 
 def control_plane(directory: Path) -> ControlPlane:

@@ -65,7 +65,7 @@ class SchedulingWatcher:
                 return decision
         except TimeoutError:
             raise TimeoutError(
-                f"nothing came of it within {DECISION_TIMEOUT_S} s: {self.pods.get(uid)}"
+                f"no scheduling result within {DECISION_TIMEOUT_S} s: {self.pods.get(uid)}"
             ) from None
 
     def _decision(self, uid: str) -> SchedulingDecision | None:

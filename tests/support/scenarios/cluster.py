@@ -136,7 +136,7 @@ class ScenarioCluster:
                 return ""
             return current.status.node_name
 
-        return await self.eventually(f"machine {machine} is initialised", initialized)
+        return await self.eventually(f"machine {machine} is initialized", initialized)
 
     async def machine(self, name: str) -> Machine | None:
         """One machine."""
@@ -188,7 +188,7 @@ class ScenarioCluster:
             pdb = await self.find(kinds.PDBS.ref(name, namespace))
             return bool((pdb or {}).get("status", {}).get("expectedPods"))
 
-        await self.eventually(f"budget {namespace}/{name} has counted its pods", has_status)
+        await self.eventually(f"PDB {namespace}/{name} has counted its pods", has_status)
 
     async def wait_until_gone(self, *refs: Ref, within_s: float = DEFAULT_TIMEOUT_S) -> None:
         """Wait until none of these objects exists."""

@@ -47,7 +47,9 @@ async def _wait_for_commands(
         )
         return commands if is_done else []
 
-    return await cluster.eventually(f"a command over {', '.join(machines)} is over", final_commands)
+    return await cluster.eventually(
+        f"a command for {', '.join(machines)} has finished", final_commands
+    )
 
 
 async def enable_consolidation(cluster: ScenarioCluster, provisioner: str) -> None:

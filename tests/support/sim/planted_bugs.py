@@ -84,7 +84,9 @@ class CloudWrapper:
 class PatchedView:
     """A view with some attributes overridden."""
 
-    def __init__(self, view: View, **overrides: Callable[..., Any]) -> None:
+    def __init__(self, view: View, **overrides: Any) -> None:
+        if unknown := [name for name in overrides if not hasattr(view, name)]:
+            raise AttributeError(f"View has no member {', '.join(unknown)} to override")
         self._view = view
         self._overrides = overrides
         if pods_on := overrides.get("pods_on"):  # Keep both lookups consistent.

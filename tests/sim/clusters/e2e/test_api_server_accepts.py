@@ -35,7 +35,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
         started.create(*definitions.all_crds())
         for crd in definitions.all_crds():
             name = crd["metadata"]["name"]
-            eventually("it is served", functools.partial(is_served, started, name))
+            eventually("the CRD is served", functools.partial(is_served, started, name))
         yield started
 
 
