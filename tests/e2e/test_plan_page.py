@@ -12,7 +12,6 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 from playwright.async_api import Browser, Page, async_playwright, expect
 
-from hack import sample_cluster
 from tests.support.app.sample_plans import INJECTION_PAYLOAD, halving_plan, plan_with_injection
 from tests.support.tools import require
 from unmoor.analysis.plan.schema import PlanTotals
@@ -26,17 +25,18 @@ TILES = ".tile:not([hidden])"
 MIN_CONTRAST = 4.5
 """WCAG 2, level AA."""
 LOWEST_CONTRAST_JS = """() => {
-  const numbers = (colour) => colour.match(/[\\d.]+/g).map(Number);
+  const numbers = (color) => color.match(/[\\d.]+/g).map(Number);
   const linear = (c) => (c <= 0.04045 ? c / 12.92 : ((c + 0.055) / 1.055) ** 2.4);
-  const light = (rgb) =>
+  const luminance = (rgb) =>
     [0.2126, 0.7152, 0.0722].reduce((sum, weight, i) => sum + weight * linear(rgb[i] / 255), 0.05);
-  const behind = (one) => {
-    const colour = numbers(getComputedStyle(one).backgroundColor);
-    return colour[3] === 0 ? behind(one.parentElement) : colour;
+  const background = (element) => {
+    const color = numbers(getComputedStyle(element).backgroundColor);
+    return color[3] === 0 ? background(element.parentElement) : color;
   };
   const ratios = [...document.querySelectorAll("body *")]
-    .filter((one) => one.checkVisibility() && one.textContent)
-    .map((one) => light(numbers(getComputedStyle(one).color)) / light(behind(one)));
+    .filter((element) => element.checkVisibility() && element.textContent)
+    .map((element) =>
+      luminance(numbers(getComputedStyle(element).color)) / luminance(background(element)));
   return Math.min(...ratios.map((ratio) => Math.max(ratio, 1 / ratio)));
 }"""
 
@@ -55,8 +55,7 @@ async def browser() -> AsyncIterator[Browser]:
 
 @pytest.fixture(scope="module")
 def sample() -> str:
-    path = os.path.relpath(sample_cluster.PATH)
-    result = CliRunner().invoke(main, ["plan", "--from", path, "-o", "html"])
+    result = CliRunner().invoke(main, ["plan", "--sample", "-o", "html"])
     assert result.exit_code == 0, result.output
     return result.stdout
 
@@ -83,7 +82,7 @@ async def test_slider_moves_pods_forward_and_back(browser: Browser, tmp_path: Pa
 
         await slider.press("ArrowRight")
         await expect(position).to_have_text("After 1 of 2: 3 nodes, 438 USD a month")
-        await expect(page.locator(TILES)).to_contain_text(["gone in #1", "80%", "40%", "40%"])
+        await expect(page.locator(TILES)).to_contain_text(["removed in #1", "80%", "40%", "40%"])
         await expect(page.locator("#command")).to_contain_text("shop/web-0-0 -> node-1")
         await page.get_by_label("Next step").click()
         await expect(position).to_have_text("After 2 of 2: 2 nodes, 292 USD a month (estimate)")
@@ -92,14 +91,14 @@ async def test_slider_moves_pods_forward_and_back(browser: Browser, tmp_path: Pa
         await expect(page.locator(TILES)).to_contain_text(["40%"] * 4)
 
 
-async def test_search_blockers_and_colours_change_the_map(browser: Browser, tmp_path: Path) -> None:
+async def test_search_blockers_and_colors_change_the_map(browser: Browser, tmp_path: Path) -> None:
     async with open_page(browser, render_page(halving_plan(4)), tmp_path) as page:
         tiles = page.locator(".tile:visible")
 
         await page.get_by_role("searchbox").fill("WEB-2-1 m5")
         await expect(tiles).to_contain_text("node-2")
         await expect(tiles).to_have_class("tile level-2")
-        await page.get_by_label("Colour by").select_option("cost")
+        await page.get_by_label("Color by").select_option("cost")
         await expect(tiles).to_have_class("tile level-0")
         await page.get_by_role("searchbox").clear()
         await page.locator("#blockers button").first.click()
@@ -142,12 +141,12 @@ async def test_one_of_100000_pods_on_5000_nodes_is_found(browser: Browser, tmp_p
         await page.locator("#search").fill("shop/web-4998-19")
 
         await expect(page.locator("#position")).to_contain_text("2,500 nodes")
-        await expect(page.locator(TILES)).to_contain_text(["node-4998gone", "node-499980%"])
+        await expect(page.locator(TILES)).to_contain_text(["node-4998removed", "node-499980%"])
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 @pytest.mark.parametrize("width", [1280, 400])
-async def test_the_sample_is_readable(
+async def test_sample_is_readable(
     browser: Browser, sample: str, tmp_path: Path, width: int, scheme: Literal["light", "dark"]
 ) -> None:
     async with open_page(browser, sample, tmp_path) as page:
@@ -169,4 +168,4 @@ async def test_scale_up_node_is_shown_without_commands(browser: Browser, tmp_pat
     plan = halving_plan(4)
     plan = replace(plan, commands=(), nodes=(replace(plan.nodes[1], arrives_before=0),))
     async with open_page(browser, render_page(plan), tmp_path) as page:
-        await expect(page.locator(TILES)).to_contain_text("comes anyway")
+        await expect(page.locator(TILES)).to_contain_text("scale-up")

@@ -1,52 +1,52 @@
 // Draws the data that page.py embeds. Step n is the cluster after n commands; prices are USD a month.
-// Strings of the plan become text nodes and attribute values only, never markup.
+// Strings from the plan are inserted only as text nodes and attribute values, never as markup.
 "use strict";
 
-const LABELLED_MAX = 300; // with more nodes on the map, each is a small square
-const PAGE_SIZE = 50; // rows that a list draws at a time
+const MAX_LABELED_NODES = 300; // above this, nodes are drawn as small squares without labels
+const PAGE_SIZE = 50; // rows added to a list at a time
 const LEVELS = 5;
 
 const byId = (id) => document.getElementById(id);
 const plan = JSON.parse(byId("plan").textContent);
 const nodes = new Map(plan.nodes.map((node) => [node.name, node]));
 const pods = new Map(plan.nodes.flatMap((node) => node.pods.map((pod) => [pod[0], pod])));
-const highestPrice = plan.nodes.reduce((most, node) => Math.max(most, node.price ?? 0), 0);
+const highestPrice = plan.nodes.reduce((max, node) => Math.max(max, node.price ?? 0), 0);
 const groups = new Map();
 const state = { step: 0, blocker: null, selected: null };
 
-const whole = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 }).format;
-const counted = (number, what) => `${whole(number)} ${what}${number === 1 ? "" : "s"}`;
-const monthly = (usd) => (usd === null ? "price unknown" : `${whole(usd)} USD a month`);
-const percent = (share) => `${Math.round(share * 100)}%`;
-const share = (part, all) => (all > 0 ? part / all : 0);
-const use = (node) => Math.max(share(node.usedCpu, node.cpu), share(node.usedMemory, node.memory));
-const isThere = (node) => node.comes <= state.step && state.step < (node.goes ?? Infinity);
+const formatInteger = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 }).format;
+const pluralize = (number, noun) => `${formatInteger(number)} ${noun}${number === 1 ? "" : "s"}`;
+const monthly = (usd) => (usd === null ? "price unknown" : `${formatInteger(usd)} USD a month`);
+const percent = (fraction) => `${Math.round(fraction * 100)}%`;
+const ratio = (part, total) => (total > 0 ? part / total : 0);
+const utilization = (node) => Math.max(ratio(node.usedCpu, node.cpu), ratio(node.usedMemory, node.memory));
+const isPresent = (node) => node.addedIn <= state.step && state.step < (node.removedIn ?? Infinity);
 
 // Elements
 
 function element(tag, className, ...children) {
-  const made = document.createElement(tag);
-  made.className = className;
-  made.append(...children);
-  return made;
+  const created = document.createElement(tag);
+  created.className = className;
+  created.append(...children);
+  return created;
 }
 
 function button(className, onClick, ...children) {
-  const made = element("button", className, ...children);
-  made.addEventListener("click", onClick);
-  return made;
+  const created = element("button", className, ...children);
+  created.addEventListener("click", onClick);
+  return created;
 }
 
 function bar(filled) {
-  const made = element("span", "bar");
-  made.style.setProperty("--share", percent(filled));
-  return made;
+  const created = element("span", "bar");
+  created.style.setProperty("--share", percent(filled));
+  return created;
 }
 
 const muted = (text) => element("span", "muted", text);
 // A line should not break at the hyphens of a name.
-const unbroken = (text) => text.split(/( )/).map((word) => (word.includes("-") ? element("span", "name", word) : word));
-const terms = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), element("dd", "", ...unbroken(text))]);
+const keepNamesWhole = (text) => text.split(/( )/).map((word) => (word.includes("-") ? element("span", "name", word) : word));
+const definitions = (rows) => rows.flatMap(([label, text]) => [element("dt", "", label), element("dd", "", ...keepNamesWhole(text))]);
 
 function list(into, items, draw, from = 0) {
   const end = from + PAGE_SIZE;
@@ -56,24 +56,24 @@ function list(into, items, draw, from = 0) {
       event.currentTarget.remove();
       list(into, items, draw, end);
     };
-    into.append(button("", showMore, `Show more (${whole(items.length - end)} left)`));
+    into.append(button("", showMore, `Show more (${formatInteger(items.length - end)} left)`));
   }
   return into;
 }
 
-// The cluster at a step. A node that is gone keeps the pods that it had last, for the search.
+// The cluster at a step. A removed node keeps its last pods, so that the search finds them.
 
-function hold(node, pod, sign) {
+function updatePod(node, pod, sign) {
   if (!node || !pod) return;
-  if (sign > 0) node.held.add(pod);
-  else node.held.delete(pod);
+  if (sign > 0) node.currentPods.add(pod);
+  else node.currentPods.delete(pod);
   node.usedCpu += sign * pod[1];
   node.usedMemory += sign * pod[2];
   node.searchText = null;
 }
 
 function replay(command, sign) {
-  for (const [pod, , to] of command.moves) hold(nodes.get(to), pods.get(pod), sign);
+  for (const [pod, , to] of command.moves) updatePod(nodes.get(to), pods.get(pod), sign);
 }
 
 function goTo(step) {
@@ -85,21 +85,21 @@ function goTo(step) {
   drawNode();
 }
 
-function sizeAndPrice(some) {
-  const there = some.filter(isThere);
-  const priced = there.filter((node) => node.price !== null);
-  const unpriced = there.length - priced.length;
+function describeNodes(subset) {
+  const present = subset.filter(isPresent);
+  const priced = present.filter((node) => node.price !== null);
+  const unpriced = present.length - priced.length;
   const price = unpriced && !priced.length ? null : priced.reduce((sum, node) => sum + node.price, 0);
-  const rest = unpriced && priced.length ? ` and ${whole(unpriced)} unpriced` : "";
-  return `${counted(there.length, "node")}, ${monthly(price)}${rest}`;
+  const suffix = unpriced && priced.length ? ` and ${formatInteger(unpriced)} unpriced` : "";
+  return `${pluralize(present.length, "node")}, ${monthly(price)}${suffix}`;
 }
 
 function drawPosition() {
   const { step } = state;
-  const where = step ? `After ${step} of ${plan.commands.length}` : "Now";
-  let doubt = plan.commands[step - 1]?.isEstimate ? " (estimate)" : "";
-  if (step && !plan.isSafe) doubt = " (unverified)";
-  byId("position").replaceChildren(element("b", "", where), `: ${sizeAndPrice(plan.nodes)}${doubt}`);
+  const label = step ? `After ${step} of ${plan.commands.length}` : "Now";
+  let qualifier = plan.commands[step - 1]?.isEstimate ? " (estimate)" : "";
+  if (step && !plan.isSafe) qualifier = " (unverified)";
+  byId("position").replaceChildren(element("b", "", label), `: ${describeNodes(plan.nodes)}${qualifier}`);
   byId("step").value = step;
   byId("previous").disabled = step === 0;
   byId("next").disabled = step === plan.commands.length;
@@ -107,13 +107,13 @@ function drawPosition() {
 
 function drawCommand() {
   const command = plan.commands[state.step - 1];
-  const row = (one, index) =>
-    button("row", () => goTo(index + 1), element("b", "", `${index + 1}. ${one.action}`), muted(one.saving));
+  const row = (item, index) =>
+    button("row", () => goTo(index + 1), element("b", "", `${index + 1}. ${item.action}`), muted(item.saving));
   const parts = command
-    ? [element("h2", "", `${state.step}. ${command.action}`), element("dl", "scroll", ...terms(command.details))]
+    ? [element("h2", "", `${state.step}. ${command.action}`), element("dl", "scroll", ...definitions(command.details))]
     : [
         element("h2", "", "Commands, in order"),
-        element("p", "muted", plan.commands.length ? plan.estimates : "None."),
+        element("p", "muted", plan.commands.length ? plan.estimatesNote : "None."),
         list(element("div", "scroll"), plan.commands, row),
       ];
   byId("command").replaceChildren(...parts);
@@ -121,28 +121,28 @@ function drawCommand() {
 
 // The map
 
-function matches(node, words) {
+function matches(node, queryTerms) {
   if (state.blocker && !state.blocker.has(node.name)) return false;
-  if (!words.length) return true;
+  if (!queryTerms.length) return true;
   node.searchText ??= [node.name, node.group, node.type, node.zone, node.capacityType]
-    .concat(Array.from(node.held, (pod) => pod[0]))
+    .concat(Array.from(node.currentPods, (pod) => pod[0]))
     .join(" ")
     .toLowerCase();
-  return words.every((word) => node.searchText.includes(word));
+  return queryTerms.every((term) => node.searchText.includes(term));
 }
 
-function fill(node, colour) {
-  if (!isThere(node)) return node.goes === state.step ? "goes" : "absent";
-  if (colour !== "use" && node.price === null) return "unpriced";
-  const cost = share(node.price, highestPrice);
-  const value = { use: use(node), cost: 1 - cost, idle: 1 - cost * (1 - use(node)) }[colour];
+function fill(node, color) {
+  if (!isPresent(node)) return node.removedIn === state.step ? "removed" : "absent";
+  if (color !== "utilization" && node.price === null) return "unpriced";
+  const cost = ratio(node.price, highestPrice);
+  const value = { utilization: utilization(node), cost: 1 - cost, idle: 1 - cost * (1 - utilization(node)) }[color];
   return `level-${Math.max(0, Math.min(LEVELS - 1, Math.floor(value * LEVELS)))}`;
 }
 
 function caption(node) {
-  if (node.comes > plan.commands.length) return "comes anyway";
-  if (!isThere(node)) return node.comes > state.step ? `comes in #${node.comes}` : `gone in #${node.goes}`;
-  return `${percent(use(node))} \u00b7 ${node.price === null ? "no price" : `${whole(node.price)} USD`}`;
+  if (node.addedIn > plan.commands.length) return "scale-up";
+  if (!isPresent(node)) return node.addedIn > state.step ? `added in #${node.addedIn}` : `removed in #${node.removedIn}`;
+  return `${percent(utilization(node))} \u00b7 ${node.price === null ? "no price" : `${formatInteger(node.price)} USD`}`;
 }
 
 // Names in one cluster differ at the end of their first DNS label.
@@ -150,41 +150,41 @@ const shortName = (name) => name.replace(/\.[a-z].*/, "").replace(/^.{3,}(.{13})
 
 function drawTile(node, className, isDense) {
   const text = caption(node);
-  const look = `${className} ${text} ${isDense}`;
-  if (look === node.look) return; // of thousands of tiles, a step changes few
-  node.look = look;
+  const renderKey = `${className} ${text} ${isDense}`;
+  if (renderKey === node.renderKey) return; // a step changes few tiles, so skip the others
+  node.renderKey = renderKey;
   node.tile.className = className;
   node.tile.title = `${node.name}, ${node.type}, ${text}`;
-  node.tile.tabIndex = isDense ? -1 : 0; // the keyboard reaches one of many nodes by the search
+  node.tile.tabIndex = isDense ? -1 : 0; // on a dense map, keyboard users search first
   node.tile.replaceChildren();
-  if (!isDense) node.tile.append(element("span", "", shortName(node.name)), element("span", "", text), bar(use(node)));
+  if (!isDense) node.tile.append(element("span", "", shortName(node.name)), element("span", "", text), bar(utilization(node)));
 }
 
 function drawMap() {
-  const words = byId("search").value.toLowerCase().split(/\s+/).filter(Boolean);
-  const colour = byId("colour").value;
-  const shown = new Set(plan.nodes.filter((node) => matches(node, words)));
+  const queryTerms = byId("search").value.toLowerCase().split(/\s+/).filter(Boolean);
+  const color = byId("color").value;
+  const shown = new Set(plan.nodes.filter((node) => matches(node, queryTerms)));
   const receivers = new Set(plan.commands[state.step - 1]?.moves.map((move) => move[2]));
-  const isDense = shown.size > LABELLED_MAX;
+  const isDense = shown.size > MAX_LABELED_NODES;
   byId("map").classList.toggle("dense", isDense);
   for (const node of plan.nodes) node.tile.toggleAttribute("hidden", !shown.has(node));
   for (const node of shown) {
-    const marks = (receivers.has(node.name) ? " gets" : "") + (node === state.selected ? " selected" : "");
-    drawTile(node, `tile ${fill(node, colour)}${marks}`, isDense);
+    const modifiers = (receivers.has(node.name) ? " receiving" : "") + (node === state.selected ? " selected" : "");
+    drawTile(node, `tile ${fill(node, color)}${modifiers}`, isDense);
   }
   for (const group of groups.values()) {
     group.box.hidden = !group.nodes.some((node) => shown.has(node));
-    group.summary.textContent = sizeAndPrice(group.nodes);
+    group.summary.textContent = describeNodes(group.nodes);
   }
-  const kept = state.blocker ? ", kept by the selected blocker" : "";
-  byId("found").textContent = words.length || kept ? `${counted(shown.size, "node")} found${kept}` : "";
-  drawLegend(colour);
+  const suffix = state.blocker ? " for the selected blocker" : "";
+  byId("matches").textContent = queryTerms.length || suffix ? `${pluralize(shown.size, "node")} found${suffix}` : "";
+  drawLegend(color);
 }
 
-function drawLegend(colour) {
-  const [from, to] = colour === "use" ? ["0%", "100% requested"] : [whole(highestPrice), monthly(0)];
+function drawLegend(color) {
+  const [from, to] = color === "utilization" ? ["0%", "100% requested"] : [formatInteger(highestPrice), monthly(0)];
   const scale = Array.from({ length: LEVELS }, (_, level) => element("i", `level-${level}`));
-  const marks = { goes: "goes in this step", gets: "receives pods", absent: "gone or yet to come" };
+  const marks = { removed: "removed in this step", receiving: "receives pods", absent: "removed earlier or added later" };
   byId("legend").replaceChildren(
     element("span", "", `${from} `, ...scale, ` ${to}`),
     ...Object.entries(marks).map(([mark, text]) => element("span", "", element("i", mark), ` ${text}`)),
@@ -204,59 +204,59 @@ function drawNode() {
   const node = state.selected;
   byId("node").hidden = !node;
   if (!node) return;
-  const command = plan.commands[node.goes - 1];
+  const command = plan.commands[node.removedIn - 1];
   const destinations = new Map(command?.moves.map(([pod, , to]) => [pod, ` \u2192 ${to}`]));
-  const facts = [
-    command ? ["goes", `in command ${node.goes}, ${command.action}`] : ["stays", node.stays],
-    ["machine", [node.type, node.capacityType, node.zone].filter(Boolean).join(", ") || "unknown"],
+  const details = [
+    command ? ["removed", `in command ${node.removedIn}, ${command.action}`] : ["kept", node.keepReason],
+    ["instance", [node.type, node.capacityType, node.zone].filter(Boolean).join(", ") || "unknown"],
     ["price", monthly(node.price)],
-    ["cpu", `${percent(share(node.usedCpu, node.cpu))} of ${node.cpu / 1000} requested`],
-    ["memory", `${percent(share(node.usedMemory, node.memory))} of ${(node.memory / 2 ** 30).toFixed(1)} GiB requested`],
-    ["pods", whole(node.held.size)],
+    ["cpu", `${percent(ratio(node.usedCpu, node.cpu))} of ${node.cpu / 1000} requested`],
+    ["memory", `${percent(ratio(node.usedMemory, node.memory))} of ${(node.memory / 2 ** 30).toFixed(1)} GiB requested`],
+    ["pods", formatInteger(node.currentPods.size)],
   ];
   const row = ([name]) => element("p", "row", name, muted(destinations.get(name) ?? ""));
   byId("node").replaceChildren(
     button("", () => select(null), "Close"),
     element("h2", "", node.name),
-    element("dl", "", ...terms(facts)),
-    list(element("div", "scroll"), [...node.held], row),
+    element("dl", "", ...definitions(details)),
+    list(element("div", "scroll"), [...node.currentPods], row),
   );
 }
 
 function blockerRow(blocker) {
-  const kept = new Set(blocker.nodes);
+  const blocked = new Set(blocker.nodes);
   const toggle = () => {
-    state.blocker = state.blocker === kept ? null : kept;
+    state.blocker = state.blocker === blocked ? null : blocked;
     for (const other of byId("blockers").querySelectorAll(".row")) {
-      other.setAttribute("aria-pressed", other === row && state.blocker === kept);
+      other.setAttribute("aria-pressed", other === row && state.blocker === blocked);
     }
     drawMap();
-    byId("found").scrollIntoView({ block: "center" });
+    byId("matches").scrollIntoView({ block: "center" });
   };
   const row = button(
     "row",
     toggle,
-    element("b", "", `${blocker.name}: ${blocker.worth}`),
-    element("span", "", `Keeps ${counted(kept.size, "node")} (${blocker.reason})`),
-    muted(`To lift: ${blocker.remedy}`),
+    element("b", "", `${blocker.name}: ${blocker.saving}`),
+    element("span", "", `Blocks ${pluralize(blocked.size, "node")} (${blocker.reason})`),
+    muted(`Fix: ${blocker.remedy}`),
   );
   row.setAttribute("aria-pressed", false);
   return row;
 }
 
-// What is drawn once
+// Static content
 
 function drawSummary() {
   document.title = byId("title").textContent = plan.title;
   byId("headline").textContent = plan.headline;
   byId("bound").textContent = plan.boundNote;
-  byId("answers").append(...terms(plan.answers));
-  const pointer = plan.warnings.length ? [`See ${counted(plan.warnings.length, "warning")} at the end.`] : [];
-  list(byId("cautions"), [...plan.cautions, ...pointer], (text) => element("p", "caution", text));
+  byId("summary").append(...definitions(plan.summary));
+  const warningNote = plan.warnings.length ? [`See ${pluralize(plan.warnings.length, "warning")} at the end.`] : [];
+  list(byId("cautions"), [...plan.cautions, ...warningNote], (text) => element("p", "caution", text));
   const totals = [["Before", plan.before], [plan.isSafe ? "After" : "After (unverified)", plan.after]];
   if (plan.bound !== null) totals.push(["Lower bound", plan.bound]);
   for (const [label, usd] of totals) {
-    const filled = share(usd, Math.max(plan.before, plan.after));
+    const filled = ratio(usd, Math.max(plan.before, plan.after));
     byId("totals").append(muted(label), bar(filled), element("span", "", monthly(usd)));
   }
   list(byId("blockers"), plan.blockers, blockerRow).append(plan.blockers.length ? "" : "None.");
@@ -273,8 +273,8 @@ function addGroup(name) {
 
 function buildMap() {
   for (const node of plan.nodes) {
-    Object.assign(node, { held: new Set(), usedCpu: 0, usedMemory: 0, tile: button("tile", () => select(node)) });
-    for (const pod of node.pods) hold(node, pod, 1);
+    Object.assign(node, { currentPods: new Set(), usedCpu: 0, usedMemory: 0, tile: button("tile", () => select(node)) });
+    for (const pod of node.pods) updatePod(node, pod, 1);
     const group = groups.get(node.group) ?? addGroup(node.group);
     group.nodes.push(node);
     group.tiles.append(node.tile);
@@ -290,5 +290,5 @@ byId("step").addEventListener("input", (event) => goTo(event.target.valueAsNumbe
 byId("previous").addEventListener("click", () => goTo(state.step - 1));
 byId("next").addEventListener("click", () => goTo(state.step + 1));
 byId("search").addEventListener("input", drawMap);
-byId("colour").addEventListener("change", drawMap);
+byId("color").addEventListener("change", drawMap);
 goTo(0);

@@ -47,8 +47,8 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
         "title": plan_summary.format_title(plan),
         "headline": plan_summary.format_headline(plan),
         "cautions": plan_summary.list_cautions(plan),
-        "answers": plan_summary.summarize(plan),
-        "estimates": plan_summary.ESTIMATES_NOTE,
+        "summary": plan_summary.summarize(plan),
+        "estimatesNote": plan_summary.ESTIMATES_NOTE,
         "isSafe": plan.is_safe,
         "before": plan.before.price_per_month,
         "after": plan.after.price_per_month,
@@ -59,7 +59,7 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
         "blockers": [
             {
                 "name": f"{blocker.kind} {blocker.name}",
-                "worth": plan_summary.describe_blocker_saving(plan, blocker),
+                "saving": plan_summary.describe_blocker_saving(plan, blocker),
                 "reason": blocker.reason,
                 "remedy": blocker.remedy,
                 "nodes": blocker.nodes,
@@ -108,7 +108,9 @@ def _node_data(node: PlanNode) -> dict[str, object]:
         "cpu": node.cpu,
         "memory": node.memory,
         "pods": [(pod.name, pod.cpu, pod.memory) for pod in node.pods],
-        "comes": _first_step(node),
-        "goes": None if node.removed_by is None else node.removed_by + 1,
-        "stays": ": ".join(plan_summary.pick_stay_reason(node)) if node.removed_by is None else "",
+        "addedIn": _first_step(node),
+        "removedIn": None if node.removed_by is None else node.removed_by + 1,
+        "keepReason": ": ".join(plan_summary.pick_stay_reason(node))
+        if node.removed_by is None
+        else "",
     }
