@@ -98,7 +98,7 @@ def test_failed_precondition_is_reported_without_writes(
 @both_modes
 def test_pod_protected_after_validation_is_not_evicted(tmp_path: Path, mode: ApplyMode) -> None:
     async def scenario(harness: ApplyHarness) -> None:
-        harness.hooks = {"is cordoned": harness.protect_pod, "is Pending": harness.protect_pod}
+        harness.hooks = {"cordoned node": harness.protect_pod, "is Pending": harness.protect_pod}
         (result,) = await harness.apply()
         assert result.has_stopped
         assert "do-not-evict" in str(result.reasons)
@@ -175,14 +175,14 @@ def test_termination_command_is_rejected(tmp_path: Path) -> None:
 
 PROTECT_NODE = {"metadata": {"annotations": {names.SCALE_DOWN_DISABLED: "true"}}}
 INTERFERENCES: dict[str, tuple[str, Callable[[ApplyHarness], object]]] = {
-    "uncordoned b": ("c is cordoned", lambda harness: harness.cordon("b", to=False)),
+    "uncordoned b": ("cordoned node c", lambda harness: harness.cordon("b", to=False)),
     "uncordoned node b": ("pods ready", lambda harness: harness.cordon("b", to=False)),
     "now protected": (
         "pods ready",
         lambda harness: harness.server.patch(kinds.NODES.ref("b"), PROTECT_NODE),
     ),
     "a pod came": ("pods ready", lambda harness: harness.put(pod("late", "b", owner=""))),
-    "not you": ("is cordoned", lambda harness: harness.forbidden.add(("delete", "Node"))),
+    "not you": ("cordoned node", lambda harness: harness.forbidden.add(("delete", "Node"))),
 }
 
 
@@ -224,7 +224,7 @@ def test_uncordon_is_retried_after_short_outage(tmp_path: Path) -> None:
             harness.forbidden.add(("get", "Node"))
             asyncio.get_running_loop().call_later(START_S, harness.forbidden.clear)
 
-        harness.hooks = {"is cordoned": fail}
+        harness.hooks = {"cordoned node": fail}
         assert (await harness.states(), harness.nodes()) == (["failed"], "abc")
 
     run_scenario(tmp_path, ApplyMode.DIRECT, scenario)

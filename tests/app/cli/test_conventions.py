@@ -1,6 +1,7 @@
 """Conventions for all commands: fast help with examples, one-line errors, exit codes."""
 
 import json
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -13,8 +14,12 @@ from click.testing import CliRunner
 import unmoor
 from tests.support import tools
 from unmoor.app.cli import COMMANDS, main
-from unmoor.app.cli.options import DURATION
+from unmoor.app.cli.options import DURATION, handle_expected_errors
+from unmoor.app.errors import Failure
+from unmoor.kube.auth.types import AuthError
+from unmoor.kube.errors import ConfigError
 from unmoor.model.crds.definitions import all_crds
+from unmoor.runtime.ports import PortError
 
 HEAVY_PACKAGES = (
     "cryptography",
@@ -186,6 +191,52 @@ def test_full_disk_is_one_line_error(args: tuple[str, ...]) -> None:
 
     assert result.returncode == 1
     assert result.stderr == "unmoor: the output cannot be written: No space left on device\n"
+
+
+@pytest.mark.parametrize("command", ["plan", "check", "drain a", "drain a --dry-run"])
+@pytest.mark.parametrize("problem", ["malformed", "credentials"])
+def test_bad_kubeconfig_or_credentials_is_one_line_error(
+    command: str, problem: str, tmp_path: Path
+) -> None:
+    """Runs in a new process, since the expected errors are found among the loaded modules."""
+    plugin = {
+        "apiVersion": "client.authentication.k8s.io/v1",
+        "command": sys.executable,
+        "args": ["-c", "raise SystemExit('token expired')"],
+        "interactiveMode": "Never",
+    }
+    path = tmp_path / "kubeconfig"
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        config = {
+            "current-context": "a",
+            "contexts": [{"name": "a", "context": {"cluster": "a", "user": "a"}}],
+            "clusters": [
+                {"name": "a", "cluster": {"server": f"https://127.0.0.1:{server.getsockname()[1]}"}}
+            ],
+            "users": [{"name": "a", "user": {"exec": plugin}}],
+        }
+        path.write_text("clusters: [" if problem == "malformed" else json.dumps(config))
+        program = [sys.executable, "-c", "from unmoor.app.cli import main; main()"]
+        result = subprocess.run(
+            [*program, *command.split(), "--kubeconfig", str(path)],
+            check=False,
+            capture_output=True,
+            text=True,
+            timeout=50,
+        )
+
+    assert (result.returncode, result.stdout) == (1, "")
+    (line,) = result.stderr.splitlines()
+    assert line.startswith("unmoor: ")
+    assert (str(path) if problem == "malformed" else "token expired") in line
+
+
+@pytest.mark.parametrize(
+    "error", [ConfigError("bad"), AuthError("bad"), PortError("bad")], ids=repr
+)
+def test_expected_error_classes_become_failures(error: Exception) -> None:
+    with pytest.raises(Failure, match="bad"), handle_expected_errors():
+        raise error
 
 
 def test_oversized_kubeconfig_is_rejected() -> None:

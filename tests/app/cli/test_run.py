@@ -47,7 +47,7 @@ def lease_holder(cluster: LoopbackCluster) -> str | None:
 
 async def test_serves_probes_and_metrics_and_releases_lease(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster, "--identity=one") as unmoor:
-        await unmoor.wait_for_log(cluster, "acting")
+        await unmoor.wait_for_log(cluster, "leading")
 
         assert lease_holder(cluster) == "one"
         assert await unmoor.get("health_port", "/healthz") == (200, "ok\n")
@@ -67,14 +67,14 @@ async def test_serves_probes_and_metrics_and_releases_lease(cluster: LoopbackClu
 
 async def test_second_replica_waits_and_takes_over(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster, "--identity=one") as first:
-        await first.wait_for_log(cluster, "acting")
+        await first.wait_for_log(cluster, "leading")
         async with run_controller(cluster, "--identity=two") as second:
             assert await second.get("health_port", "/readyz") == (200, "ok\n")
             await second.wait_for_log(cluster, "waiting for the lease")
-            assert "acting" not in second.messages()
+            assert "leading" not in second.messages()
 
             await first.stop()
-            await second.wait_for_log(cluster, "acting")
+            await second.wait_for_log(cluster, "leading")
 
             assert lease_holder(cluster) == "two"
 
@@ -221,7 +221,7 @@ async def test_missing_cloud_and_cluster_name_are_warned_about(cluster: Loopback
 async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackCluster) -> None:
     await cluster.create_machine("m1", cluster_name="shop")
     async with run_controller(cluster, "--cluster-name=shpo") as unmoor:
-        await unmoor.wait_for_log(cluster, "acting")
+        await unmoor.wait_for_log(cluster, "leading")
         warning = await unmoor.wait_for_log(cluster, "our cluster name is on no machine")
         messages = unmoor.messages()
     async with run_controller(cluster) as unmoor:
@@ -251,7 +251,7 @@ async def test_cluster_name_placeholder_is_rejected(cluster: LoopbackCluster) ->
 
 async def test_hanging_lease_release_does_not_delay_exit(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster) as unmoor:
-        await unmoor.wait_for_log(cluster, "acting")
+        await unmoor.wait_for_log(cluster, "leading")
         cluster.hanging_kinds.add("Lease")
 
         code, duration_s = await unmoor.stop()
@@ -263,7 +263,7 @@ async def test_hanging_lease_release_does_not_delay_exit(cluster: LoopbackCluste
 
 async def test_duplicate_signal_still_releases_lease(cluster: LoopbackCluster) -> None:
     async with run_controller(cluster, "--identity=one") as unmoor:
-        await unmoor.wait_for_log(cluster, "acting")
+        await unmoor.wait_for_log(cluster, "leading")
 
         unmoor.process.send_signal(signal.SIGINT)
         code, _ = await unmoor.stop(signal.SIGTERM)
@@ -290,9 +290,9 @@ async def test_systemd_is_notified_of_readiness_and_stop(
             await cluster.wait_until(
                 "a second sign of life", lambda: notifications.count("WATCHDOG=1") >= 2
             )
-            await cluster.wait_until("the lease", lambda: "STATUS=acting" in notifications)
+            await cluster.wait_until("the lease", lambda: "STATUS=leading" in notifications)
             await unmoor.stop()
         await cluster.wait_until("the last word", lambda: notifications[-1] == "STOPPING=1")
         asyncio.get_running_loop().remove_reader(manager.fileno())
 
-    assert notifications.index("READY=1") < notifications.index("STATUS=acting")
+    assert notifications.index("READY=1") < notifications.index("STATUS=leading")

@@ -28,7 +28,7 @@ COMMANDS = {
     "apply": "Execute a saved plan, validating each command first.",
     "agent": "Run the graceful node shutdown agent on a node.",
     "sim": "Simulate clusters, nodes and instances.",
-    "demo": "Watch unmoor disrupt nodes in a simulated cluster (1 minute).",
+    "demo": "Watch unmoor disrupt nodes in a simulated cluster.",
     "swarm": "Check invariants in random clusters with random faults.",
     "crds": "Print the CustomResourceDefinitions that unmoor needs.",
     "infra": "Print the cloud resources that the controller needs.",

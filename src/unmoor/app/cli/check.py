@@ -55,7 +55,7 @@ def check(
     """Find PDBs, pods and provisioners that block or harm node disruption.
 
     Each finding names the object, why it is a problem, what it costs and how to fix it. Incomplete
-    input fails like an error. Read-only.
+    input counts as an error. Read-only.
 
     Shutdown checks use the configuration that each node's agent reports, or --config and the
     shutdown flags for all nodes.

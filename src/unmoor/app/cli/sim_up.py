@@ -22,7 +22,12 @@ if TYPE_CHECKING:
 
     from unmoor.app.demo.timeline import TimelineEntry
     from unmoor.app.manifests.reader import ManifestList, ManifestReport
-    from unmoor.app.sandbox.cluster import SandboxInfo, SandboxPrinter, SandboxSummary
+    from unmoor.app.sandbox.cluster import (
+        SandboxInfo,
+        SandboxOptions,
+        SandboxPrinter,
+        SandboxSummary,
+    )
 
 DEFAULT_PORT = 17443
 DEFAULT_KUBECONFIG = "unmoor-sim.kubeconfig"
@@ -137,12 +142,10 @@ def up(
     if faults == HELP:
         _print_faults()
         return
-    from unmoor.app import pricing, signals  # noqa: PLC0415 - heavy
+    from unmoor.app import pricing  # noqa: PLC0415 - heavy
     from unmoor.app.manifests.reader import ManifestReport, infer_cluster_name  # noqa: PLC0415
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
-    from unmoor.app.sandbox.cluster import Sandbox, SandboxOptions  # noqa: PLC0415
-    from unmoor.app.sandbox.kubeconfig import KubeconfigFile, claim_kubeconfig  # noqa: PLC0415 - heavy
-    from unmoor.sim import paced_time  # noqa: PLC0415
+    from unmoor.app.sandbox.cluster import SandboxOptions  # noqa: PLC0415
 
     configure_logging(level="error", log_format="text")
     kubeconfig: Path = kwargs.pop("kubeconfig")
@@ -169,6 +172,15 @@ def up(
     )
     if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
         click.echo(f"unmoor: loading {len(objects):,} objects", err=True)
+    _serve(options, printer, kubeconfig)
+
+
+def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -> None:
+    """Run the cluster until a signal arrives."""
+    from unmoor.app import signals  # noqa: PLC0415 - heavy
+    from unmoor.app.sandbox.cluster import Sandbox  # noqa: PLC0415
+    from unmoor.app.sandbox.kubeconfig import KubeconfigFile, claim_kubeconfig  # noqa: PLC0415
+    from unmoor.sim import paced_time  # noqa: PLC0415
 
     async def serve(file: KubeconfigFile) -> None:
         await Sandbox(options, printer).run(file)

@@ -63,7 +63,7 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         default="",
         metavar="FILE|PERCENT",
         help=(
-            "Override the catalog prices: a percentage or price book as for `unmoor run`, or a "
+            "Override the catalog prices: a percentage or price file as for `unmoor run`, or a "
             "JSON list of instance types with their offerings."
         ),
     ),

@@ -20,6 +20,8 @@ STYLES = {
     "finished": "green",
     "waiting": "dim",
 }
+PROBLEM_STATES = {"held": "blocked", "stuck": "stuck"}
+"""The label of each state whose message is a sentence that names the pod and its problem."""
 FINAL_STATES = {"gone", "finished"}
 """States of a pod that the drain no longer waits for."""
 
@@ -142,7 +144,7 @@ class LiveTablePrinter:
             style = STYLES.get(event.state, "")
             grid.add_row(
                 Text(pod),
-                Text(event.state, style=style),
+                Text(PROBLEM_STATES.get(event.state, event.state), style=style),
                 Text(f"{event.at:%H:%M:%S}"),
                 Text(event.message),
             )
@@ -154,9 +156,9 @@ def format_event(event: DrainEvent) -> str:
     subject = f"pod/{event.pod}" if event.pod else f"node/{event.node}"
     if event.state == "note":
         return f"{event.at:%H:%M:%S} {subject}: {event.message}"
-    # The line already names the pod and its state.
-    message = event.message.removeprefix(f"pod {event.pod} ").removeprefix("is blocked ")
-    suffix = f": {message}" if message else ""
+    if event.state in PROBLEM_STATES and event.message:
+        return f"{event.at:%H:%M:%S} {event.message}"
+    suffix = f": {event.message}" if event.message else ""
     return f"{event.at:%H:%M:%S} {subject} {event.state}{suffix}"
 
 
