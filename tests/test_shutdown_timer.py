@@ -61,7 +61,9 @@ async def test_sleep_is_counted() -> None:
     assert took_s >= 0.5
 
 
-@pytest.mark.skipif(not Path("/proc/self/schedstat").exists(), reason="nobody says who waited")
+@pytest.mark.skipif(
+    not Path("/proc/self/schedstat").exists(), reason="requires /proc/self/schedstat"
+)
 async def test_cpu_contention_is_not_counted() -> None:
     """Three processes share one CPU."""
     before = os.sched_getaffinity(0)

@@ -17,5 +17,5 @@ def test_views_of_different_stores_are_compared_by_what_a_simulation_reads() -> 
     assert is_view_unchanged(current, previous.freeze())
     assert not is_view_unchanged(relabelled, previous.freeze())
     assert not is_view_unchanged(current, previous), (
-        "a live view may have changed since it was looked at"
+        "a live view may have changed since the state was built"
     )

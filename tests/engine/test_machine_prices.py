@@ -50,18 +50,26 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
     [
         pytest.param([EXPENSIVE, CHEAP], {}, ["cheap", "dear"], 0.1, id="the cheapest first"),
         pytest.param(
-            [METAL, GPU, EXPENSIVE], {}, ["dear"], 0.9, id="no special one, however cheap"
+            [METAL, GPU, EXPENSIVE],
+            {},
+            ["dear"],
+            0.9,
+            id="exotic types are skipped even if cheaper",
         ),
-        pytest.param([METAL, GPU], {}, ["metal", "gpu"], 0.01, id="unless there is no other"),
+        pytest.param([METAL, GPU], {}, ["metal", "gpu"], 0.01, id="exotic if there is no other"),
         pytest.param(
             [METAL, GPU, EXPENSIVE],
             {"requests": {names.GPU: "1"}},
             ["gpu"],
             0.02,
-            id="or it is needed",
+            id="exotic if required",
         ),
         pytest.param(
-            [GPU, SMALL_AND_CHEAP], {"cpu": "3"}, ["gpu"], 0.02, id="or the other has no room"
+            [GPU, SMALL_AND_CHEAP],
+            {"cpu": "3"},
+            ["gpu"],
+            0.02,
+            id="exotic if the other is too small",
         ),
         pytest.param([UNPRICED, EXPENSIVE], {}, ["dear", "a-blank"], 0.9, id="unknown comes last"),
         pytest.param(
@@ -69,7 +77,7 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
             {},
             ["a-blank", "b-blank"],
             None,
-            id="unknown only: it costs what?",
+            id="unknown only: the price is unknown",
         ),
         pytest.param(
             [UNPRICED, BIG_UNPRICED, SMALL_UNPRICED],
@@ -83,7 +91,7 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
             {"cpu": "3"},
             ["a-blank", "a-big"],
             None,
-            id="unknown only: the smallest that has room",
+            id="unknown only: the smallest that fits",
         ),
         pytest.param(
             [BIG_UNPRICED, SMALL_UNPRICED, UNPRICED, EXPENSIVE],
@@ -97,22 +105,30 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
             {},
             ["a-blank", "a-roomy"],
             None,
-            id="as many cpu: by memory",
+            id="equal cpu: by memory",
         ),
-        pytest.param([UNPRICED, GPU], {}, ["a-blank"], None, id="unknown before special"),
+        pytest.param([UNPRICED, GPU], {}, ["a-blank"], None, id="unknown before exotic"),
         pytest.param([HALF, EXPENSIVE], {}, ["half", "dear"], 0.2, id="known in one zone"),
         pytest.param(
             [HALF, EXPENSIVE],
             {"nodeSelector": {names.ZONE: Z1}},
             ["dear", "half"],
             0.9,
-            id="unknown in the zone that is wanted",
+            id="unknown in the required zone",
         ),
         pytest.param(
-            [HALF], {"nodeSelector": {names.ZONE: Z1}}, ["half"], None, id="and nothing else there"
+            [HALF],
+            {"nodeSelector": {names.ZONE: Z1}},
+            ["half"],
+            None,
+            id="only unknown in the required zone",
         ),
         pytest.param(
-            [HALF], {"nodeSelector": {names.ZONE: Z2}}, ["half"], 0.2, id="known where it is wanted"
+            [HALF],
+            {"nodeSelector": {names.ZONE: Z2}},
+            ["half"],
+            0.2,
+            id="known in the required zone",
         ),
     ],
 )
@@ -166,7 +182,7 @@ def test_optimizer_does_not_swap_into_unknown_price() -> None:
 
 @pytest.mark.parametrize(
     ("spot", "on_demand", "book"),
-    [(0.1, 0.2, "list, spot guessed"), (0.2, 0.1, "list"), (0.1, 0.1, "list")],
+    [(0.1, 0.2, "list, spot estimated"), (0.2, 0.1, "list"), (0.1, 0.1, "list")],
 )
 def test_price_book_follows_cheapest_offering(spot: float, on_demand: float, book: str) -> None:
     offered = [(names.SPOT, spot), (names.ON_DEMAND, on_demand)]
@@ -174,7 +190,7 @@ def test_price_book_follows_cheapest_offering(spot: float, on_demand: float, boo
         Offering(zone=Z1, capacity_type=kind, price_usd_per_h=price) for kind, price in offered
     )
     kind_with_books = msgspec.structs.replace(
-        CHEAP, offerings=offerings, price_book="list", spot_book="list, spot guessed"
+        CHEAP, offerings=offerings, price_book="list", spot_book="list, spot estimated"
     )
     state, pods = make_state(template(types=[kind_with_books])), [pod("p")]
 

@@ -115,20 +115,18 @@ def fill_node(state_node: StateNode) -> StateNode:
 
 
 CHANGES: dict[str, Callable[[SolverFixture], None]] = {
-    "a pod comes": lambda fixture: setattr(fixture, "pods", (*fixture.pods, pod("more"))),
-    "a pod goes": lambda fixture: setattr(fixture, "pods", fixture.pods[:1]),
-    "a pod is another": lambda fixture: setattr(
-        fixture, "pods", (ANTI_AFFINE, pod("db", cpu="64"))
-    ),
-    "a place is full": lambda fixture: fixture.update_state(nodes=(fill_node(ALONE), FULL)),
-    "a place is gone": lambda fixture: fixture.update_state(nodes=(FULL,)),
-    "a machine is in_flight": lambda fixture: fixture.update_state(in_flight=(IN_FLIGHT,)),
-    "a provisioner is gone": lambda fixture: fixture.update_state(templates=()),
-    "a namespace is others'": lambda fixture: fixture.put(namespace("blue")),
+    "pod added": lambda fixture: setattr(fixture, "pods", (*fixture.pods, pod("more"))),
+    "pod deleted": lambda fixture: setattr(fixture, "pods", fixture.pods[:1]),
+    "pod changed": lambda fixture: setattr(fixture, "pods", (ANTI_AFFINE, pod("db", cpu="64"))),
+    "node full": lambda fixture: fixture.update_state(nodes=(fill_node(ALONE), FULL)),
+    "node deleted": lambda fixture: fixture.update_state(nodes=(FULL,)),
+    "machine in flight": lambda fixture: fixture.update_state(in_flight=(IN_FLIGHT,)),
+    "provisioner deleted": lambda fixture: fixture.update_state(templates=()),
+    "namespace relabelled": lambda fixture: fixture.put(namespace("blue")),
     "a claim is not bound": lambda fixture: fixture.put(claim("data", "")),
     "a volume is elsewhere": lambda fixture: fixture.put(volume(ZONES[1])),
     "a volume is attached": lambda fixture: fixture.put(attachment()),
-    "a class does not wait": lambda fixture: fixture.put(storage_class("Immediate")),
+    "Immediate binding": lambda fixture: fixture.put(storage_class("Immediate")),
 }
 
 

@@ -46,7 +46,7 @@ def test_c20_change_is_seen_in_the_next_pass_after_idle_passes() -> None:
     assert candidate_names(env) == ["b"]
 
 
-@pytest.mark.parametrize("is_late", [False, True], ids=["before", "after the last look"])
+@pytest.mark.parametrize("is_late", [False, True], ids=["before validation", "after validation"])
 def test_c15_exhausted_pdb_cancels_before_validation_and_blocks_after(*, is_late: bool) -> None:
     env = small_nodes_env(
         "ab",

@@ -40,9 +40,9 @@ CONDITIONAL_WRITES: dict[str, AnyEffect] = {
     "uncordon": effects.uncordon(NODE),
     "retire": effects.delete_node(NODE, "harbour"),
     "adopt": effects.delete_node(builders.replace_fields(NODE, metadata__finalizers=()), "harbour"),
-    "delete as seen": effects.delete_if_unchanged(MACHINE),
-    "give up": _failed_machine_delete(),
-    "describe": effects.patch_metadata(MACHINE, labels={"a": "1"}, annotations={"b": "2"}),
+    "delete if unchanged": effects.delete_if_unchanged(MACHINE),
+    "delete failed machine": _failed_machine_delete(),
+    "patch metadata": effects.patch_metadata(MACHINE, labels={"a": "1"}, annotations={"b": "2"}),
 }
 """Effects that could overwrite another writer, or that depend on what was read."""
 

@@ -204,7 +204,7 @@ def test_out_of_range_pod_field_is_reported_and_affects_no_other_pod(path: Path)
         env = assert_unaffected("Pod", [path], value)
         messages = [event.message for event in env.events("FailedScheduling")]
 
-        assert any(f": invalid: {field}: it is " in message for message in messages) == (
+        assert any(f": invalid: {field}: must be " in message for message in messages) == (
             field in VALIDATED_FIELDS
         )
 
@@ -212,10 +212,10 @@ def test_out_of_range_pod_field_is_reported_and_affects_no_other_pod(path: Path)
 @pytest.mark.parametrize(
     ("value", "expected_text"),
     [
-        (2**31, "2147483648: use -2147483648 to 2147483647"),
-        (-(2**31) - 1, "-2147483649: use -2147483648 to 2147483647"),
-        (10**30, "2^99 or more: use -2147483648 to 2147483647"),
-        (-(10**30), "-2^99 or more: use -2147483648 to 2147483647"),
+        (2**31, "2147483648"),
+        (-(2**31) - 1, "-2147483649"),
+        (10**30, "2^99 or more"),
+        (-(10**30), "-2^99 or more"),
     ],
 )
 def test_error_includes_the_value(value: int, expected_text: str) -> None:
@@ -224,6 +224,6 @@ def test_error_includes_the_value(value: int, expected_text: str) -> None:
 
     assert event.regarding.name == "odd-waits"
     assert (
-        f"invalid: spec.topologySpreadConstraints[0].maxSkew: it is {expected_text}"
-        in event.message
+        f"invalid: spec.topologySpreadConstraints[0].maxSkew: "
+        f"must be between -2147483648 and 2147483647, got {expected_text}" in event.message
     )

@@ -107,7 +107,8 @@ def test_failed_list_blocks_termination_and_is_reported(kind: ProblemKind) -> No
     assert 50 <= len(listed_nodes(env)) <= 60  # once a second
 
     (verdict,) = termination_verdicts(env, Reason.NOT_CONFIRMED)
-    assert "node/a (who is on it now?)" in verdict.message
+    assert verdict.message.startswith("node/a: ")
+    assert "while listing the node's pods" in verdict.message
     assert f"({kind}): etcd is down" in verdict.message
     assert termination_verdicts(env, Reason.DRAINED) == []
 
@@ -247,7 +248,7 @@ def test_instance_is_not_terminated_under_node_missed_by_watch() -> None:
 
 
 @pytest.mark.parametrize(
-    "missed", [(), (node(provider_id="sim:///b"),)], ids=["no node", "another node of the name"]
+    "missed", [(), (node(provider_id="sim:///b"),)], ids=["no node", "recreated node"]
 )
 def test_instance_without_node_is_terminated(missed: tuple[Any, ...]) -> None:
     env = deleted_machine_env(*missed)

@@ -42,7 +42,7 @@ def test_invalid_setting_is_reported_on_the_config_map() -> None:
     assert event.regarding.kind == "ConfigMap"
 
 
-@pytest.mark.parametrize("objects", [(), (config(),)], ids=["absent", "in order"])
+@pytest.mark.parametrize("objects", [(), (config(),)], ids=["absent", "valid"])
 def test_valid_settings_have_no_events(objects: tuple[ConfigMap, ...]) -> None:
     step = settings.reconcile(
         View.from_objects(*objects), ("karpenter", CONFIG_MAP_NAME), None, moment()
@@ -89,13 +89,10 @@ def test_command_without_candidates_is_explained_by_its_first_node() -> None:
         builders.disruption(nodes=nodes, excluded=exclusions) for nodes in (("a",), ("a", "b"))
     )
 
-    expected = "no node was left in it: a stays: node a runs 1 pod: web-1"
+    expected = "no candidates remain: a was excluded: node a runs 1 pod: web-1"
     assert describe_no_candidates(single) == expected
-    assert (
-        describe_no_candidates(double)
-        == f"{expected}; so it is with 1 more, each as its leftOut says"
-    )
-    assert describe_no_candidates(builders.disruption(nodes=("a",))) == "no node was left in it"
+    assert describe_no_candidates(double) == f"{expected}; see status.leftOut for 1 more"
+    assert describe_no_candidates(builders.disruption(nodes=("a",))) == "no candidates remain"
 
 
 def test_cordon_event_names_the_command() -> None:

@@ -31,7 +31,7 @@ def reconcile_until_idle(env: FakeEnvironment, reconciler: FakeReconciler, key: 
         assert len(step.effects) <= MAX_EFFECTS
         if not env.acted and step.wake_at != env.moment.mono:
             return number
-    raise AssertionError(f"still at it after {MAX_STEPS} steps")
+    raise AssertionError(f"not finished after {MAX_STEPS} steps")
 
 
 def marked_nodes() -> list[Node]:

@@ -102,16 +102,20 @@ def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
 @pytest.mark.parametrize(
     ("make", "reason", "expected_text"),
     [
-        (machine_gone, Reason.MACHINE_GONE, "sim:///a of node a does not exist any more"),
+        (machine_gone, Reason.MACHINE_GONE, "sim:///a of node a no longer exists"),
         (termination_refused, Reason.TERMINATION_REFUSED, "sim:///a (unknown): timeout"),
-        (insufficient_capacity, Reason.INSUFFICIENT_CAPACITY, "no capacity for machine m-a: none"),
-        (launch_failed, Reason.LAUNCH_FAILED, "m-a was not launched (failed): quota"),
-        (never_registered, Reason.NEVER_REGISTERED, "no node has joined for machine m-a in 15 min"),
-        (instance_missing, Reason.INSTANCE_MISSING, "sim:///a of machine m-a is gone"),
-        (nodes_left, Reason.NODES_LEFT, "waits for its nodes to be drained: a"),
+        (
+            insufficient_capacity,
+            Reason.INSUFFICIENT_CAPACITY,
+            "insufficient capacity for machine m-a: none",
+        ),
+        (launch_failed, Reason.LAUNCH_FAILED, "failed to launch machine m-a (failed): quota"),
+        (never_registered, Reason.NEVER_REGISTERED, "machine m-a: no node registered within 15m"),
+        (instance_missing, Reason.INSTANCE_MISSING, "sim:///a of machine m-a no longer exists"),
+        (nodes_left, Reason.NODES_LEFT, "waiting for its nodes to drain: a"),
         (no_machine, Reason.NO_MACHINE, "instance sim:///a has no machine"),
         (inconsistent, Reason.INCONSISTENT, "6.2% of the cpu"),
-        (recovery_abandoned, Reason.RECOVERY_ABANDONED, "pod shop/web-2 fits nowhere"),
+        (recovery_abandoned, Reason.RECOVERY_ABANDONED, "pod shop/web-2 is unschedulable"),
     ],
     ids=lambda value: str(value) if isinstance(value, Reason) else "",
 )

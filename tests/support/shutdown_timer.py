@@ -63,5 +63,5 @@ def signal_and_wait_sync(process: subprocess.Popen[str], signum: int) -> tuple[i
         stopwatch.sample()
         return process.poll() is not None
 
-    eventually("its end", has_ended, timeout_s=TIMEOUT_S)
+    eventually("the process to exit", has_ended, timeout_s=TIMEOUT_S)
     return process.wait(), stopwatch.elapsed_s

@@ -11,13 +11,13 @@ from tests.conformance.kube_scheduler.registry import CASES
 class KnownDifference(StrEnum):
     """Why the engine rejects a node that kube-scheduler accepts."""
 
-    IPV6_WILDCARD = "the address :: stands for all addresses of a node, as 0.0.0.0 does"
-    FREE_VOLUME = "which of the free volumes a class without provisioner would give, nobody knows"
-    NO_ZONE = "a volume labelled with its zone cannot be reached from a node that is in none"
-    NAMED_NODE = "a volume that names its node is reached from that node alone"
-    OVERCOMMITTED = "a node of which more is promised than it has takes no pod, whatever it asks"
-    DEVICES = "devices that pods claim are not counted, so no node is promised to such a pod"
-    DAEMONS = "room is kept for DaemonSet pods that are still to come"
+    IPV6_WILDCARD = "the address :: is a wildcard, like 0.0.0.0"
+    FREE_VOLUME = "the free volume that a class without a provisioner would bind is unknown"
+    NO_ZONE = "a volume with a zone label is unreachable from a node without one"
+    NAMED_NODE = "a volume that selects a node by name is reachable only from that node"
+    OVERCOMMITTED = "an overcommitted node accepts no pod, whatever its requests"
+    DEVICES = "resource claims are not simulated, so no node is nominated for such a pod"
+    DAEMONS = "capacity is reserved for DaemonSet pods that are not bound yet"
 
 
 DIFFERENCES: Final[dict[str, tuple[KnownDifference, str]]] = {

@@ -127,7 +127,7 @@ def test_t351_affinity_conflicting_with_zone_is_unschedulable() -> None:
     ("extra", "expected"),
     [
         pytest.param({}, None, id="T352"),  # T352
-        pytest.param(in_zone(THREE), THREE, id="T352 in a zone that is named"),
+        pytest.param(in_zone(THREE), THREE, id="T352 explicit zone"),
     ],
 )
 def test_self_affinity_on_zone_uses_one_zone(extra: Any, expected: str | None) -> None:
@@ -229,8 +229,8 @@ PREFERRED_ANTI_AFFINITY = {"podAntiAffinity": preferred(term(ZONE))}
 @pytest.mark.parametrize(
     ("affinity", "is_blocked"),
     [
-        pytest.param(anti_affinity_to(ZONE), True, id="T357 a must"),
-        pytest.param(PREFERRED_ANTI_AFFINITY, False, id="T357 a wish"),
+        pytest.param(anti_affinity_to(ZONE), True, id="T357 required"),
+        pytest.param(PREFERRED_ANTI_AFFINITY, False, id="T357 preferred"),
     ],
 )
 @pytest.mark.parametrize("rounds", [1, 2])
@@ -337,7 +337,7 @@ def test_t362_affinity_chain_without_root_is_unschedulable() -> None:
 @pytest.mark.parametrize(
     ("extra", "is_found"),
     [
-        pytest.param({}, False, id="T363 in its own namespace there is none"),
+        pytest.param({}, False, id="T363 no match in its own namespace"),
         pytest.param({"namespaces": ["other"]}, True, id="T363 named"),
         pytest.param({"namespaceSelector": {}}, True, id="T363 all"),
     ],

@@ -18,18 +18,18 @@ SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
 ANTI_AFFINITY: dict[str, Any] = {"affinity": {"podAntiAffinity": required(term(names.ZONE))}}
 AFFINITY: dict[str, Any] = {"affinity": {"podAffinity": required(term(names.ZONE))}}
 UNSCHEDULABLE, NEW_IN_OTHER_ZONE, REMAINING_NODE = (
-    "nobody comes",
-    "a new machine there",
-    "the node that stays",
+    "unschedulable",
+    "new machine in the other zone",
+    "remaining node",
 )
 
 
 def build_state(*objects: Any, drained: str) -> ClusterState:
     """Two nodes in one zone, one of them deleting with a pod; machines can launch in two zones."""
     existing = (
-        node("goes", labels={names.ZONE: NODE_ZONE}, deleted_at=None if objects else NOW),
-        node("stays", labels={names.ZONE: NODE_ZONE}),
-        pod("old", labels=WEB, node="goes", **ANTI_AFFINITY),
+        node("draining", labels={names.ZONE: NODE_ZONE}, deleted_at=None if objects else NOW),
+        node("remaining", labels={names.ZONE: NODE_ZONE}),
+        pod("old", labels=WEB, node="draining", **ANTI_AFFINITY),
         provisioner(),
         *objects,
     )
@@ -42,7 +42,7 @@ def outcome(state: ClusterState, attrs: dict[str, Any]) -> str:
     if not plan.placements:
         return UNSCHEDULABLE
     if not plan.machines:
-        return {"stays": REMAINING_NODE}[plan.placements["default", "new"]]
+        return {"remaining": REMAINING_NODE}[plan.placements["default", "new"]]
     [only] = plan.machines
     assert only.requirements.get(names.ZONE).only_value == OTHER_ZONE
     return NEW_IN_OTHER_ZONE
@@ -53,20 +53,21 @@ def outcome(state: ClusterState, attrs: dict[str, Any]) -> str:
     [
         pytest.param((), id="the node is deleted"),
         pytest.param(
-            (machine("m", provider_id="sim:///goes", deleted_at=NOW),), id="its machine is"
+            (machine("m", provider_id="sim:///draining", deleted_at=NOW),),
+            id="the machine is deleted",
         ),
     ],
 )
 @pytest.mark.parametrize(
     ("attrs", "drained", "expected"),
     [
-        pytest.param({}, "goes", NEW_IN_OTHER_ZONE, id="whom it keeps away"),
-        pytest.param(SPREAD, "goes", NEW_IN_OTHER_ZONE, id="who is spread"),
-        pytest.param(ANTI_AFFINITY, "goes", NEW_IN_OTHER_ZONE, id="who keeps away"),
-        pytest.param(AFFINITY, "goes", UNSCHEDULABLE, id="who wants to be near, and is kept away"),
-        pytest.param({}, "", REMAINING_NODE, id="its pods are on their way out"),
-        pytest.param(SPREAD, "", REMAINING_NODE, id="the same, who is spread"),
-        pytest.param(ANTI_AFFINITY, "", REMAINING_NODE, id="the same, who keeps away"),
+        pytest.param({}, "draining", NEW_IN_OTHER_ZONE, id="inverse anti-affinity"),
+        pytest.param(SPREAD, "draining", NEW_IN_OTHER_ZONE, id="topology spread"),
+        pytest.param(ANTI_AFFINITY, "draining", NEW_IN_OTHER_ZONE, id="anti-affinity"),
+        pytest.param(AFFINITY, "draining", UNSCHEDULABLE, id="affinity and anti-affinity"),
+        pytest.param({}, "", REMAINING_NODE, id="terminating pods"),
+        pytest.param(SPREAD, "", REMAINING_NODE, id="terminating pods, topology spread"),
+        pytest.param(ANTI_AFFINITY, "", REMAINING_NODE, id="terminating pods, anti-affinity"),
     ],
 )
 def test_pods_on_externally_drained_node_count_for_topology(
@@ -76,9 +77,9 @@ def test_pods_on_externally_drained_node_count_for_topology(
 
 
 def test_externally_drained_node_takes_no_pods_and_uses_no_limit() -> None:
-    state = build_state(drained="goes")
-    plan = solve(state, [pod("new", nodeSelector={names.HOSTNAME: "goes"})])
-    [existing] = [state_node for state_node in state.nodes if state_node.name == "goes"]
+    state = build_state(drained="draining")
+    plan = solve(state, [pod("new", nodeSelector={names.HOSTNAME: "draining"})])
+    [existing] = [state_node for state_node in state.nodes if state_node.name == "draining"]
 
     assert plan.unschedulable
     assert (existing.is_schedulable, existing.capacity) == (False, {})
@@ -86,7 +87,9 @@ def test_externally_drained_node_takes_no_pods_and_uses_no_limit() -> None:
 
 def test_exclusion_has_no_effect_on_node_that_is_not_deleting() -> None:
     state = build_cluster_state(
-        make_view(node("stays")), (), exclusions=Exclusions(externally_drained=frozenset({"stays"}))
+        make_view(node("remaining")),
+        (),
+        exclusions=Exclusions(externally_drained=frozenset({"remaining"})),
     )
 
     assert [state_node.is_schedulable for state_node in state.nodes] == [True]

@@ -85,13 +85,13 @@ ROWS: list[tuple[str, tuple[Any, ...], dict[str, Any], str]] = [
     ("T310 it fits", (launched(),), {"cpu": "1"}, REUSED),  # T310
     ("T310 selected", (launched(),), {"nodeSelector": {names.ZONE: "z1"}}, REUSED),
     ("T310 in another zone", (launched(),), {"nodeSelector": {names.ZONE: "z2"}}, NEW),
-    ("T311 no room", (*CLAIMED, running("large", "3")), {"cpu": "2"}, NEW),  # T311
+    ("T311 full", (*CLAIMED, running("large", "3")), {"cpu": "2"}, NEW),  # T311
     ("T311 incompatible", CLAIMED, {"nodeSelector": {names.ZONE: "z2"}}, NEW),
-    ("T311 on its way out", (launched(deleted_at=builders.LONG_AGO),), {}, NEW),
-    ("T313 a taint that goes", (MACHINE, registered((NOT_READY,))), {}, REUSED),  # T313
-    ("T313 a taint that nobody announced", (MACHINE, registered((UNKNOWN,))), {}, NEW),
-    ("T313 an announced one", (MACHINE, registered((STARTUP,))), {}, REUSED),
-    ("T313 an announced one, too late", (MACHINE, node("a", taints=(STARTUP,))), {}, NEW),
+    ("T311 being deleted", (launched(deleted_at=builders.LONG_AGO),), {}, NEW),
+    ("T313 an ephemeral taint", (MACHINE, registered((NOT_READY,))), {}, REUSED),  # T313
+    ("T313 an undeclared taint", (MACHINE, registered((UNKNOWN,))), {}, NEW),
+    ("T313 a startup taint", (MACHINE, registered((STARTUP,))), {}, REUSED),
+    ("T313 an overdue startup taint", (MACHINE, node("a", taints=(STARTUP,))), {}, NEW),
     ("T313 not ready for a while", (MACHINE, node("a", taints=(NOT_READY,))), {}, REUSED),
     (
         "T314 a DaemonSet pod is there",  # T314
@@ -100,7 +100,7 @@ ROWS: list[tuple[str, tuple[Any, ...], dict[str, Any], str]] = [
         REUSED,
     ),
     (
-        "T314 one that nobody expected",
+        "T314 an unexpected DaemonSet pod",
         (*CLAIMED, daemon_pod("other-1", owner="other", cpu="2")),
         {"cpu": "2500m"},
         NEW,
@@ -124,9 +124,9 @@ def test_reused_or_new(objects: tuple[Any, ...], pod_spec: dict[str, Any], expec
 @pytest.mark.parametrize(
     "target",
     [
-        pytest.param(node("a", taints=(NOT_READY,)), id="it was up"),
-        pytest.param(registered((NOT_READY, STARTUP)), id="it was not"),
-        pytest.param(unregistered("a", taints=(NOT_READY,), allocatable=FOUR), id="it is unknown"),
+        pytest.param(node("a", taints=(NOT_READY,)), id="initialized"),
+        pytest.param(registered((NOT_READY, STARTUP)), id="not initialized"),
+        pytest.param(unregistered("a", taints=(NOT_READY,), allocatable=FOUR), id="unknown"),
     ],
 )
 def test_node_with_overdue_not_ready_taint_is_not_reused(target: Node) -> None:

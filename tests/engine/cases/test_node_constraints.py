@@ -80,11 +80,11 @@ ROWS: list[tuple[str, MachineTemplate, dict[str, Any], bool]] = [
     ("T213 no such type", PLAIN, selects(TYPE, "unknown"), NO),
     ("T213 an architecture", PLAIN, selects(ARCH, "arm64"), YES),
     ("T213 no such architecture", PLAIN, selects(ARCH, "unknown"), NO),
-    ("T213 a system", PLAIN, selects(OS, "linux"), YES),
-    ("T213 no such system", PLAIN, selects(OS, "unknown"), NO),
+    ("T213 an OS", PLAIN, selects(OS, "linux"), YES),
+    ("T213 no such OS", PLAIN, selects(OS, "unknown"), NO),
     ("T213 a capacity type", PLAIN, selects(KIND, "spot"), YES),
     ("T213 no such capacity type", PLAIN, selects(KIND, "unknown"), NO),
-    ("T213 a label of somebody's", PLAIN, selects("foo", "bar"), NO),
+    ("T213 a custom label", PLAIN, selects("foo", "bar"), NO),
     ("T270", TEAM, {}, YES),  # T270
     ("T271", TEAM, selects("team", "b"), NO),  # T271
     ("T271 zone", IN_TWO, selects(ZONE, ONE), NO),
@@ -110,7 +110,7 @@ ROWS: list[tuple[str, MachineTemplate, dict[str, Any], bool]] = [
     ("T286 initialized", PLAIN, selects(names.INITIALIZED, "true"), NO),  # T286
     ("T286 hostname", PLAIN, selects(names.HOSTNAME, "a"), NO),
     ("T286 domain", PLAIN, selects("kubernetes.io/team", "a"), NO),
-    ("T286 domain of ours", PLAIN, selects("karpenter.sh/team", "a"), NO),
+    ("T286 karpenter label domain", PLAIN, selects("karpenter.sh/team", "a"), NO),
     ("T287", template(wants=[(EXCEPTED, "In", "a")]), selects(EXCEPTED, "a"), YES),  # T287
     ("T287 undefined", PLAIN, selects(EXCEPTED, "a"), NO),
     ("T288 zone", PLAIN, selects(ZONE, ONE), YES),  # T288
@@ -219,9 +219,9 @@ INTERSECTIONS: list[tuple[str, MachineTemplate, dict[str, Any], str, str]] = [
         ZONE,
         TWO,
     ),
-    ("T293 the last term stays", PLAIN, requires((ZONE, "In", "unknown")), "", ""),  # T293
+    ("T293 the last term is not relaxed", PLAIN, requires((ZONE, "In", "unknown")), "", ""),  # T293
     (
-        "T293 a lighter wish against a heavier one",
+        "T293 preferences with different weights",
         IN_TWO,
         node_affinity(
             preferred=(expressions((ZONE, "In", THREE)), expressions((ZONE, "NotIn", ONE)))
@@ -230,7 +230,7 @@ INTERSECTIONS: list[tuple[str, MachineTemplate, dict[str, Any], str, str]] = [
         TWO,
     ),
     (
-        "T293 a wish against a must",
+        "T293 a preference against a requirement",
         PLAIN,
         node_affinity(
             expressions((ZONE, "In", THREE)), preferred=(expressions((ZONE, "In", "unknown")),)
@@ -239,7 +239,7 @@ INTERSECTIONS: list[tuple[str, MachineTemplate, dict[str, Any], str, str]] = [
         THREE,
     ),
     (
-        "T293 wishes against each other",
+        "T293 conflicting preferences",
         PLAIN,
         node_affinity(
             preferred=(expressions((ZONE, "In", "unknown"), (ZONE, "NotIn", "unknown")),)
@@ -247,7 +247,7 @@ INTERSECTIONS: list[tuple[str, MachineTemplate, dict[str, Any], str, str]] = [
         names.PROVISIONER_NAME,
         "default",
     ),
-    ("T292 stays what it is", IN_TWO, requires((ZONE, "Exists")), ZONE, TWO),
+    ("T292 value is kept", IN_TWO, requires((ZONE, "Exists")), ZONE, TWO),
 ]
 
 
@@ -279,7 +279,7 @@ def test_t264_soft_taint_is_relaxed_after_all_affinities() -> None:
     assert [description.split(" ")[0] for description in plan.relaxed[("default", "p")]] == [
         "preferred",
         "preferred",
-        "keeping",
+        "avoidance",
     ]
 
 

@@ -112,7 +112,7 @@ REMAINING_CASES: list[tuple[str, MachineTemplate, dict[str, Any], set[str]]] = [
         requiring(TYPE, "arm-instance-type"),
         ALL_NAMES - {"arm-instance-type"},
     ),
-    ("T296 a system", template(types=ALL), requiring(OS, "windows"), ALL_NAMES - {"windows"}),
+    ("T296 an OS", template(types=ALL), requiring(OS, "windows"), ALL_NAMES - {"windows"}),
     (
         "T296 an architecture, by the provisioner",
         template(types=ALL, wants=[(ARCH, "In", "amd64")]),
@@ -125,7 +125,7 @@ REMAINING_CASES: list[tuple[str, MachineTemplate, dict[str, Any], set[str]]] = [
         {},
         {"arm-instance-type"},
     ),
-    ("T298 that no type has", template(types=ALL, labels={ARCH: "mips"}), {}, set()),
+    ("T298 a label that no type has", template(types=ALL, labels={ARCH: "mips"}), {}, set()),
     (
         "T298 a label of some types",
         template(types=ALL),
@@ -133,7 +133,7 @@ REMAINING_CASES: list[tuple[str, MachineTemplate, dict[str, Any], set[str]]] = [
         {"fast"},
     ),
     (
-        "T298 a label not to have",
+        "T298 a label that must be absent",
         template(types=ALL),
         requiring(NVME, operator="DoesNotExist"),
         ALL_NAMES - {"fast"},

@@ -125,13 +125,13 @@ ROWS: list[tuple[str, str, list[StateNode | MachineTemplate], list[Round]]] = [
         [Round(3, [1, 1], {"topologySpreadConstraints": [spread(minDomains=3)]})],
     ),  # T337
     (
-        "T337 three wanted",
+        "T337 minDomains 3",
         ZONE,
         [template()],
         [Round(11, [3, 4, 4], {"topologySpreadConstraints": [spread(minDomains=3)]})],
     ),
     (
-        "T337 two wanted",
+        "T337 minDomains 2",
         ZONE,
         [template()],
         [Round(11, [3, 4, 4], {"topologySpreadConstraints": [spread(minDomains=2)]})],
@@ -144,7 +144,7 @@ ROWS: list[tuple[str, str, list[StateNode | MachineTemplate], list[Round]]] = [
         [Round(4, [4], {"topologySpreadConstraints": [spread(HOST, 4)]})],
     ),
     ("T339 both", KIND, [template()], [Round(4, [2, 2])]),  # T339
-    ("T339 both said", KIND, [only(KIND, SPOT, ON_DEMAND)], [Round(4, [2, 2])]),
+    ("T339 both constraints", KIND, [only(KIND, SPOT, ON_DEMAND)], [Round(4, [2, 2])]),
     (
         "T339 must",
         KIND,
@@ -273,7 +273,7 @@ def test_t336_pods_outside_the_selector_are_not_spread(key: str) -> None:
 @pytest.mark.parametrize(
     ("arches", "expected"),
     [(("amd64", "amd64"), 2), (("amd64", "arm64"), 4)],
-    ids=["two deployments share nodes", "of different arch they cannot"],
+    ids=["two deployments share nodes", "different architectures cannot share nodes"],
 )
 def test_t338_two_deployments(arches: tuple[str, str], expected: int) -> None:
     sim = Rounds(template())

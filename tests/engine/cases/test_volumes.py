@@ -136,11 +136,11 @@ TOPOLOGY_CASES = [
     pytest.param("data", PLAIN, UNBOUND, TWO, id="T254"),  # T254
     pytest.param("p-data", ephemeral_pod, UNBOUND, TWO, id="T255"),  # T255
     pytest.param("data", PLAIN, UNBOUND, None, id="T256"),  # T256
-    pytest.param("p-data", ephemeral_pod, UNBOUND, None, id="T256 of its own"),
+    pytest.param("p-data", ephemeral_pod, UNBOUND, None, id="T256 ephemeral"),
     pytest.param("data", PLAIN, BOUND, TWO, id="T257"),  # T257
-    pytest.param("p-data", ephemeral_pod, BOUND, TWO, id="T257 of its own"),
+    pytest.param("p-data", ephemeral_pod, BOUND, TWO, id="T257 ephemeral"),
     pytest.param("data", PLAIN, BOUND, None, id="T258"),  # T258
-    pytest.param("p-data", ephemeral_pod, BOUND, None, id="T258 of its own"),
+    pytest.param("p-data", ephemeral_pod, BOUND, None, id="T258 ephemeral"),
 ]
 
 
@@ -208,7 +208,7 @@ FAST = storage_class("fast")
 FAST_ONE = {"storageClassName": "fast"}
 LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
     ("T324 volumes", bound(3), claim_pods(3), 1),  # T324
-    ("T324 volumes to be made", [FAST, *claims(3, storageClassName="fast")], claim_pods(3), 1),
+    ("T324 unprovisioned volumes", [FAST, *claims(3, storageClassName="fast")], claim_pods(3), 1),
     (
         "T324 two for each pod",
         [FAST, *claims(4, storageClassName="fast")],
@@ -216,26 +216,26 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
         1,
     ),
     (
-        "T324 one for all",
+        "T324 one shared volume",
         [FAST, claim("data", storageClassName="fast")],
         [using(f"p-{number}", "data") for number in range(5)],
         0,
     ),
     ("T324 a file server", bound(5, nfs={"server": "s", "path": "/"}), claim_pods(5), 0),
     (
-        "T324 of their own, class",
+        "T324 ephemeral, class",
         [FAST, *ephemeral_claims(3, storageClassName="fast")],
         ephemeral_pods(3),
         1,
     ),
     (
-        "T324 of their own, default class",
+        "T324 ephemeral, default class",
         [storage_class("usual", default_since=OLD), *ephemeral_claims(3)],
         ephemeral_pods(3),
         1,
     ),
     (
-        "T324 of their own, the newest default class",
+        "T324 ephemeral, the newest default class",
         [
             storage_class("older", provisioner="other.example.com", default_since=OLD),
             storage_class("newer", default_since=NEW),
@@ -255,13 +255,13 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
         0,
     ),
     (
-        "T324 volumes of a plugin that was built in",
+        "T324 in-tree plugin",
         bound(3, awsElasticBlockStore={"volumeID": "vol-1"}),
         claim_pods(3),
         1,
     ),
     (
-        "T324 of their own, of a plugin that was built in",
+        "T324 ephemeral, in-tree plugin",
         [storage_class("old", provisioner=IN_TREE), *ephemeral_claims(3, storageClassName="old")],
         ephemeral_pods(3),
         1,
@@ -295,17 +295,19 @@ def test_t324_an_unknown_class_launches_nothing() -> None:
 # too.
 
 FOREIGN_OWNERS = [
-    pytest.param((), "names no controller", id="nobody's"),
-    pytest.param((owner("p", controller=False),), "names no controller", id="the pod only owns it"),
+    pytest.param((), "has no controller", id="no owner"),
+    pytest.param(
+        (owner("p", controller=False),), "has no controller", id="owner is not the controller"
+    ),
     pytest.param(
         (owner("p", uid="uid-before"),),
-        "names Pod p with uid uid-before",
-        id="an earlier pod's of the same name",
+        "refers to Pod p with uid uid-before",
+        id="earlier pod of the same name",
     ),
     pytest.param(
         (owner("db", kind="StatefulSet"),),
-        "names StatefulSet db with uid uid-db",
-        id="another object's",
+        "refers to StatefulSet db with uid uid-db",
+        id="another controller",
     ),
 ]
 
@@ -324,9 +326,9 @@ def test_foreign_ephemeral_claim_makes_pod_unschedulable(
     assert list(plan.placements) == [("default", "other")]
     (failure,) = plan.unschedulable["default", "p"]
     assert str(failure) == (
-        "volume: p-data: spec.volumes[data].ephemeral needs a claim made for pod p with uid uid-p, "
-        f"but its metadata.ownerReferences {owner_text}: delete the claim, and it is made anew, or "
-        "give the pod or the volume another name"
+        "volume: p-data: spec.volumes[data].ephemeral needs a claim owned by pod p with uid uid-p, "
+        f"but its metadata.ownerReferences {owner_text}: delete the claim so that it is recreated, "
+        "or rename the pod or the volume"
     )
 
 
@@ -334,10 +336,10 @@ def test_foreign_ephemeral_claim_makes_pod_unschedulable(
     ("node", "mode", "to"),
     [
         pytest.param(
-            "old", WAIT_FOR_CONSUMER, "b", id="a successor goes where the class makes volumes"
+            "old", WAIT_FOR_CONSUMER, "b", id="a replacement pod follows the class topology"
         ),
         pytest.param("", WAIT_FOR_CONSUMER, "c", id="a pending pod keeps its volume"),
-        pytest.param("old", "Immediate", "c", id="a class that does not wait promises no zone"),
+        pytest.param("old", "Immediate", "c", id="Immediate binding guarantees no zone"),
     ],
 )
 def test_ephemeral_volume_does_not_pin_rescheduled_pod(node: str, mode: str, to: str) -> None:

@@ -45,7 +45,7 @@ def test_container_without_requests_gets_default_requests() -> None:
             {"containers": [{"name": "a"}], "resources": {"requests": {"cpu": "1"}}},
             (100, 200),
             (1000, 200),
-            id="counts when it is there",
+            id="an explicit request counts",
         ),
         pytest.param(
             {
@@ -57,7 +57,7 @@ def test_container_without_requests_gets_default_requests() -> None:
             },
             (600, 400),
             (500, 400),
-            id="all are silent about memory, one is not about cpu",
+            id="no memory requests, one cpu request",
         ),
         pytest.param(
             {
@@ -67,7 +67,7 @@ def test_container_without_requests_gets_default_requests() -> None:
             },
             (400, 500),
             (1300, 300),
-            id="overhead is not silence",
+            id="overhead counts as a request",
         ),
     ],
 )
@@ -95,7 +95,7 @@ def test_pod_level_requests_in_scoring(
         # over capacity: 0; 100
         pytest.param({CPU: 5000}, ALLOCATABLE, 50, id="overfull"),
         pytest.param({CPU: 1000}, {CPU: 4000}, 75, id="no memory"),
-        pytest.param({CPU: 1000}, {}, 0, id="nothing to have"),
+        pytest.param({CPU: 1000}, {}, 0, id="nothing allocatable"),
     ],
 )
 def test_least_allocated(counted: dict[str, int], allocatable: dict[str, int], score: int) -> None:
@@ -108,18 +108,20 @@ HALF = {CPU: 2000, MEMORY: 4 * GI}
 @pytest.mark.parametrize(
     ("requested", "incoming", "allocatable", "score"),
     [
-        pytest.param({}, HALF, ALLOCATABLE, 75, id="as even as before"),
+        pytest.param({}, HALF, ALLOCATABLE, 75, id="balance unchanged"),
         # |0.75 - 0.25| / 2 = 0.25, so 75 instead of 100: 50 + (50 - 25) / 2, rounded down
         pytest.param({}, {CPU: 3000, MEMORY: 2 * GI}, ALLOCATABLE, 62, id="a quarter apart"),
-        pytest.param({CPU: 1000}, {MEMORY: 2 * GI}, ALLOCATABLE, 81, id="more even than before"),
+        pytest.param({CPU: 1000}, {MEMORY: 2 * GI}, ALLOCATABLE, 81, id="balance improved"),
         # |1 - 0| / 2 = 0.5
-        pytest.param({}, {CPU: 4000}, ALLOCATABLE, 50, id="as uneven as can be"),
-        pytest.param({CPU: 4000}, {MEMORY: 8 * GI}, ALLOCATABLE, 100, id="as even as can be"),
+        pytest.param({}, {CPU: 4000}, ALLOCATABLE, 50, id="least balanced"),
+        pytest.param({CPU: 4000}, {MEMORY: 8 * GI}, ALLOCATABLE, 100, id="most balanced"),
         # 2 of 1 counts as 1
-        pytest.param({}, {CPU: 8000, MEMORY: 8 * GI}, ALLOCATABLE, 75, id="no more than all"),
-        pytest.param({}, {CPU: 1000}, {CPU: 4000}, 75, id="one resource is even"),
         pytest.param(
-            {CPU: 1000}, {"pods": 1}, ALLOCATABLE, 0, id="who asks for neither is not judged"
+            {}, {CPU: 8000, MEMORY: 8 * GI}, ALLOCATABLE, 75, id="usage is capped at allocatable"
+        ),
+        pytest.param({}, {CPU: 1000}, {CPU: 4000}, 75, id="one resource is always balanced"),
+        pytest.param(
+            {CPU: 1000}, {"pods": 1}, ALLOCATABLE, 0, id="a pod without requests is not scored"
         ),
     ],
 )
@@ -147,12 +149,12 @@ def test_spread_score_weights_pods_by_domain_count() -> None:
     ("raw_scores", "scores"),
     [
         # 100 * (6 + 2 - x) / 6: x=2: 100, x=3: 83.3, x=6: 33.3
-        pytest.param([2, 3, 6], [100, 83, 33], id="the fewer the better"),
-        pytest.param([0, 4], [100, 0], id="nobody is best"),
+        pytest.param([2, 3, 6], [100, 83, 33], id="fewer pods score higher"),
+        pytest.param([0, 4], [100, 0], id="an empty domain scores highest"),
         pytest.param([5, 5], [100, 100], id="equal"),
-        pytest.param([0, 0], [100, 100], id="nobody anywhere"),
+        pytest.param([0, 0], [100, 100], id="no matching pods"),
         pytest.param([None, 2, 4], [0, 100, 50], id="without the label"),
-        pytest.param([None, 0], [0, 100], id="without the label and nobody"),
+        pytest.param([None, 0], [0, 100], id="without the label or matching pods"),
         pytest.param([None, None], [0, 0], id="none has the label"),
     ],
 )
@@ -166,7 +168,7 @@ def test_spread_score_normalization(raw_scores: list[int | None], scores: list[i
         # 0 is a third of the way from the minimum to the maximum
         pytest.param([-50, 0, 100], [0, 33, 100], id="stretched"),
         pytest.param([7, 7], [0, 0], id="equal"),
-        pytest.param([0, -10], [100, 0], id="kept away"),
+        pytest.param([0, -10], [100, 0], id="anti-affinity"),
     ],
 )
 def test_min_max_normalization(values: list[int], scores: list[int]) -> None:
@@ -177,7 +179,7 @@ def test_min_max_normalization(values: list[int], scores: list[int]) -> None:
     ("values", "shares", "reversed_shares"),
     [
         # 30 / 80 = 37.5
-        pytest.param([80, 30, 0], [100, 37, 0], [0, 63, 100], id="shares of the most"),
+        pytest.param([80, 30, 0], [100, 37, 0], [0, 63, 100], id="normalized by the maximum"),
         pytest.param([0, 0], [0, 0], [100, 100], id="none"),
     ],
 )

@@ -43,46 +43,46 @@ IN_PROGRESS = {"type": "PodResizeInProgress", "status": "True"}
 @pytest.mark.parametrize(
     ("spec", "status", "cpu_milli"),
     [
-        pytest.param(MAIN, {}, 1000, id="nobody says"),
+        pytest.param(MAIN, {}, 1000, id="no status"),
         pytest.param(
-            MAIN, {"containerStatuses": [container_status("1", "1")]}, 1000, id="as it asks"
+            MAIN, {"containerStatuses": [container_status("1", "1")]}, 1000, id="status equals spec"
         ),
         pytest.param(MAIN, {"containerStatuses": [{"name": "main"}]}, 1000, id="without amounts"),
         pytest.param(
             MAIN,
             {"containerStatuses": [container_status("9", name="other")]},
             1000,
-            id="somebody else's",
+            id="status of another container",
         ),
         pytest.param(
             MAIN,
             {"containerStatuses": [container_status("3", "1")], "conditions": [IN_PROGRESS]},
             3000,
-            id="it runs with more: it is being made smaller",
+            id="downsize in progress",
         ),
         pytest.param(
             MAIN,
             {"containerStatuses": [container_status("500m", "4")], "conditions": [IN_PROGRESS]},
             4000,
-            id="it is granted more, and is asked to be smaller again",
+            id="upsize allocated, then reverted",
         ),
         pytest.param(
             MAIN,
             {"containerStatuses": [container_status("500m", "500m")]},
             1000,
-            id="it asks for more",
+            id="upsize requested",
         ),
         pytest.param(
             MAIN,
             {"containerStatuses": [container_status("500m", "500m")], "conditions": [DEFERRED]},
             1000,
-            id="it will get more, later",
+            id="upsize deferred",
         ),
         pytest.param(
             MAIN,
             {"containerStatuses": [container_status("250m", "500m")], "conditions": [INFEASIBLE]},
             500,
-            id="it will never get more",
+            id="upsize infeasible",
         ),
         pytest.param(
             SIDECAR,
@@ -94,25 +94,25 @@ IN_PROGRESS = {"type": "PodResizeInProgress", "status": "True"}
             INIT,
             {"initContainerStatuses": [container_status("9", name="first")]},
             2000,
-            id="it is over",
+            id="finished init container",
         ),
         pytest.param(
             POD_LEVEL,
             {"resources": {"requests": {"cpu": "3"}}, "allocatedResources": {"cpu": "2500m"}},
             3000,
-            id="the pod as a whole is made smaller",
+            id="pod-level downsize",
         ),
         pytest.param(
             POD_LEVEL,
             {"resources": {"requests": {"cpu": "1500m"}}, "conditions": [INFEASIBLE]},
             1500,
-            id="the pod as a whole never gets more",
+            id="pod-level upsize infeasible",
         ),
         pytest.param(
             POD_LEVEL,
             {"containerStatuses": [container_status("8")]},
             2000,
-            id="the whole says, whatever its containers have",
+            id="pod-level status overrides containers",
         ),
     ],
 )

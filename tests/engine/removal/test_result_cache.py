@@ -48,9 +48,9 @@ def simulate_after_change(movers: list[Pod], node: str, *pods: Pod) -> tuple[str
     ("node", "cpu", "expected"),
     [
         pytest.param("c", "8", ("bb", True), id="a later node fills"),
-        pytest.param("b", "4", ("bb", True), id="the destination keeps room for both"),
+        pytest.param("b", "4", ("bb", True), id="the destination still fits both"),
         pytest.param("a", "7", ("bb", True), id="an earlier node gains too little"),
-        pytest.param("b", "5", ("bc", False), id="the destination keeps room for one"),
+        pytest.param("b", "5", ("bc", False), id="the destination still fits one"),
         pytest.param("a", "6", ("ab", False), id="an earlier node gains enough"),
         pytest.param("d", "1", ("b", False), id="the node itself has other pods"),
     ],
@@ -67,10 +67,14 @@ def test_capacity_change_invalidates_only_affected_results(
     ("mover", "new"),
     [
         pytest.param(
-            {"affinity": ANTI_AFFINITY}, {"labels": {"app": "web"}}, id="it avoids the new pod"
+            {"affinity": ANTI_AFFINITY},
+            {"labels": {"app": "web"}},
+            id="anti-affinity to the new pod",
         ),
         pytest.param(
-            {"labels": {"app": "web"}}, {"affinity": ANTI_AFFINITY}, id="the new pod avoids it"
+            {"labels": {"app": "web"}},
+            {"affinity": ANTI_AFFINITY},
+            id="anti-affinity from the new pod",
         ),
         pytest.param({"initContainers": PORT}, {"initContainers": PORT}, id="the same host port"),
     ],

@@ -203,7 +203,9 @@ def test_update_rebuilds_only_changed_nodes() -> None:
     assert [node is other for node, other in zip(before, after, strict=True)] == [True, False, True]
 
 
-@pytest.mark.parametrize("limits_before", [{DRIVER: 1}, {}], ids=["full before", "told later"])
+@pytest.mark.parametrize(
+    "limits_before", [{DRIVER: 1}, {}], ids=["limit set before", "limit set later"]
+)
 def test_volume_limits_apply_after_pod_update(limits_before: dict[str, int]) -> None:
     def using(name: str, claim: str, node: str) -> Pod:
         volume = {"name": "data", "persistentVolumeClaim": {"claimName": claim}}
@@ -293,7 +295,7 @@ def test_diagnoses_share_one_lazy_simulation() -> None:
     state = make_state(*nodes)
     simulator = RemovalSimulator(state, move_all)
     plans = {name: simulator.simulate_removal([name]) for name in "abc"}
-    assert simulator._diagnoser is None, "until somebody reads a reason it costs nothing"
+    assert simulator._diagnoser is None, "diagnosis is lazy"
 
     for name, plan in plans.items():
         expected = reference.solve(
@@ -305,7 +307,7 @@ def test_diagnoses_share_one_lazy_simulation() -> None:
     assert [
         len(plan.unschedulable[key]) for plan in plans.values() for key in plan.unschedulable
     ] == [1, 1, 1]
-    assert simulator._diagnoser is kept, "what was read once is not worked out again"
+    assert simulator._diagnoser is kept, "diagnosis is cached"
 
 
 def test_only_latest_results_are_cached() -> None:

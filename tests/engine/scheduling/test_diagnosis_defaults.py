@@ -47,36 +47,41 @@ def make_pod(cpu: str = "1", gpus: int = 0, **extra: Any) -> Any:
 def test_names_types_excluded_by_default_categories() -> None:
     message = diagnose(make_pod(gpus=1))
 
-    assert message.startswith("no type has room for cpu 1, nvidia.com/gpu 1 (")
-    assert "g5.xlarge, p4.huge would do, but provisioner default says nothing of" in message
-    assert f"by default gets {names.INSTANCE_CATEGORY} In [c, m, r]" in message
-    assert message.endswith(f"allow g or p by a requirement on {names.INSTANCE_CATEGORY})")
+    assert message.startswith("no instance type is large enough for cpu 1, nvidia.com/gpu 1 (")
+    assert (
+        "g5.xlarge, p4.huge would fit, but provisioner default has no instance type requirement"
+        in message
+    )
+    assert f"defaults to {names.INSTANCE_CATEGORY} In [c, m, r]" in message
+    assert message.endswith(f"allow g or p with a requirement on {names.INSTANCE_CATEGORY})")
 
 
 def test_suggests_only_types_that_fit() -> None:
     message = diagnose(make_pod(gpus=2))
 
-    assert "p4.huge would do" in message
-    assert "allow p by" in message
+    assert "p4.huge would fit" in message
+    assert "allow p with" in message
 
 
 def test_finds_selected_type_among_excluded() -> None:
     message = diagnose(make_pod(nodeSelector={names.INSTANCE_TYPE: "g5.xlarge"}))
 
-    assert message.startswith("of 1 type with room for cpu 1 none is to be had (")
-    assert "(g5.xlarge would do, but provisioner default says nothing of" in message
+    assert message.startswith("of 1 type large enough for cpu 1, none is available (")
+    assert (
+        "(g5.xlarge would fit, but provisioner default has no instance type requirement" in message
+    )
 
 
 def test_old_generation_suggests_generation_requirement() -> None:
     message = diagnose(make_pod(cpu="30"))
 
-    assert "(m2.huge would do, but" in message
+    assert "(m2.huge would fit, but" in message
     assert message.endswith(f": add a requirement on {names.INSTANCE_GENERATION})")
 
 
 def test_oversized_pod_blames_no_default() -> None:
     assert diagnose(make_pod(cpu="99")) == (
-        "no type has room for cpu 99 (the largest in cpu is m5.large with 3.9)"
+        "no instance type is large enough for cpu 99 (the largest in cpu is m5.large with 3.9)"
     )
 
 
@@ -85,31 +90,35 @@ def test_selected_type_too_small_reports_its_size() -> None:
     desired = make_pod(cpu="30", nodeSelector={names.INSTANCE_TYPE: "m5.large"})
 
     assert diagnose(desired, make_requirement(names.INSTANCE_GENERATION, "Gt", "1")) == (
-        "of 1 type with room for cpu 30 none is to be had (the largest in cpu is m5.large with 3.9)"
+        "of 1 type large enough for cpu 30, none is available (the largest in cpu is m5.large with "
+        "3.9)"
     )
 
 
 def test_blocking_requirement_replaces_full_requirement_list() -> None:
     message = diagnose(make_pod(nodeSelector={names.ZONE: "us-east-1x"}))
 
-    assert message.startswith("nothing is sold with topology.kubernetes.io/zone In [us-east-1x]; ")
+    assert message.startswith("no offering matches topology.kubernetes.io/zone In [us-east-1x]; ")
     assert names.OS not in message
 
 
 def test_explicit_type_requirement_is_not_a_default() -> None:
     message = diagnose(make_pod(gpus=1), make_requirement(names.INSTANCE_CATEGORY, "In", "m"))
 
-    assert message == "no type has room for cpu 1, nvidia.com/gpu 1 (none has any nvidia.com/gpu)"
+    assert message == (
+        "no instance type is large enough for cpu 1, nvidia.com/gpu 1 (no type has any "
+        "nvidia.com/gpu)"
+    )
 
 
 def test_defaulted_label_is_marked_as_default() -> None:
     arm = make_pod(nodeSelector={names.ARCH: "arm64"})
 
     assert diagnose(arm) == (
-        "wanted kubernetes.io/arch In [arm64], but kubernetes.io/arch In [amd64] "
-        "(that is the default where there is no requirement on it: add one)"
+        "requires kubernetes.io/arch In [arm64], but kubernetes.io/arch In [amd64] "
+        "(a provisioner default: add a requirement to override it)"
     )
-    assert "that is the default" not in diagnose(arm, make_requirement(names.ARCH, "In", "amd64"))
+    assert "a provisioner default" not in diagnose(arm, make_requirement(names.ARCH, "In", "amd64"))
 
 
 def test_category_is_not_suggested_when_other_constraint_fails() -> None:
@@ -117,7 +126,7 @@ def test_category_is_not_suggested_when_other_constraint_fails() -> None:
 
     message = diagnose(make_pod(gpus=1, affinity=pod_affinity))
 
-    assert "g5.xlarge, p4.huge would do, but" in message
+    assert "g5.xlarge, p4.huge would fit, but" in message
     assert message.endswith(
-        ": even with these: pod affinity: rack: a new node has no known value for it)"
+        ": even with these: pod affinity: rack: a new node has no known value for this label)"
     )

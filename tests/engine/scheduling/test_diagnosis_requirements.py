@@ -29,45 +29,45 @@ def required(*parts: tuple[str, str, str]) -> Requirements:
 @pytest.mark.parametrize(
     ("parts", "defaults", "expected"),
     [
-        pytest.param([(names.ZONE, "In", ZONES[1])], (), "", id="something is sold"),
+        pytest.param([(names.ZONE, "In", ZONES[1])], (), "", id="satisfiable"),
         pytest.param(
             [(names.ZONE, "In", "us-east-1x")],
             (),
-            f"nothing is sold with {names.ZONE} In [us-east-1x]; there is {', '.join(ZONES)}",
-            id="a zone that is not there",
+            f"no offering matches {names.ZONE} In [us-east-1x]; options: {', '.join(ZONES)}",
+            id="unknown zone",
         ),
         pytest.param(
             [(names.CAPACITY_TYPE, "In", "spott")],
             (),
-            f"nothing is sold with {names.CAPACITY_TYPE} In [spott]; did you mean spot?",
-            id="a slip of the pen",
+            f"no offering matches {names.CAPACITY_TYPE} In [spott]; did you mean spot?",
+            id="typo",
         ),
         pytest.param(
             [(names.INSTANCE_TYPE, "In", "m5.larg"), (names.ARCH, "In", "mips")],
             (),
-            f"nothing is sold with {names.ARCH} In [mips]; there is amd64, arm64; "
-            f"nothing is sold with {names.INSTANCE_TYPE} In [m5.larg]; did you mean m5.large?",
-            id="two at once",
+            f"no offering matches {names.ARCH} In [mips]; options: amd64, arm64; "
+            f"no offering matches {names.INSTANCE_TYPE} In [m5.larg]; did you mean m5.large?",
+            id="two unmatched requirements",
         ),
         pytest.param(
             [(names.ARCH, "In", "amd64"), (CPU, "Gt", "3")],
             (names.ARCH,),
-            "no type that suits the others goes with kubernetes.io/arch In [amd64] (a "
-            "default: add a requirement on it); there is arm64",
+            "no type satisfies kubernetes.io/arch In [amd64] (a default: add a requirement to "
+            "override it) together with the other requirements; options: arm64",
             id="a default",
         ),
         pytest.param(
             [(names.OS, "In", "linux"), ("team", "In", "blue"), (CPU, "Gt", "16")],
             (),
-            f"no type that suits the others goes with {CPU} > 16; there is 2, 4, 16",
-            id="one of three, and numbers by size",
+            f"no type satisfies {CPU} > 16 together with the other requirements; options: 2, 4, 16",
+            id="one of three, numbers sorted by value",
         ),
         pytest.param(
             [(names.INSTANCE_TYPE, "In", "m5.large"), (names.ZONE, "In", ZONES[2])],
             (),
-            f"no type that suits the others goes with {names.INSTANCE_TYPE} In [m5.large]; "
-            "there is m6g.xlarge",
-            id="a zone where this type is not sold",
+            f"no type satisfies {names.INSTANCE_TYPE} In [m5.large] together with the other "
+            "requirements; options: m6g.xlarge",
+            id="type not offered in the zone",
         ),
         pytest.param(
             [
@@ -76,8 +76,8 @@ def required(*parts: tuple[str, str, str]) -> Requirements:
                 (CPU, "In", "16"),
             ],
             (),
-            f"no type that suits the others goes with {names.INSTANCE_TYPE} In [m5.large]; "
-            "there is m6g.xlarge",
+            f"no type satisfies {names.INSTANCE_TYPE} In [m5.large] together with the other "
+            "requirements; options: m6g.xlarge",
             id="one that contradicts two",
         ),
     ],
@@ -98,8 +98,8 @@ def test_names_conflicting_pair() -> None:
     message = explain_requirements(required(*parts), TYPES, ())
 
     assert message == (
-        f"no type that suits the others goes with {CPU} In [16] and {names.ARCH} In [amd64]; "
-        "change one of them"
+        f"no type satisfies {CPU} In [16] and {names.ARCH} In [amd64] together with the other "
+        "requirements; change one of them"
     )
 
 
@@ -123,7 +123,7 @@ def test_pairs_are_skipped_with_many_requirements() -> None:
 
     assert (
         explain_requirements(required(*parts, *own), TYPES, ())
-        == "no instance type suits all of them"
+        == "no instance type satisfies all requirements"
     )
 
 
@@ -154,6 +154,6 @@ def test_suggestions_are_capped_for_huge_value_lists() -> None:
 
     assert explain_requirements(few, TYPES, ()).endswith("; did you mean m5.large?")
     assert explain_requirements(many, TYPES, ()).endswith(
-        "; there is m5.large, m6g.large, m6g.xlarge"
+        "; options: m5.large, m6g.large, m6g.xlarge"
     )
     assert len(explain_requirements(many, TYPES, ())) < 600

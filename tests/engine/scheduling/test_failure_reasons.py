@@ -31,19 +31,20 @@ LARGE_AND_SMALL = (instance_type("large", cpu=8), instance_type("small", cpu=2))
         pytest.param(
             {"cpu": "64"},
             Constraint.INSTANCE_TYPE,
-            "no type has room for cpu 64",
+            "no instance type is large enough for cpu 64",
             id="size",
         ),
         pytest.param(
             {"nodeSelector": {names.ZONE: "elsewhere"}},
             Constraint.INSTANCE_TYPE,
-            f"nothing is sold with {names.ZONE} In [elsewhere]; there is ",
+            f"no offering matches {names.ZONE} In [elsewhere]; options: ",
             id="zone",
         ),
         pytest.param(
             {"cpu": "4"},
             Constraint.LIMITS,
-            "provisioner default may have 2 (spec.limits.resources), 0 in use, this machine 8",
+            "provisioner default is limited to 2 (spec.limits.resources), 0 in use, this machine "
+            "needs 8",
             id="limit",
         ),
     ],
@@ -80,7 +81,7 @@ def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
     plan = solve(state, [pod("p", labels=WEB, affinity=pod_affinity)])
 
     ((reason,),) = plan.unschedulable.values()
-    assert str(reason) == "pod affinity: rack: a new node has no known value for it"
+    assert str(reason) == "pod affinity: rack: a new node has no known value for this label"
 
 
 @pytest.mark.parametrize(
@@ -88,7 +89,8 @@ def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
     [
         pytest.param(
             {"affinity": {kind: required(term(""))}},
-            "invalid: spec.affinity: a pod affinity term has no topologyKey: name a label",
+            "invalid: spec.affinity: a pod affinity term has no topologyKey: set it to a node "
+            "label",
             id=kind,
         )
         for kind in ("podAffinity", "podAntiAffinity")
@@ -96,12 +98,12 @@ def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
     + [
         pytest.param(
             {"topologySpreadConstraints": [spread("")]},
-            "invalid: spec.topologySpreadConstraints[0].topologyKey: there is none: name a label",
+            "invalid: spec.topologySpreadConstraints[0].topologyKey: must be set to a node label",
             id="spreading",
         ),
         pytest.param(
             {"topologySpreadConstraints": [spread("rack", maxSkew=0)]},
-            "invalid: spec.topologySpreadConstraints[0].maxSkew: it is 0: use at least 1",
+            "invalid: spec.topologySpreadConstraints[0].maxSkew: must be at least 1, got 0",
             id="skew",
         ),
     ],
@@ -132,7 +134,7 @@ def test_provisioner_failing_only_on_taint_is_reported_first() -> None:
 
 @pytest.mark.parametrize(
     ("requested", "hint"),
-    [("genral", "did you mean general?"), ("other", "there is general, special")],
+    [("genral", "did you mean general?"), ("other", "options: general, special")],
 )
 def test_unknown_provisioner_name_is_reported(requested: str, hint: str) -> None:
     state = make_state(template("general"), template("special"))
@@ -140,7 +142,7 @@ def test_unknown_provisioner_name_is_reported(requested: str, hint: str) -> None
     plan = solve(state, [pod("p", nodeSelector={names.PROVISIONER_NAME: requested})])
 
     ((reason,),) = plan.unschedulable.values()
-    assert reason.message == f"no provisioner is called {requested}; {hint}"
+    assert reason.message == f"provisioner {requested} not found; {hint}"
 
 
 def test_nearer_node_is_reported_before_provisioner() -> None:
@@ -160,24 +162,24 @@ def test_nearer_node_is_reported_before_provisioner() -> None:
 @pytest.mark.parametrize(
     ("pod_spec", "zones", "expected"),
     [
-        ({}, 2, "z1 has 1, the emptiest 0: one more is 1 above maxSkew 1"),
+        ({}, 2, "z1 has 1, the minimum is 0: one more pod exceeds maxSkew 1 by 1"),
         (
             {"minDomains": 3},
             1,
             (
-                "z1 has 1, and with 1 domain of minDomains 3 the emptiest counts as 0: "
-                "one more is 1 above maxSkew 1"
+                "z1 has 1, the minimum counts as 0 with 1 domain of minDomains 3: "
+                "one more pod exceeds maxSkew 1 by 1"
             ),
         ),
         (
             {"minDomains": 4},
             2,
             (
-                "z1 has 1, and with 2 domains of minDomains 4 the emptiest counts as 0: "
-                "one more is 1 above maxSkew 1"
+                "z1 has 1, the minimum counts as 0 with 2 domains of minDomains 4: "
+                "one more pod exceeds maxSkew 1 by 1"
             ),
         ),
-        ({"minDomains": 2}, 2, "z1 has 1, the emptiest 0: one more is 1 above maxSkew 1"),
+        ({"minDomains": 2}, 2, "z1 has 1, the minimum is 0: one more pod exceeds maxSkew 1 by 1"),
     ],
 )
 def test_spread_failure_explains_global_minimum(pod_spec: Any, zones: int, expected: str) -> None:
@@ -233,7 +235,7 @@ def test_tainted_provisioner_with_other_failures_is_not_first() -> None:
 
 def test_unselected_provisioners_are_not_reported() -> None:
     state = make_state(
-        template("broken", problem="provisioner/broken: spec: it is wrong"),
+        template("broken", problem="provisioner/broken: spec: invalid"),
         template("tainted", types=LARGE_AND_SMALL, taints=(OWN,)),
         template("chosen", types=LARGE_AND_SMALL),
     )

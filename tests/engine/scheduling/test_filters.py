@@ -80,7 +80,7 @@ def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Const
 @pytest.mark.parametrize(
     ("spec", "target", "expected"),
     [
-        pytest.param(PodSpec(), node(), [], id="an open node takes anybody"),
+        pytest.param(PodSpec(), node(), [], id="an unconstrained node accepts any pod"),
         pytest.param(
             PodSpec(), node(cordoned=True), [(Constraint.UNSCHEDULABLE, "a")], id="cordoned"
         ),
@@ -94,26 +94,26 @@ def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Const
             PodSpec(),
             node(taints=(CORDON,)),
             [(Constraint.TAINT, "node.kubernetes.io/unschedulable:NoSchedule")],
-            id="the taint alone refuses too",
+            id="the cordon taint alone rejects",
         ),
         pytest.param(
             PodSpec(tolerations=(ANY_TAINT,)),
             node(cordoned=True, taints=(CORDON, DEDICATED, ROTTEN)),
             [],
-            id="who tolerates everything may go anywhere",
+            id="a wildcard toleration matches every taint",
         ),
         pytest.param(
             PodSpec(),
             node(taints=(DEDICATED, SOFT_TAINT, ROTTEN)),
             [(Constraint.TAINT, "dedicated:NoSchedule"), (Constraint.TAINT, "rotten:NoExecute")],
-            id="every hard taint is named, a preference is none",
+            id="hard taints are reported, soft taints are not",
         ),
-        pytest.param(PodSpec(node_selector={"disk": "ssd"}), node(), [], id="selector agrees"),
+        pytest.param(PodSpec(node_selector={"disk": "ssd"}), node(), [], id="selector matches"),
         pytest.param(
             PodSpec(node_selector={"disk": "hdd", "gpu": "yes"}),
             node(),
             [(Constraint.NODE_SELECTOR, "disk"), (Constraint.NODE_SELECTOR, "gpu")],
-            id="selector disagrees twice",
+            id="two selector mismatches",
         ),
         pytest.param(
             with_node_affinity((("disk", "In", ("hdd",)),), (("cores", "Gt", ("3",)),)),
@@ -128,13 +128,16 @@ def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Const
             id="all expressions of a term must hold",
         ),
         pytest.param(
-            with_node_affinity(), node(), [(Constraint.NODE_AFFINITY, "a")], id="no term, no node"
+            with_node_affinity(),
+            node(),
+            [(Constraint.NODE_AFFINITY, "a")],
+            id="no terms match no node",
         ),
         pytest.param(
             with_node_affinity((("disk", "Sounds", ("good",)),)),
             node(),
             [(Constraint.NODE_AFFINITY, "a")],
-            id="an affinity that means nothing",
+            id="invalid affinity",
         ),
         pytest.param(
             PodSpec(containers=(container("4001m"),)),
@@ -144,7 +147,7 @@ def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Const
         ),
         pytest.param(PodSpec(containers=(container("4"),)), node(), [], id="exactly full"),
         pytest.param(
-            PodSpec(), node(pods=0), [(Constraint.RESOURCES, "pods")], id="no pod fits any more"
+            PodSpec(), node(pods=0), [(Constraint.RESOURCES, "pods")], id="pod limit reached"
         ),
     ],
 )
@@ -215,9 +218,13 @@ def test_resource_failure_reports_shortfall() -> None:
         pytest.param(
             PodSpec(containers=(container("1"),), overhead={"cpu": "250m"}), 1250, id="overhead"
         ),
-        pytest.param(PodSpec(containers=(container(limit="2"),)), 2000, id="a limit is a request"),
         pytest.param(
-            PodSpec(containers=(container("1", limit="2"),)), 1000, id="a request beats a limit"
+            PodSpec(containers=(container(limit="2"),)),
+            2000,
+            id="the request defaults to the limit",
+        ),
+        pytest.param(
+            PodSpec(containers=(container("1", limit="2"),)), 1000, id="a request overrides a limit"
         ),
     ],
 )
@@ -235,7 +242,7 @@ def test_requests(spec: PodSpec, cpu_milli: int) -> None:
     ],
 )
 def test_negative_requests_are_rejected(spec: PodSpec) -> None:
-    with pytest.raises(QuantityError, match=r"'-\w+' .* resource cpu; ask for 0 or more"):
+    with pytest.raises(QuantityError, match=r"'-\w+' .* resource cpu; must be 0 or more"):
         requests.pod_requests(pod(spec))
 
 

@@ -94,7 +94,7 @@ NEURON = make_type("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
             [EXPENSIVE, CHEAP],
             [(names.CAPACITY_TYPE, "In", SPOT)],
             ["dear a spot"],
-            id="only what is sold as that",
+            id="only that capacity type",
         ),
         pytest.param(
             [CHEAP, TWIN], [], ["a-twin a on-demand", "cheap a on-demand"], id="equal: by name"
@@ -106,7 +106,7 @@ NEURON = make_type("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
             [CHEAP, TWIN],
             [("topology.ebs.csi.aws.com/zone", "In", "b")],
             ["cheap b on-demand"],
-            id="the zone by another name",
+            id="zone by another label",
         ),
         pytest.param([CHEAP], [(names.ZONE, "In", "z")], [], id="no such zone"),
         pytest.param([CHEAP], [(names.ZONE, "DoesNotExist", "")], [], id="every machine has one"),
@@ -130,9 +130,11 @@ NEURON = make_type("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
             [make_type("out", "a on-demand -0.01", "b on-demand 0.3"), CHEAP],
             [],
             ["cheap a on-demand", "out b on-demand"],
-            id="what is sold out does not count",
+            id="unavailable offerings are ignored",
         ),
-        pytest.param([make_type("out", "a on-demand -0.01")], [], [], id="all of it sold out"),
+        pytest.param(
+            [make_type("out", "a on-demand -0.01")], [], [], id="all offerings unavailable"
+        ),
         pytest.param([make_type("none")], [], [], id="no offering at all"),
     ],
 )
@@ -145,16 +147,21 @@ def test_order(
 @pytest.mark.parametrize(
     ("types", "expressions", "expected"),
     [
-        pytest.param([METAL, GPU, NEURON, CHEAP], [], ["cheap"], id="all special ones go"),
-        pytest.param([METAL, GPU, NEURON], [], ["metal", "gpu", "neuron"], id="no other is left"),
+        pytest.param([METAL, GPU, NEURON, CHEAP], [], ["cheap"], id="exotic types are dropped"),
         pytest.param(
-            [METAL, GPU, CHEAP], [(GPU_NAME, "In", "t4")], ["gpu"], id="a GPU is asked for"
+            [METAL, GPU, NEURON], [], ["metal", "gpu", "neuron"], id="only exotic types remain"
         ),
         pytest.param(
-            [METAL, CHEAP], [(names.INSTANCE_SIZE, "In", "metal-24xl")], ["metal"], id="metal is"
+            [METAL, GPU, CHEAP], [(GPU_NAME, "In", "t4")], ["gpu"], id="a GPU is requested"
         ),
         pytest.param(
-            [GPU, make_type("out", "a on-demand -0.5")], [], ["gpu"], id="the other is sold out"
+            [METAL, CHEAP],
+            [(names.INSTANCE_SIZE, "In", "metal-24xl")],
+            ["metal"],
+            id="metal is requested",
+        ),
+        pytest.param(
+            [GPU, make_type("out", "a on-demand -0.5")], [], ["gpu"], id="the other is unavailable"
         ),
         pytest.param([GPU, CHEAP], [(GPU_NAME, "DoesNotExist", "")], ["cheap"], id="absence"),
     ],

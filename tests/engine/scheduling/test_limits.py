@@ -70,7 +70,10 @@ def test_exceeded_limit_blocks_all_machines() -> None:
 
     assert remaining.amounts == {"nvidia.com/gpu": -2}
     assert exceeded(remaining) == [("nvidia.com/gpu", 2)]
-    assert "may have 1 (spec.limits.resources), 3 already in use" in remaining.check({})[0].message
+    assert (
+        "is limited to 1 (spec.limits.resources), 3 already in use"
+        in remaining.check({})[0].message
+    )
 
 
 def test_failure_names_amounts_and_provisioner() -> None:
@@ -78,8 +81,8 @@ def test_failure_names_amounts_and_provisioner() -> None:
     (reason,) = remaining.check(resources.parse_resources(MACHINE))
 
     assert str(reason) == (
-        "limits: memory: provisioner default may have 20Gi (spec.limits.resources), 10Gi in use, "
-        "this machine 16Gi"
+        "limits: memory: provisioner default is limited to 20Gi (spec.limits.resources), 10Gi in "
+        "use, this machine needs 16Gi"
     )
     assert reason.destination == "default"
 
@@ -92,8 +95,8 @@ def test_failure_explains_in_flight_accounting(used: str, message: str) -> None:
     with_in_flight = msgspec.structs.replace(remaining, has_in_flight=True)
     (reason,) = with_in_flight.check(resources.parse_resources(MACHINE))
 
-    note = "until it is launched, a machine counts as the largest that it may become"
-    assert f"{message} or on order ({note})" in str(reason)
+    note = "an unlaunched machine counts as its largest possible type"
+    assert f"{message} or in flight ({note})" in str(reason)
 
 
 @pytest.mark.parametrize("value", ["lots", "", "-1", -1, "1e30", "x" * 10_000])

@@ -89,7 +89,7 @@ def test_nominations_are_retried_for_limited_rounds() -> None:
     assert set(kept.placements.values()) == {"n1"}
     assert len(kept.placements) == MAX_NOMINATION_ROUNDS
     longer = chain(MAX_NOMINATION_ROUNDS + 2)
-    assert set(longer.placements.values()) == {"n1"}, "the ordinary order finds the others"
+    assert set(longer.placements.values()) == {"n1"}, "the remaining pods are placed in queue order"
     assert len(longer.placements) == MAX_NOMINATION_ROUNDS + 2
 
 

@@ -24,7 +24,10 @@ from unmoor.engine.reasons import Constraint
 from unmoor.engine.results import SchedulingResult
 from unmoor.model import names
 
-HELD, PROBING = ProvisionerHold("it pauses"), ProvisionerHold("it is refused", allows_probe=True)
+HELD, PROBING = (
+    ProvisionerHold("launches are paused"),
+    ProvisionerHold("Machines are rejected", allows_probe=True),
+)
 ANTI_AFFINITY = {"podAntiAffinity": required(term())}
 
 
@@ -82,7 +85,7 @@ def test_affinity_does_not_rely_on_held_provisioner() -> None:
         pytest.param(
             (make_state_node("full", cpu="0"),), "1", Constraint.ON_HOLD, id="a full node"
         ),
-        pytest.param((), "64", Constraint.INSTANCE_TYPE, id="it could not take the pod either"),
+        pytest.param((), "64", Constraint.INSTANCE_TYPE, id="no instance type fits the pod"),
     ],
 )
 def test_held_provisioner_is_reported_first_if_it_would_fit(

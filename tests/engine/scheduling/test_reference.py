@@ -128,7 +128,7 @@ def using(*claims: str) -> Any:
 
 BIG = pod("big", cpu="40")
 SINGLE_NODE_CASES: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] = [
-    ("an open node takes anybody", {}, {}, None),
+    ("an unconstrained node accepts any pod", {}, {}, None),
     ("a cordon", {}, {"is_cordoned": True}, Constraint.UNSCHEDULABLE),
     ("a deletion", {}, {"is_marked_for_deletion": True}, Constraint.UNSCHEDULABLE),
     ("a taint", {}, {"taints": (DEDICATED,)}, Constraint.TAINT),
@@ -138,10 +138,10 @@ SINGLE_NODE_CASES: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | 
         {"taints": (DEDICATED,)},
         None,
     ),
-    ("a soft taint gives way", {}, {"taints": (SOFT_TAINT,)}, None),
+    ("a soft taint is relaxed", {}, {"taints": (SOFT_TAINT,)}, None),
     ("a selector", {"nodeSelector": {"disk": "ssd"}}, {}, Constraint.NODE_SELECTOR),
     (
-        "a selector that agrees",
+        "a matching selector",
         {"nodeSelector": {"disk": "ssd"}},
         {"labels": {"disk": "ssd"}},
         None,
@@ -157,29 +157,39 @@ SINGLE_NODE_CASES: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | 
         Constraint.NODE_AFFINITY,
     ),
     (
-        "a preference gives way",
+        "a preference is relaxed",
         {"affinity": node_affinity(("disk", "Exists"), preferred=True)},
         {},
         None,
     ),
     ("room", {"cpu": "33"}, {}, Constraint.RESOURCES),
     (
-        "room for daemons to come",
+        "capacity reserved for DaemonSet pods",
         {"cpu": "32"},
         {"daemon_reserved": {"cpu": 1}},
         Constraint.RESOURCES,
     ),
     ("a resource that it does not have", {"requests": {"fpga": "1"}}, {}, Constraint.RESOURCES),
-    ("zero of it", {"requests": {"fpga": "0"}}, {}, None),
+    ("a zero request for it", {"requests": {"fpga": "0"}}, {}, None),
     ("a gate", {"schedulingGates": [{"name": "wait"}]}, {}, Constraint.GATE),
     ("nonsense", {"cpu": "many"}, {}, Constraint.INVALID),
     ("a volume here", {"volumes": using("bound")}, {"zone": ZONES[1]}, None),
     ("a volume elsewhere", {"volumes": using("bound")}, {}, Constraint.VOLUME),
-    ("a class that makes volumes here", {"volumes": using("waiting")}, {"zone": ZONES[1]}, None),
-    ("a class that does not", {"volumes": using("waiting")}, {}, Constraint.VOLUME),
+    (
+        "a class that provisions in this zone",
+        {"volumes": using("waiting")},
+        {"zone": ZONES[1]},
+        None,
+    ),
+    (
+        "a class that provisions in another zone",
+        {"volumes": using("waiting")},
+        {},
+        Constraint.VOLUME,
+    ),
     ("a claim that is not bound yet", {"volumes": using("hurried")}, {}, Constraint.VOLUME),
     ("no such claim", {"volumes": using("none")}, {}, Constraint.VOLUME),
-    ("a claim half bound", {"volumes": using("half-bound")}, {}, Constraint.VOLUME),
+    ("a partially bound claim", {"volumes": using("half-bound")}, {}, Constraint.VOLUME),
     ("no such volume", {"volumes": using("lost")}, {}, Constraint.VOLUME),
     ("no default class", {"volumes": using("classless")}, {}, Constraint.VOLUME),
     (
@@ -201,19 +211,19 @@ SINGLE_NODE_CASES: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | 
         Constraint.SPREAD,
     ),
     (
-        "nobody to be near to",
+        "pod affinity without a matching pod",
         {"affinity": {"podAffinity": required(term())}},
         {},
         Constraint.POD_AFFINITY,
     ),
     (
-        "the first of its kind",
+        "first pod with self-affinity",
         {"labels": WEB, "affinity": {"podAffinity": required(term())}},
         {},
         None,
     ),
     (
-        "a wish to be near somebody gives way",
+        "preferred pod affinity is relaxed",
         {"affinity": {"podAffinity": preferred(term())}},
         {},
         None,
@@ -298,7 +308,7 @@ def test_limits_count_largest_possible_type() -> None:
     assert len(plan.machines) == 1
     assert reasons(plan) == {Constraint.LIMITS}
     ((reason,),) = plan.unschedulable.values()
-    assert "in use or on order (until it is launched, " in reason.message
+    assert "in use or in flight (an unlaunched machine " in reason.message
 
 
 def test_limit_failure_reports_smallest_shortfall() -> None:
@@ -310,7 +320,8 @@ def test_limit_failure_reports_smallest_shortfall() -> None:
     ((reason,),) = plan.unschedulable.values()
     assert (reason.constraint, reason.subject, reason.shortfall) == (Constraint.LIMITS, "cpu", 500)
     assert reason.message == (
-        "provisioner default may have 1.5 (spec.limits.resources), 0 in use, this machine 2"
+        "provisioner default is limited to 1.5 (spec.limits.resources), 0 in use, this machine "
+        "needs 2"
     )
 
 

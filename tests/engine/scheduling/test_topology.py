@@ -37,7 +37,7 @@ PORT_80 = {"containers": with_port(hostPort=80)}
 OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
     # (id, the pod on node a in zone 1, the new pod, expected node); node b is empty, in zone 2
     (
-        "its port is taken",
+        "host port in use",
         {"containers": with_port(hostPort=80)},
         {"containers": with_port(hostPort=80)},
         "b",
@@ -60,16 +60,21 @@ OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
         {"containers": with_port(hostPort=53, protocol="UDP")},
         "a",
     ),
-    ("near it", {"labels": WEB}, {"affinity": {"podAffinity": required(term())}}, "a"),
-    ("apart from it", {"labels": WEB}, {"affinity": {"podAntiAffinity": required(term())}}, "b"),
+    ("pod affinity", {"labels": WEB}, {"affinity": {"podAffinity": required(term())}}, "a"),
     (
-        "it keeps others away",
+        "pod anti-affinity",
+        {"labels": WEB},
+        {"affinity": {"podAntiAffinity": required(term())}},
+        "b",
+    ),
+    (
+        "inverse anti-affinity",
         {"affinity": {"podAntiAffinity": required(term())}},
         {"labels": WEB},
         "b",
     ),
     (
-        "it would rather be alone",
+        "preferred anti-affinity",
         {"affinity": {"podAntiAffinity": preferred(term())}},
         {"labels": WEB},
         "a",
@@ -81,13 +86,13 @@ OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
         "a",
     ),
     (
-        "in a namespace that is named",
+        "in a listed namespace",
         {"labels": WEB, "namespace": "other"},
         {"affinity": {"podAntiAffinity": required(term(namespaces=["other"]))}},
         "b",
     ),
     (
-        "in a namespace that is selected",
+        "in a selected namespace",
         {"labels": WEB, "namespace": "other"},
         {
             "affinity": {
@@ -129,7 +134,7 @@ OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
         "b",
     ),
     (
-        "spread, two at once allowed",
+        "spread with maxSkew 2",
         {"labels": WEB},
         {"labels": WEB, "topologySpreadConstraints": [spread(skew=2)]},
         "a",
@@ -161,7 +166,7 @@ OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
         None,
     ),
     (
-        "three domains wanted where there are two",
+        "minDomains 3 with two domains",
         {"labels": WEB},
         {"labels": WEB, "topologySpreadConstraints": [spread(minDomains=3)]},
         "b",

@@ -143,25 +143,29 @@ def test_t185_daemon_overhead_is_reserved_separately_from_pods() -> None:
 @pytest.mark.parametrize(
     ("existing", "expected"),
     [
-        pytest.param((), ONE_CORE, id="nothing yet"),
-        pytest.param((daemon_pod("agent-1"),), {}, id="all of it"),
+        pytest.param((), ONE_CORE, id="no pod yet"),
+        pytest.param((daemon_pod("agent-1"),), {}, id="pod is bound"),
         pytest.param(
             (daemon_pod("agent-1", cpu="400m"), daemon_pod("agent-2", on="b")),
             {"cpu": 600},
-            id="a smaller one: the rest comes with the next",
+            id="a smaller pod reserves the difference",
         ),
-        pytest.param((daemon_pod("agent-1", cpu="5"),), {}, id="never less than nothing"),
-        pytest.param((daemon_pod("other-1", owner="other"),), ONE_CORE, id="somebody else's"),
-        pytest.param((with_requests(builders.pod("web"), cpu="1"),), ONE_CORE, id="no DaemonSet's"),
+        pytest.param((daemon_pod("agent-1", cpu="5"),), {}, id="never negative"),
+        pytest.param(
+            (daemon_pod("other-1", owner="other"),), ONE_CORE, id="pod of another DaemonSet"
+        ),
+        pytest.param(
+            (with_requests(builders.pod("web"), cpu="1"),), ONE_CORE, id="not a DaemonSet pod"
+        ),
         pytest.param(
             (replace_fields(daemon_pod("agent-1"), status__phase="Failed"),),
             ONE_CORE,
-            id="a failed one",
+            id="failed pod",
         ),
         pytest.param(
             (daemon_pod("agent-0", cpu="many"), daemon_pod("agent-1", on="b")),
             {},
-            id="one that cannot be read",
+            id="invalid requests",
         ),
     ],
 )
@@ -206,7 +210,7 @@ def test_oversized_daemon_pod_does_not_offset_another() -> None:
             {"node_selector": {names.INSTANCE_CATEGORY: "m"}},
             node(),
             False,
-            id="not even a well-known one",
+            id="missing well-known label",
         ),
         pytest.param(
             {
@@ -234,13 +238,13 @@ def test_oversized_daemon_pod_does_not_offset_another() -> None:
             {"affinity": affinity((make_requirement(names.ZONE, "Sounds", "good"),))},
             node(),
             False,
-            id="a term that means nothing",
+            id="an invalid term",
         ),
         pytest.param({"affinity": Affinity()}, node(), True, id="an empty affinity"),
         pytest.param({"node_selector": {"app": "x"}}, in_flight(), False, id="in flight"),
         pytest.param({}, in_flight(taints=(CUSTOM_TAINT,)), False, id="in flight, tainted"),
         pytest.param({}, in_flight(startup_taints=(CUSTOM_TAINT,)), True, id="in flight, starting"),
-        pytest.param({}, uninitialized(), True, id="coming up"),
+        pytest.param({}, uninitialized(), True, id="initializing"),
     ],
 )
 def test_overhead_applies_to_matching_nodes(
@@ -297,7 +301,7 @@ def test_daemon_pod_node_affinity_is_ignored() -> None:
             },
             (),
             True,
-            id="a bad term hides no good one",
+            id="a valid term beside an invalid one",
         ),
         pytest.param(
             {"affinity": affinity((make_requirement("disk", "Sounds", "good"),))},

@@ -93,7 +93,7 @@ def test_machine_and_its_node_are_one_state_node() -> None:
                 machine("m-a"),
                 machine("m-b", provider_id="sim:///a", deleted_at=builders.NOW),
             ),
-            id="one of two machines that stand for it",
+            id="one of two machines that claim it",
         ),
     ],
 )
@@ -244,7 +244,7 @@ def test_t173_zero_device_count_comes_from_machine() -> None:
 @pytest.mark.parametrize(
     "allocatable",
     [
-        pytest.param({"cpu": "four", "pods": "110"}, id="no quantity"),
+        pytest.param({"cpu": "four", "pods": "110"}, id="invalid quantity"),
         pytest.param({}, id="absent"),
     ],
 )

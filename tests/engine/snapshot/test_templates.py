@@ -126,7 +126,7 @@ def test_deleting_provisioner_has_no_template() -> None:
         pytest.param(
             requiring(make_requirement("karpenter.k8s.aws/instance-gpu-count", "DoesNotExist")),
             ["m.small", "m.large"],
-            id="devices unwanted",
+            id="devices not requested",
         ),
         pytest.param(
             requiring(make_requirement("karpenter.k8s.aws/instance-generation", "Lt", "5")),
@@ -189,16 +189,14 @@ def test_problem_explains_unavailability_and_retry_time() -> None:
     ]
 
     head = "provisioner/default: spec.requirements:"
-    prefix = (
-        f"{head} m.small would suit, none is to be had now in an allowed zone and capacity type"
-    )
+    prefix = f"{head} insufficient capacity for m.small in the allowed zones and capacity types"
     assert results[0] == (
-        f"{head} {name} would suit, and its machines have not come up there; it asks for the first "
-        "of them again at 12:15: see why they do not, or allow more"
+        f"{head} matching offerings {name} are avoided because machines failed to start there; "
+        "the first is tried again at 12:15: investigate the failures, or relax the requirements"
     )
     assert results[1:] == [
-        f"{prefix}; the first are asked for again at 12:03; wait, or allow more",
-        f"{prefix}; wait, or allow more",
+        f"{prefix}; the first is tried again at 12:03; wait, or relax the requirements",
+        f"{prefix}; wait, or relax the requirements",
     ]
 
 
@@ -208,40 +206,40 @@ def test_problem_explains_unavailability_and_retry_time() -> None:
         pytest.param(
             provisioner(weight=200),
             (SMALL,),
-            "provisioner/default: spec.weight is '200': it is above 100; use 1 to 100",
+            "provisioner/default: spec.weight is '200': must be at most 100; use 1 to 100",
             id="invalid",
         ),
         pytest.param(
             with_spec(provisioner(weight=200), limits={"cpu": "many"}),
             (SMALL,),
-            "provisioner/default: spec.limits.resources.cpu is 'many': it is not a quantity",
-            id="a limit that is no quantity",
+            "provisioner/default: spec.limits.resources.cpu is 'many': invalid quantity",
+            id="invalid limit",
         ),
         pytest.param(
             requiring(make_requirement("team", "Sounds", "good")),
             (SMALL,),
             "provisioner/default: spec.requirements[0].operator is 'Sounds'",
-            id="a requirement that means nothing",
+            id="invalid requirement",
         ),
         pytest.param(
             requiring(make_requirement(names.ARCH, "In", "arm64")),
             (SMALL,),
-            "provisioner/default: spec.requirements: nothing is sold with kubernetes.io/arch In "
-            "[arm64]; there is amd64",
-            id="no type suits",
+            "provisioner/default: spec.requirements: no offering matches kubernetes.io/arch In "
+            "[arm64]; options: amd64",
+            id="no matching type",
         ),
-        pytest.param(provisioner(), (), "no instance type suits them", id="nothing on sale"),
+        pytest.param(provisioner(), (), "no instance type satisfies them", id="no instance types"),
         pytest.param(
             requiring(make_requirement("team", "In", "a"), make_requirement("team", "NotIn", "a")),
             (SMALL,),
-            "spec.requirements: team allows nothing, because they contradict each other",
-            id="a contradiction about a label of its own",
+            "spec.requirements: team allows no value, because they contradict each other",
+            id="contradiction on a custom label",
         ),
         pytest.param(
             provisioner(),
             tuple(instance_type(f"m.{n}", is_available=False) for n in range(5)),
-            "m.0, m.1, m.2 and 2 more would suit, none is to be had now",
-            id="all out of stock",
+            "insufficient capacity for m.0, m.1, m.2 and 2 more",
+            id="all unavailable",
         ),
     ],
 )
@@ -273,12 +271,16 @@ def limited(**limits: str | float) -> Any:
 @pytest.mark.parametrize(
     ("objects", "cpu_left"),
     [
-        pytest.param((), 20_000, id="nothing there"),
+        pytest.param((), 20_000, id="empty cluster"),
         pytest.param((node("a"), machine("m-a")), 16_000, id="a node counts with its capacity"),
         pytest.param((node("a"), node("b")), 12_000, id="also without a machine"),
         pytest.param((in_flight("m-a"),), 16_000, id="a machine in flight"),
         pytest.param((machine("m-a"),), 16_000, id="a machine that has lost its node"),
-        pytest.param((machine("m-a", is_new=True),), 12_000, id="a started one, at its largest"),
+        pytest.param(
+            (machine("m-a", is_new=True),),
+            12_000,
+            id="an unlaunched machine counts as its largest type",
+        ),
         pytest.param(
             (
                 machine(
@@ -288,23 +290,33 @@ def limited(**limits: str | float) -> Any:
                 ),
             ),
             18_000,
-            id="of the types that it may become",
+            id="only its allowed types count",
         ),
-        pytest.param((node("a", deleted_at=builders.NOW),), 20_000, id="not what is going"),
-        pytest.param((in_flight("m-a", deleted_at=builders.NOW),), 20_000, id="nor machines"),
-        pytest.param((in_flight("m-a", provisioner="other"),), 20_000, id="nor others'"),
+        pytest.param(
+            (node("a", deleted_at=builders.NOW),), 20_000, id="deleting nodes do not count"
+        ),
+        pytest.param(
+            (in_flight("m-a", deleted_at=builders.NOW),),
+            20_000,
+            id="deleting machines do not count",
+        ),
+        pytest.param(
+            (in_flight("m-a", provisioner="other"),), 20_000, id="other provisioners do not count"
+        ),
         pytest.param(
             (replace_fields(in_flight("m-a"), status__capacity={"cpu": "four"}),),
             20_000,
-            id="what cannot be read counts as nothing",
+            id="invalid capacity counts as zero",
         ),
         pytest.param(
             (node("a", capacity={"cpu": "four"}), machine("m-a")),
             16_000,
-            id="or as its machine says",
+            id="invalid capacity falls back to the machine",
         ),
-        pytest.param((node("a", capacity={"cpu": "-8"}),), 20_000, id="none makes room for others"),
-        pytest.param(tuple(node(str(n)) for n in range(6)), -4_000, id="already beyond"),
+        pytest.param(
+            (node("a", capacity={"cpu": "-8"}),), 20_000, id="negative capacity is ignored"
+        ),
+        pytest.param(tuple(node(str(n)) for n in range(6)), -4_000, id="already exceeded"),
     ],
 )
 def test_remaining_limits(objects: tuple[Any, ...], cpu_left: int) -> None:
@@ -352,8 +364,10 @@ def test_in_flight_machine_has_types_of_its_requirements() -> None:
 @pytest.mark.parametrize(
     ("type_name", "types"),
     [
-        pytest.param("m.large", ["m.large"], id="on sale"),
-        pytest.param("m.unheard-of", ["m.small"], id="not on sale: as it asked"),
+        pytest.param("m.large", ["m.large"], id="type listed"),
+        pytest.param(
+            "m.unheard-of", ["m.small"], id="type not listed: falls back to its requirements"
+        ),
     ],
 )
 def test_machine_labels_override_its_requirements(type_name: str, types: list[str]) -> None:

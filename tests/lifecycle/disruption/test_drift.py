@@ -114,7 +114,9 @@ def test_r59_unbootable_image_does_not_starve_other_provisioners() -> None:
     env.run(*RECONCILERS, for_s=3 * (VALIDATION_S + REPLACEMENT_TIMEOUT_S), tick_s=10)
 
     assert deleted_nodes(env) == ["idle"]
-    assert "2 commands" in " ".join(event.message for event in env.events("DeprovisioningBlocked"))
+    assert "2 consecutive commands" in " ".join(
+        event.message for event in env.events("DeprovisioningBlocked")
+    )
 
 
 def test_empty_drifted_nodes_are_deleted_in_one_command() -> None:
@@ -157,6 +159,6 @@ def test_every_blocker_of_a_drifted_node_is_reported() -> None:
     for event in env.events("DeprovisioningBlocked"):
         messages.setdefault(event.regarding.name, []).append(event.message)
     annotation_message, pdb_message = sorted(set(messages["a"]))
-    assert annotation_message.startswith("drift is blocked: pod shop/db-1 carries the annotation")
-    assert "disruption budget shop/held: 0 disruptions allowed" in pdb_message
+    assert annotation_message.startswith("drift is blocked: pod shop/db-1 has the annotation")
+    assert "PDB shop/held: 0 disruptions allowed" in pdb_message
     assert set(messages["m-a"]) == {annotation_message, pdb_message}

@@ -115,7 +115,7 @@ def propose_after_replacement(reason: str, after_s: float = 0.0, only: str = "ab
     command = builders.disruption(
         "drift-1", nodes=("old",), method="drift", phase=DisruptionPhase.SUCCEEDED
     )
-    summary = f"{reason}; 1 pod to move, 1 machine first"
+    summary = f"{reason}; launching 1 replacement, then evicting 1 pod"
     replacements = (ReplacementSpec(name="m-a"),)
     command = replace_fields(
         command, spec=replace_fields(command.spec, reason=summary, replacements=replacements)
@@ -164,7 +164,7 @@ def test_d09_replacement_with_same_drift_stops_the_rollout(
                 Reason.REPLACEMENT_DRIFTED,
                 "DeprovisioningBlocked",
             )
-            assert "machine m-a was made in place of old by drift-1" in verdict.message
+            assert "machine m-a, which replaced old in drift-1" in verdict.message
 
 
 def test_d09_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
@@ -191,7 +191,7 @@ def test_d09_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
     env.change(new_machine, status__conditions=(*new_machine.status.conditions, same_drift))
     env.run(*RECONCILERS, for_s=1500, tick_s=10)
     assert deleted_nodes(env) == ["a"]
-    assert any("made in place of a by drift-" in event.message for event in env.events())
+    assert any("which replaced a in drift-" in event.message for event in env.events())
 
     env.run(*RECONCILERS, for_s=600, tick_s=10)
     assert len(env.names("Disruption")) > 1
@@ -260,7 +260,7 @@ def test_d15_affinity_to_daemon_pod_blocks_drift_and_is_reported() -> None:
     assert disrupted_nodes(proposal) == []
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.event) == (Reason.PODS_UNSCHEDULABLE, "DeprovisioningBlocked")
-    assert "no pod that it looks for is in machine#0" in verdict.message
+    assert "no matching pod in machine#0" in verdict.message
 
 
 def test_e07_bare_pod_does_not_block_expiration() -> None:

@@ -120,7 +120,7 @@ def test_replacement_removed_just_before_deletion_keeps_the_node(remove: Removal
 
     first = first_command(env)
     assert first.phase is DisruptionPhase.CANCELLED
-    assert "its replacement" in first.status.excluded["a"].message
+    assert f"replacement {first.spec.replacements[0].name} " in first.status.excluded["a"].message
     assert is_uncordoned(env)
     assert "a" not in deleted_nodes(env)
     assert env.events("DeprovisioningCancelled")

@@ -51,14 +51,14 @@ def bad_template() -> AWSNodeTemplate:
 
 
 BROKEN: dict[str, tuple[Object, ...]] = {
-    "a provisioner that is not valid": (provisioner("a", weight=1000, **TTL),),
-    "a provisioner that is gone": (),
-    "a node template that is missing": (provisioner("a", providerRef={"name": "gone"}, **TTL),),
-    "a node template that is not valid": (
+    "invalid provisioner": (provisioner("a", weight=1000, **TTL),),
+    "deleted provisioner": (),
+    "missing node template": (provisioner("a", providerRef={"name": "gone"}, **TTL),),
+    "invalid node template": (
         provisioner("a", providerRef={"name": "bad"}, **TTL),
         bad_template(),
     ),
-    "no type that it may have": (provisioner("a", requirements=NO_TYPE, **TTL),),
+    "no allowed instance type": (provisioner("a", requirements=NO_TYPE, **TTL),),
 }
 
 
@@ -139,18 +139,18 @@ def test_empty_nodes_of_other_provisioners_are_still_deleted(case: str, method: 
 
 
 def test_invalid_provisioner_is_reported() -> None:
-    env = make_env(Method.EXPIRATION, BROKEN["a provisioner that is not valid"])
+    env = make_env(Method.EXPIRATION, BROKEN["invalid provisioner"])
     env.run(*RECONCILERS, for_s=30)
 
     [message] = {event.message for event in env.events() if event.regarding.name == "m-a"}
-    assert message.startswith("expiration is blocked: its provisioner is not valid")
+    assert message.startswith("expiration is blocked: its provisioner is invalid")
 
 
 @pytest.mark.parametrize("method", KINDS)
 def test_empty_nodes_are_deleted_without_instance_types(method: Method) -> None:
     env = make_env(method, ())
     env.drop(env.view.get(PODS, "api-1", "shop"))
-    env.types_problem = Problem(ProblemKind.FAILED, "no list today")
+    env.types_problem = Problem(ProblemKind.FAILED, "service unavailable")
     env.run(*RECONCILERS, for_s=30)
 
     assert deleted_nodes(env) == ["c"]

@@ -189,7 +189,7 @@ def test_command_is_cancelled_when_its_node_is_gone() -> None:
     env.run(DISRUPTION, for_s=30)
 
     [command] = commands(env)
-    assert command.status.message == "observed only: node a is gone"
+    assert command.status.message == "observed only: node a no longer exists"
     assert phases(env) == ["Cancelled"]
 
 

@@ -49,7 +49,7 @@ def test_no_replacement_if_type_is_no_longer_cheaper(price: float, *, is_right: 
 
     assert (first_command(env).phase is DisruptionPhase.LAUNCHING) is is_right
     if not is_right:
-        assert "a machine of type small" in first_command(env).status.message
+        assert "may launch as small" in first_command(env).status.message
         assert created_bodies(env, "Machine") == []
 
 
@@ -96,8 +96,8 @@ def test_replacement_must_still_be_cheaper_after_exclusions(
         assert (first.phase, deleted_nodes(env)) == (DisruptionPhase.SUCCEEDED, ["a"])
         return
     assert first.phase is DisruptionPhase.CANCELLED
-    assert "of its 2 nodes only 1 would go, which cost 0.2 USD/h" in first.status.message
-    assert "what came for them costs 0.3 USD/h" in first.status.message
+    assert "only 1 of its 2 nodes would be removed, saving 0.2 USD/h" in first.status.message
+    assert "the replacements cost 0.3 USD/h" in first.status.message
     assert deleted_nodes(env)[0] == "new"
     if not is_emptied:  # A later command deletes the empty node.
         assert (is_uncordoned(env), deleted_nodes(env)) == (True, ["new"])

@@ -18,7 +18,7 @@ from unmoor.model.disruption import DisruptionPhase, ExclusionReason
 from unmoor.policy.verdict import Reason
 
 BAD = "uid-node-a"
-REFUSED = "the API server refuses to change it"
+REFUSED = "the API server rejected a write to the node"
 
 
 def is_write_to_bad_node(effect: AnyEffect) -> bool:
@@ -42,7 +42,7 @@ def test_node_is_excluded_after_a_minute_with_the_server_error() -> None:
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
     exclusion = only_command(env).status.excluded["a"]
     assert exclusion.reason is ExclusionReason.WRITE_REFUSED
-    assert exclusion.message.startswith(f"{REFUSED} (forbidden): a webhook says no; emptiness-")
+    assert exclusion.message.startswith(f"{REFUSED} (forbidden): denied by a webhook; emptiness-")
     (event,) = {
         (published.regarding.name, published.is_warning) for published in env.events("WriteRefused")
     }

@@ -80,7 +80,7 @@ def test_failing_creates_time_out() -> None:
     env.run(*RECONCILERS, for_s=REPLACEMENT_TIMEOUT_S + VALIDATION_S + 10, tick_s=5)
 
     assert_replacement_failed(env)
-    assert "it could not be made" in first_command(env).status.message
+    assert "the Machine could not be created" in first_command(env).status.message
 
 
 def test_deleted_replacement_has_failed() -> None:
@@ -99,7 +99,7 @@ def test_rejected_create_cancels_with_the_server_error() -> None:
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
 
     assert_replacement_failed(env)
-    assert "a webhook says no" in last_command(env).status.message
+    assert "denied by a webhook" in last_command(env).status.message
 
 
 def test_stale_create_error_is_ignored() -> None:
@@ -128,10 +128,10 @@ def test_lost_create_response_causes_no_duplicate() -> None:
     [
         (
             {"spec__limits": Limits(resources={"cpu": "32"}), "status__resources": {"cpu": "64"}},
-            "makes no machine now",
+            "cannot launch machines",
         ),
-        ({"spec__limits": Limits(resources={"cpu": "1"})}, "may have 1"),
-        ({"spec__weight": 1000}, "not valid"),
+        ({"spec__limits": Limits(resources={"cpu": "1"})}, "is limited to 1"),
+        ({"spec__weight": 1000}, "its provisioner is invalid"),
     ],
 )
 def test_provisioner_that_cannot_launch_cancels_command(
@@ -163,14 +163,14 @@ def test_unrelated_machine_with_same_name_is_kept() -> None:
 @pytest.mark.parametrize(
     ("edited", "expected_text"),
     [
-        ({"requests": {"cpu": "much"}}, "means nothing"),
-        ({"requests": {"memory": float("inf")}}, "means nothing"),
+        ({"requests": {"cpu": "much"}}, "invalid requirements or requests"),
+        ({"requests": {"memory": float("inf")}}, "invalid requirements or requests"),
         (
             {"requirements": (NodeSelectorRequirement("example.com/a", "Near", ("x",)),)},
-            "means nothing",
+            "invalid requirements or requests",
         ),
-        ({"instance_types": ()}, "names no type"),
-        ({"provisioner": ""}, "is gone"),
+        ({"instance_types": ()}, "has no instance types"),
+        ({"provisioner": ""}, "was deleted"),
     ],
 )
 def test_malformed_replacement_spec_cancels_command(

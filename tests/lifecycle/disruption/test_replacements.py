@@ -105,7 +105,7 @@ def test_metrics_and_events() -> None:
     assert event[0] == last_command(env).spec.replacements[0].name
     assert "consolidation/replace of a" in event[1]
     assert {published.message for published in env.events("DeprovisioningWaitingReadiness")} == {
-        f"it is waited for until it is ready for pods ({last_command(env).name})"
+        f"waiting for the machine to become ready ({last_command(env).name})"
     }
 
     register_replacement_node(env)
@@ -144,7 +144,7 @@ def test_late_pod_that_does_not_fit_cancels_command() -> None:
     env.run(*RECONCILERS, for_s=20)
 
     assert last_command(env).phase is DisruptionPhase.CANCELLED
-    assert "need 1 new machine beside its 1" in last_command(env).status.message
+    assert "need 1 new machine in addition to its 1" in last_command(env).status.message
     assert is_uncordoned(env)
     assert deleted_nodes(env) == ["new"]
     assert Reason.REPLACEMENT_FAILED in verdict_reasons(env)
@@ -187,7 +187,7 @@ def test_instance_types_are_fetched_before_validation() -> None:
 def test_failed_instance_type_list_cancels_pending_command() -> None:
     env = underutilized_env()
     env.settle(*RECONCILERS)
-    problem = Problem(ProblemKind.FAILED, "no rights")
+    problem = Problem(ProblemKind.FAILED, "access denied")
     env.view._observations[QueryKind.INSTANCE_TYPES][builders.SCHEME] = Observation(
         env.moment, None, problem
     )
@@ -195,7 +195,7 @@ def test_failed_instance_type_list_cancels_pending_command() -> None:
     first = first_command(env)
 
     assert first.phase is DisruptionPhase.CANCELLED
-    assert "no rights" in first.status.message
+    assert "access denied" in first.status.message
     assert created_bodies(env, "Machine") == []
 
 
@@ -242,7 +242,7 @@ def test_temporarily_exhausted_pdb_is_awaited() -> None:
     env.put(pdb(allowed=0))
     env.run(*RECONCILERS, for_s=60)
     assert last_command(env).phase is DisruptionPhase.LAUNCHING
-    assert any("its replacements are ready" in event.message for event in env.events())
+    assert any("replacements are ready, but blocked" in event.message for event in env.events())
 
     env.put(pdb(allowed=1))
     env.run(*RECONCILERS, for_s=40)

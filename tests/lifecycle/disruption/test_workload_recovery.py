@@ -141,7 +141,7 @@ def test_r3_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
 
     env.run(DISRUPTION, for_s=5)
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED
-    assert "shop/web-2 fits nowhere" in only_command(env).status.message
+    assert "shop/web-2 is unschedulable" in only_command(env).status.message
     assert list(only_command(env).status.unschedulable.values()) == ["shop/web-2"]
     assert set(only_command(env).status.unschedulable) == {
         workload.uid for workload in only_command(env).spec.moved

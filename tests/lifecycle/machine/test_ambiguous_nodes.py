@@ -26,7 +26,7 @@ def terminated_ids(env: FakeEnvironment) -> list[str]:
         (machine(deleted_at=NOW), "a"),
         (machine(deleted_at=NOW, node_name=""), "whatever"),
     ],
-    ids=["the node that it had", "any, when it never had one"],
+    ids=["its registered node", "any node, if none has registered"],
 )
 def test_undecodable_node_keeps_instance_of_deleted_machine(
     deleted: Machine, unreadable: str
@@ -38,7 +38,7 @@ def test_undecodable_node_keeps_instance_of_deleted_machine(
     assert terminated_ids(env) == []
     event = env.events("NodeDoubtful")[0]
     assert event.is_warning
-    assert f"node {unreadable} cannot be read (status.conditions: no such time)" in event.message
+    assert f"node {unreadable} cannot be decoded (status.conditions: no such time)" in event.message
 
     env.view._undecodable["Node"].clear()
     env.run(*RECONCILERS, for_s=60)
@@ -80,7 +80,7 @@ def test_failed_node_list_blocks_termination(machines: tuple[Machine]) -> None:
     env.live_read_problem = Problem(ProblemKind.UNKNOWN, "timeout")
     env.run(*RECONCILERS, for_s=300)
     assert terminated_ids(env) == []
-    assert "is one of them on it?" in env.events("NotConfirmed")[0].message
+    assert "failed while listing nodes" in env.events("NotConfirmed")[0].message
 
     env.live_read_problem = None
     env.run(*RECONCILERS, for_s=150)
@@ -124,7 +124,7 @@ def test_undecodable_node_blocks_instance_gc() -> None:
     env.view._undecodable["Node"]["", "a"] = DECODE_ERROR
     env.run(*RECONCILERS, for_s=180)
     assert terminated_ids(env) == []
-    assert "node a cannot be read" in env.events("InstanceLeftAlone")[0].message
+    assert "node a cannot be decoded" in env.events("InstanceLeftAlone")[0].message
 
     env.view._undecodable["Node"].clear()
     env.run(*RECONCILERS, for_s=180)

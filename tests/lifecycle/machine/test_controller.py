@@ -43,7 +43,7 @@ def test_t124_launch_sets_condition_labels_and_capacity() -> None:
     ]
     assert current.metadata.labels[names.CAPACITY_TYPE] == names.ON_DEMAND
     assert current.metadata.labels[names.INSTANCE_TYPE] == "m.large"
-    assert current.metadata.annotations[names.PRICE] == "unknown", "nobody has said"
+    assert current.metadata.annotations[names.PRICE] == "unknown", "the cloud reported no price"
     assert names.PRICE_BOOK not in current.metadata.annotations
     assert current.status.capacity["cpu"] == "4"
     assert env.metric_total("machines_launched") == 1
@@ -332,6 +332,7 @@ def test_unrecorded_launch_is_terminated_on_deletion() -> None:
     env = new_machine_env(created_at=at(0))
     env.fails = lambda effect: isinstance(effect, Patch) and "launched instance" in effect.cause
     env.settle(MACHINE)
+    assert not get_machine(env).provider_id
     env.change(get_machine(env), metadata__deletion_timestamp=builders.NOW)
     env.fails = lambda _: False
     env.settle(MACHINE)

@@ -110,7 +110,7 @@ def test_all_differences_are_listed_and_first_gives_reason() -> None:
 
 
 @pytest.mark.parametrize("is_drifted", [True, False])
-@pytest.mark.parametrize("selection", [None, Selection()], ids=["no answer", "nothing found"])
+@pytest.mark.parametrize("selection", [None, Selection()], ids=["not resolved", "empty selection"])
 def test_inconclusive_check_keeps_condition(
     selection: Selection | None, *, is_drifted: bool
 ) -> None:
@@ -206,7 +206,7 @@ def test_t088_static_drift_precedes_cloud_drift() -> None:
     reason, message = drift_reason(env)
 
     assert reason == "ProvisionerDrifted"
-    assert message == 'labels: nothing -> {"a":"b"}; image ami-2 -> ami-3'
+    assert message == 'labels: unset -> {"a":"b"}; image ami-2 -> ami-3'
 
 
 @pytest.mark.parametrize(
@@ -224,7 +224,7 @@ def test_t105_static_fields(spec: dict[str, Any]) -> None:
     reason, message = drift_reason(make_env(now=hashed_provisioner(**spec)))
 
     assert reason == "ProvisionerDrifted"
-    assert message.startswith(f"{next(iter(spec))}: nothing -> ")
+    assert message.startswith(f"{next(iter(spec))}: unset -> ")
 
 
 @pytest.mark.parametrize(

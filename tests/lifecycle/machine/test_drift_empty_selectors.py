@@ -41,8 +41,8 @@ def test_empty_selector_is_reported_and_causes_no_drift(field: str) -> None:
     messages = {event.message for event in env.events("NothingSelected")}
     selector, _ = EMPTY_CASES[field]
     [message] = messages
-    assert f"awsnodetemplate/default: {selector} finds nothing" in message
-    assert "machines do not drift by it while this lasts" in message
+    assert f"awsnodetemplate/default: {selector} matches nothing" in message
+    assert "this selector causes no drift" in message
     env.run(NODE_TEMPLATE, CONDITIONS, DISRUPTION, for_s=60, tick_s=5)
     assert env.names("Disruption") == []
 
@@ -90,7 +90,7 @@ def test_drifted_node_is_blocked_until_selector_matches_again(field: str) -> Non
 
     assert env.names("Disruption") == []
     [message] = {event.message for event in env.events("DeprovisioningBlocked")}
-    assert f"awsnodetemplate/default selects nothing by {selector}" in message
+    assert f"awsnodetemplate/default matches nothing with {selector}" in message
 
     env.selection = original
     env.wait(300)

@@ -63,9 +63,9 @@ def test_node_label_that_violates_a_requirement_is_drift() -> None:
     "edit",
     [
         {"labels": {"cost-centre": "7"}},
-        {"machine": "somebody-elses-name"},
+        {"machine": "other-owner-name"},
         {"capacity": {"cpu": 1000}},
-        {"token": "somebody-elses"},
+        {"token": "other-owner"},
     ],
     ids=lambda edit: next(iter(edit)),
 )

@@ -90,5 +90,5 @@ def test_empty_selector_result_is_reported() -> None:
     assert assumed_drift(env) == ("", "")
 
     messages = [event.message for event in env.events("NothingSelected")]
-    assert any("spec.amiSelector finds nothing" in message for message in messages)
+    assert any("spec.amiSelector matches nothing" in message for message in messages)
     assert cluster_writes(env) == []

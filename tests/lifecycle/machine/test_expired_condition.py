@@ -67,7 +67,7 @@ def test_t120_requeues_at_expiry() -> None:
     env.wait(100)
     assert is_expired_now(env)
     (current,) = [c for c in get_machine(env).status.conditions if c.type == MACHINE_EXPIRED]
-    assert current.message == f"at {rfc3339(at(100))} it was 3m20s old (ttlSecondsUntilExpired)"
+    assert current.message == f"expired at {rfc3339(at(100))}, after 3m20s (ttlSecondsUntilExpired)"
 
 
 def test_expired_condition_is_not_rewritten() -> None:

@@ -300,7 +300,7 @@ def test_t152_pdb_blocking_termination_is_reported() -> None:
     event = env.events("FailedConsistencyCheck")[0]
 
     assert event.regarding.name == "m-a"
-    assert "disruption budget shop/web" in event.message
+    assert "PDB shop/web" in event.message
     assert [f.labels for f in env.metrics] == [{"check": "Termination"}]
 
 

@@ -40,9 +40,9 @@ def test_warning_with_deadline_is_published_at_once() -> None:
     event = env.events("NodeLost")[0]
 
     assert (event.regarding.name, event.is_warning) == ("m-a", True)
-    assert "node a of machine m-a is gone, and nobody let it go" in event.message
+    assert "node a of machine m-a was removed without being terminated" in event.message
     assert (
-        "if no node joins until 2024-05-01T13:00:30Z (timing.missingNodeTimeout)" in event.message
+        "if no node registers by 2024-05-01T13:00:30Z (timing.missingNodeTimeout)" in event.message
     )
     condition = get_machine(env).condition(MACHINE_REGISTERED)
     assert condition is not None
@@ -58,7 +58,7 @@ def test_machine_is_deleted_after_an_hour() -> None:
     env.run(*RECONCILERS, for_s=2 * MINUTE, tick_s=TICK_S)
     assert env.names("Machine") == []
     assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///a"]
-    assert "has been gone for 60 min" in env.events("NodeLost")[-1].message
+    assert "has been missing for 60m" in env.events("NodeLost")[-1].message
     assert [f.labels["reason"] for f in env.metrics if f.name == "machines_terminated"] == [
         "liveness"
     ]
@@ -122,7 +122,10 @@ def test_bound_pod_keeps_the_instance() -> None:
 
     assert env.effects_by_type(Delete) == env.effects_by_type(Terminate) == []
     event = env.events("NodeLost")[-1]
-    assert "but pod shop/web-1 is bound to it: the machine is kept until no pod is" in event.message
+    assert (
+        "but pod shop/web-1 is still bound to it; keeping the machine until no pod is bound"
+        in event.message
+    )
 
     env.drop(missed)
     env.run(*RECONCILERS, for_s=2 * MINUTE, tick_s=TICK_S)
@@ -146,7 +149,7 @@ def test_undecodable_pod_keeps_the_instance_and_finished_pod_does_not() -> None:
     env.view._undecodable["Pod"]["default", "odd"] = DecodeFailure("spec: no", "a")
     env.run(*RECONCILERS, for_s=90 * MINUTE, tick_s=TICK_S)
     assert env.names("Machine") == ["m-a"]
-    assert "but pod default/odd is bound to it" in env.events("NodeLost")[-1].message
+    assert "but pod default/odd is still bound to it" in env.events("NodeLost")[-1].message
 
     env.view._undecodable["Pod"].clear()
     env.run(*RECONCILERS, for_s=2 * MINUTE, tick_s=TICK_S)
@@ -225,4 +228,4 @@ def test_out_of_range_transition_time_is_reported_and_machine_kept() -> None:
     env.run(*RECONCILERS, for_s=90 * MINUTE, tick_s=TICK_S)
 
     assert env.names("Machine") == ["m-a"]
-    assert "until 9999-12-31T23:59:59Z" in env.events("NodeLost")[0].message
+    assert "by 9999-12-31T23:59:59Z" in env.events("NodeLost")[0].message

@@ -29,7 +29,7 @@ DAY_S = 86_400.0
         {"provider_id": "", "conditions": ()},
         {"provider_id": "i-1"},
     ],
-    ids=["new", "launched", "deleted", "not launched", "an id without a cloud"],
+    ids=["new", "launched", "deleted", "not launched", "provider id without a cloud"],
 )
 def test_machine_is_not_changed_without_a_cloud(fields: dict[str, Any]) -> None:
     env = FakeEnvironment(machine(**fields), node(), instances=[instance()], identity=NO_CLOUD)
@@ -43,21 +43,21 @@ def test_machine_is_not_changed_without_a_cloud(fields: dict[str, Any]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "identity", "reason", "is_told"),
+    ("fields", "identity", "reason", "is_reported"),
     [
         ({"is_new": True}, NO_CLOUD, Reason.MACHINE_UNKNOWN, True),
         ({"provider_id": "aws:///z/i-1"}, IDENTITY, Reason.MACHINE_UNKNOWN, True),
         ({"is_ours": False}, IDENTITY, Reason.NOT_MANAGED, False),
         ({"is_ours": False}, NO_CLOUD, Reason.NOT_MANAGED, False),
     ],
-    ids=["no cloud", "another cloud", "somebody else's", "somebody else's, no cloud"],
+    ids=["no cloud", "another cloud", "unmanaged", "unmanaged, no cloud"],
 )
 def test_verdict_gives_the_reason(
-    fields: dict[str, Any], identity: OperatorIdentity, reason: Reason, *, is_told: bool
+    fields: dict[str, Any], identity: OperatorIdentity, reason: Reason, *, is_reported: bool
 ) -> None:
     env = FakeEnvironment(machine(**fields), identity=identity)
     [verdict] = env.step(MACHINE, "m-a").verdicts
 
     assert verdict.reason is reason
     assert verdict.is_refusal
-    assert bool(env.events()) == is_told
+    assert bool(env.events()) == is_reported

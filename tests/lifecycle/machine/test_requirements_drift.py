@@ -27,18 +27,18 @@ def requirement(key: str, operator: str, *values: str) -> dict[str, Any]:
 
 REQUIREMENTS: dict[str, tuple[dict[str, Any], bool]] = {
     "T096 spot only": (requirement(names.CAPACITY_TYPE, "In", "spot"), True),
-    "T097 a key that it lacks": (requirement("team", "In", "shop"), True),
+    "T097 missing label": (requirement("team", "In", "shop"), True),
     "T098 windows only": (requirement(names.OS, "In", "windows"), True),
-    "T099 one more value": (requirement(names.CAPACITY_TYPE, "In", "on-demand", "spot"), False),
-    "T099 one more system": (requirement(names.OS, "In", "linux", "windows"), False),
+    "T099 additional value": (requirement(names.CAPACITY_TYPE, "In", "on-demand", "spot"), False),
+    "T099 additional OS": (requirement(names.OS, "In", "linux", "windows"), False),
     "T100 exists": (requirement(names.OS, "Exists"), False),
     "T101 does not exist": (requirement(names.OS, "DoesNotExist"), True),
-    "T102 greater than what it is": (requirement(names.INSTANCE_TYPE, "Gt", "5"), True),
-    "T103 less than what it is": (requirement(names.INSTANCE_TYPE, "Lt", "5"), True),
-    "greater than less": (requirement(names.INSTANCE_TYPE, "Gt", "4"), False),
-    "R11 absent and not in": (requirement("team", "NotIn", "shop"), False),
-    "R11 absent and need not exist": (requirement("team", "DoesNotExist"), False),
-    "R11 absent and must exist": (requirement("team", "Exists"), True),
+    "T102 Gt the current value": (requirement(names.INSTANCE_TYPE, "Gt", "5"), True),
+    "T103 Lt the current value": (requirement(names.INSTANCE_TYPE, "Lt", "5"), True),
+    "Gt a lower value": (requirement(names.INSTANCE_TYPE, "Gt", "4"), False),
+    "R11 absent label, NotIn": (requirement("team", "NotIn", "shop"), False),
+    "R11 absent label, DoesNotExist": (requirement("team", "DoesNotExist"), False),
+    "R11 absent label, Exists": (requirement("team", "Exists"), True),
 }
 
 

@@ -72,7 +72,7 @@ def test_node_ownership_is_transferred_first() -> None:
         (machine("m-b", provider_id="sim:///a", is_ours=False), []),
         (machine("m-b", is_new=True, annotations={names.LINKED: "sim:///a"}), [SECOND.uid]),
     ],
-    ids=["ours", "somebody-elses", "linked-and-not-launched"],
+    ids=["ours", "other-owner", "linked-and-not-launched"],
 )
 def test_any_other_claimant_keeps_the_instance(other: Object, expected_owners: list[str]) -> None:
     env = deleted_machine_env(other)
@@ -86,10 +86,14 @@ def test_any_other_claimant_keeps_the_instance(other: Object, expected_owners: l
 def test_event_is_published_on_both_machines() -> None:
     env = deleted_machine_env(DUPLICATE, owners=(FIRST, SECOND))
     env.settle(MACHINE)
-    events = [event for event in env.events("ClaimedTwice") if "goes alone" in event.message]
+    events = [
+        event
+        for event in env.events("ClaimedTwice")
+        if "the instance and its node are kept" in event.message
+    ]
 
     assert sorted(event.regarding.name for event in events) == ["m-a", "m-b"]
-    assert "delete that one, too, to end it" in events[0].message
+    assert "delete that Machine too to terminate them" in events[0].message
 
 
 def test_deleting_last_machine_terminates_instance() -> None:
@@ -124,7 +128,7 @@ def test_duplicate_claim_only_warns() -> None:
     ]
 
     assert (
-        "instance sim:///a, and so does m-a: delete the one that should not" in verdicts[0].message
+        "m-b and m-a claim the same instance sim:///a; delete the duplicate" in verdicts[0].message
     )
     assert {event.regarding.name for event in env.events("ClaimedTwice")} == {"m-a", "m-b"}
     assert env.effects_by_type(Delete) == env.effects_by_type(Terminate) == []
@@ -171,7 +175,7 @@ def test_malformed_link_does_not_block_deletion() -> None:
     env = FakeEnvironment(
         machine(deleted_at=builders.NOW, provider_id="", conditions=(), annotations=linked)
     )
-    env.termination_problem = Problem(ProblemKind.INVALID, "that is no provider id")
+    env.termination_problem = Problem(ProblemKind.INVALID, "invalid provider id")
     env.run(MACHINE, for_s=10)
 
     assert env.names("Machine") == []
@@ -179,10 +183,10 @@ def test_malformed_link_does_not_block_deletion() -> None:
 
 def test_rejected_termination_is_reported() -> None:
     env = FakeEnvironment(machine(deleted_at=builders.NOW), instances=[instance()])
-    env.termination_problem = Problem(ProblemKind.FORBIDDEN, "no rights")
+    env.termination_problem = Problem(ProblemKind.FORBIDDEN, "access denied")
     env.run(MACHINE, for_s=30)
 
     assert env.names("Machine") == ["m-a"]
     event = env.events("TerminationRefused")[0]
     assert (event.regarding.name, event.is_warning) == ("m-a", True)
-    assert "sim:///a (forbidden): no rights" in event.message
+    assert "sim:///a (forbidden): access denied" in event.message

@@ -50,11 +50,13 @@ def test_only_stopped_and_terminated_are_proof(state: str | None) -> None:
     [
         pytest.param(lost_node.node("True"), ON, id="ready"),
         pytest.param(lost_node.node(), Settings(), id="off by default"),
-        pytest.param(lost_node.node(is_ours=False), ON, id="not ours"),
+        pytest.param(lost_node.node(is_ours=False), ON, id="unmanaged"),
         pytest.param(lost_node.node(provider_id="gce://a"), ON, id="another cloud"),
         pytest.param(lost_node.node(provider_id=""), ON, id="no provider id"),
         pytest.param(
-            lost_node.node(taints=(replace_fields(TAINT, effect="NoSchedule"),)), ON, id="by hand"
+            lost_node.node(taints=(replace_fields(TAINT, effect="NoSchedule"),)),
+            ON,
+            id="tainted manually",
         ),
     ],
 )

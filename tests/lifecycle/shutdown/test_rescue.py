@@ -123,7 +123,7 @@ def test_no_execute_can_follow_no_schedule() -> None:
             UNREACHABLE,
             lost_node.db(tolerations=DEFAULT),
             "at 2024-05-01T12:05:00Z",
-            "by force 6 min",
+            "force detached 6 minutes",
         ),
         (
             UNREACHABLE,
@@ -132,9 +132,14 @@ def test_no_execute_can_follow_no_schedule() -> None:
             "unmoor rescue node/a --cloud simulated",
         ),
         (TAINT, lost_node.db(tolerations=DEFAULT), "at 2024-05-01T12:00:00Z", "as soon as"),
-        (TAINT, lost_node.db(tolerations=ALL), "tolerating", "a pod that stays"),
+        (TAINT, lost_node.db(tolerations=ALL), "taint is tolerated", "a pod that is not deleted"),
         (TAINT, lost_node.db(tolerations=ALL, gone_by=NOW), "force deleted", "as soon as"),
-        (NO_SCHEDULE, lost_node.db(), "not deleted by effect NoSchedule", "a pod that stays"),
+        (
+            NO_SCHEDULE,
+            lost_node.db(),
+            "not deleted by effect NoSchedule",
+            "a pod that is not deleted",
+        ),
         (NO_SCHEDULE, lost_node.db(gone_by=NOW), "force deleted", "as soon as"),
     ],
 )

@@ -73,8 +73,8 @@ def test_empty_selector_result_is_reported() -> None:
     assert get_template(env).status.amis == ()
     messages = [event.message for event in env.events("NothingSelected")]
     assert len(messages) >= 2
-    assert "spec.securityGroupSelector finds nothing" in messages[0]
-    assert "spec.amiSelector finds nothing" in messages[1]
+    assert "spec.securityGroupSelector matches nothing" in messages[0]
+    assert "spec.amiSelector matches nothing" in messages[1]
 
 
 def test_failed_refresh_keeps_status() -> None:
@@ -146,6 +146,6 @@ def test_the_event_of_an_empty_selector_has_object_field_value_and_remedy() -> N
 
     [message] = {event.message for event in env.events("NothingSelected")}
     assert message.startswith(
-        'awsnodetemplate/default: spec.subnetSelector finds nothing for {"team":"shpo"}; '
+        'awsnodetemplate/default: spec.subnetSelector matches nothing for {"team":"shpo"}; '
         "tag the subnets, or correct the selector"
     )

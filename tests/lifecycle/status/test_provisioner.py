@@ -62,7 +62,9 @@ def test_error_has_field_value_and_remedy() -> None:
     env = make_env(provisioner(weight=1000))
 
     assert (active_condition(env).status, active_condition(env).reason) == ("False", "Invalid")
-    assert active_condition(env).message == "spec.weight is '1000': it is above 100; use 1 to 100"
+    assert (
+        active_condition(env).message == "spec.weight is '1000': must be at most 100; use 1 to 100"
+    )
     (event,) = env.events("Invalid")
     assert event.message == f"provisioner/default: {active_condition(env).message}"
     assert event.is_warning
@@ -78,7 +80,7 @@ def test_w01_malformed_budget_is_reported_on_its_provisioner() -> None:
     assert (
         "metadata.annotations[unmoor.dev/budgets][0].schedule is '0 0 * * sat-sun'" in event.message
     )
-    assert 'as in "0 0 * * sat,sun"' in event.message
+    assert 'such as "0 0 * * sat,sun"' in event.message
     assert active_condition(env).status == "True"
 
 
@@ -86,8 +88,8 @@ def test_excess_errors_are_counted() -> None:
     many = tuple(Taint(key=f"t{number}", effect="Boom") for number in range(90))
     env = make_env(replace_fields(provisioner(), spec__taints=many))
 
-    assert active_condition(env).message.count("is not a known choice") == MAX_CONDITION_ERRORS
-    assert active_condition(env).message.endswith(". 87 more fields are wrong")
+    assert active_condition(env).message.count("unsupported value") == MAX_CONDITION_ERRORS
+    assert active_condition(env).message.endswith(". 87 more fields are invalid")
     assert len(env.events("Invalid")) == MAX_REPORTED_ERRORS + 1
     assert "80 more" in env.events("Invalid")[-1].message
 
@@ -265,7 +267,8 @@ def test_invalid_spec_keeps_the_hash() -> None:
     [
         pytest.param([machine(is_ours=False)], id="a machine"),
         pytest.param(
-            [replace_fields(provisioner_node(), metadata__annotations={})], id="a node without one"
+            [replace_fields(provisioner_node(), metadata__annotations={})],
+            id="a node without a machine",
         ),
     ],
 )
@@ -362,4 +365,4 @@ def test_undecodable_provisioner_is_reported_and_not_written() -> None:
     assert take_patches(env) == []
     (verdict,) = step.verdicts
     assert verdict.reason is Reason.INVALID
-    assert "provisioner/default cannot be read: Expected `int`, got `str`" in verdict.message
+    assert "provisioner/default cannot be decoded: Expected `int`, got `str`" in verdict.message

@@ -42,7 +42,7 @@ def test_unsatisfiable_requirement_is_named() -> None:
     set_instance_types(env, instance_type("small", labels=DEFAULT_LABELS))
     env.run(PROVISIONER, for_s=60, tick_s=10)
 
-    prefix = f"spec.requirements: nothing is sold with {names.ZONE} In [us-east-1x]; there is "
+    prefix = f"spec.requirements: no offering matches {names.ZONE} In [us-east-1x]; options: "
     assert (active_condition(env).status, active_condition(env).reason) == (
         "False",
         "NothingOnSale",

@@ -214,7 +214,7 @@ def test_t078_stuck_pod_times_out() -> None:
     assert env.names("Pod") == ["web-1"]
     assert env.names("Node") == []
     (terminate,) = env.effects_by_type(Terminate)
-    assert terminate.cause == "node a is drained, but for 1 pod given up before: shop/web-1"
+    assert terminate.cause == "node a is drained, except for 1 skipped pod: shop/web-1"
 
 
 def test_t079_termination_time_is_recorded_once() -> None:
@@ -257,7 +257,9 @@ def test_r1_returning_pods_are_reported_and_skipped_after_three_rounds() -> None
     assert Reason.RETURNING_PODS in seen
     assert env.names("Node") == []
     assert evicted(env) == ["web-0", "web-1", "web-2", "web-3"]
-    assert any("came back to this node 3 times" in event.message for event in env.events())
+    assert any(
+        "scheduled back onto this cordoned node 3 times" in event.message for event in env.events()
+    )
 
 
 def test_r1_pdb_still_protects_returning_pods() -> None:

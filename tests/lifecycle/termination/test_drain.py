@@ -55,7 +55,7 @@ def test_wait_after_recent_cordon_is_reported() -> None:
     env = FakeEnvironment(node(is_cordoned=True))
     (verdict,) = env.step(reconciler, "a").verdicts
     assert verdict.reason is Reason.RECENT_CORDON
-    assert "once its cordon is 5 s old" in verdict.message
+    assert "until its cordon is 5s old" in verdict.message
     assert verdict.event == "AwaitingScheduler"
 
     env.run(reconciler, for_s=6)
@@ -84,7 +84,7 @@ def test_pods_remaining_at_deadline_are_reported() -> None:
 
     assert verdict_reasons(env, reconciler) == {Reason.CUT_OFF}
     assert any(
-        "cut off at its deadline: 1 pod still there: shop/web-1" in event.message
+        "cut off at its deadline with 1 pod remaining: shop/web-1" in event.message
         for event in env.events()
     )
 
@@ -127,7 +127,7 @@ def test_many_pods_are_counted_and_some_are_named() -> None:
     env.settle(manual_drain())
 
     assert any(
-        "5 pods still to go: shop/web-0, shop/web-1, shop/web-2 and 2 more" in event.message
+        "5 pods remaining: shop/web-0, shop/web-1, shop/web-2 and 2 more" in event.message
         for event in env.events("FailedDraining")
     )
 

@@ -33,7 +33,7 @@ def test_e10_grace_period_is_shortened_to_deadline() -> None:
         "long": at(300),
         "slow": at(210),
     }  # the server counts from the first deletion
-    assert any("gets 210 s of its 600 s" in event.message for event in env.events())
+    assert any("shortened from 600s to 210s" in event.message for event in env.events())
 
 
 def test_e12_pods_are_deleted_despite_pdb_at_deadline() -> None:
@@ -44,7 +44,7 @@ def test_e12_pods_are_deleted_despite_pdb_at_deadline() -> None:
     env.run(TERMINATION, for_s=5)
     assert env.names("Pod") == []
     assert env.names("Node") == []
-    assert any("past its disruption budget" in event.message for event in env.events())
+    assert any("regardless of its PDB" in event.message for event in env.events())
 
 
 def test_e12_pdb_blocks_indefinitely_without_deadline() -> None:
@@ -105,7 +105,7 @@ def test_rejection_despite_permissive_pdb_is_quoted() -> None:
     verdicts = [verdict for verdict in env.step(TERMINATION, "a").verdicts if verdict.also_on]
 
     assert [verdict.reason for verdict in verdicts] == [Reason.EVICTION_REFUSED]
-    assert f"{lag}; it is asked again" in verdicts[0].message
+    assert f"{lag}; retrying" in verdicts[0].message
 
 
 def test_retry_after_is_honoured() -> None:

@@ -72,7 +72,7 @@ def test_warning_is_published_periodically() -> None:
     events = env.events("MachineDisputed")
 
     assert [verdict.reason for verdict in verdicts] == [Reason.MACHINE_DISPUTED]
-    assert "credentials are those of the machine's account and region" in verdicts[0].message
+    assert "credentials are for the instance's account and region" in verdicts[0].message
     assert {(event.regarding.name, event.is_warning) for event in events} == {("a", True)}
     assert len(events) == 3  # each second would be too often
 
@@ -128,8 +128,9 @@ def test_not_found_after_accepted_termination_releases_node() -> None:
     env = FakeEnvironment(
         node(deleted_at=builders.NOW), machine(), LIVE_LEASE, instances=[instance()]
     )
-    env.fails = lambda effect: "released" in effect.cause or "is terminating" in effect.cause
+    env.fails = lambda effect: "its instance is terminating" in effect.cause
     env.run(TERMINATION, for_s=20)
+    assert env.names("Node") == ["a"]
     assert len(env.effects_by_type(Terminate)) == 1
     env.cloud.clear()
     env.fails = lambda _: False
@@ -148,7 +149,8 @@ def test_v315_machine_of_live_node_is_kept_with_warning() -> None:
 
     assert env.effects_by_type(Delete) == []
     assert {event.regarding.name for event in events} == {"m-a"}
-    assert "the kubelet of node a renews its lease: machine m-a is kept" in (events[0].message)
+    assert events[0].message.startswith("keeping machine m-a: ")
+    assert "the kubelet of node a is renewing its Lease" in events[0].message
 
 
 def test_v314_machine_is_collected_once_node_is_not_ready() -> None:

@@ -18,7 +18,7 @@ def run_until_terminated(env: FakeEnvironment) -> float:
     started_at = env.moment.mono
     while not env.effects_by_type(Terminate):
         env.run(*RECONCILERS, for_s=2)
-        assert env.moment.mono < started_at + 1000, "it never ends"
+        assert env.moment.mono < started_at + 1000, "the nodes were not terminated"
     return env.moment.mono - started_at
 
 

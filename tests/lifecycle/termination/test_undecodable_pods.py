@@ -49,7 +49,7 @@ def test_blocks_drain_and_is_reported_with_field_value_and_remedy() -> None:
     (verdict,) = [
         item for item in env.step(TERMINATION, "a").verdicts if item.reason is Reason.UNREADABLE_POD
     ]
-    assert "pod shop/odd-1 cannot be read" in verdict.message
+    assert "pod shop/odd-1 cannot be decoded" in verdict.message
     assert '`$.spec.priority`, where "high" stands' in verdict.message
     assert "delete the pod" in verdict.message
     assert any("shop/odd-1" in event.message for event in env.events("FailedDraining"))
@@ -69,7 +69,7 @@ def test_drain_continues_once_pod_is_decodable() -> None:
     assert env.names("Node") == []
 
 
-@pytest.mark.parametrize("place", ["b", ""], ids=["another node", "nobody can say where"])
+@pytest.mark.parametrize("place", ["b", ""], ids=["another node", "unknown node"])
 def test_other_nodes_are_not_blocked(place: str) -> None:
     """The live read's field selector tells which node the pod is on."""
     env = deleted_node_env()
@@ -109,7 +109,7 @@ def test_deadline_ends_drain_and_names_remaining_pods() -> None:
 
     env.run(TERMINATION, for_s=3)
     (terminate,) = env.effects_by_type(Terminate)
-    assert terminate.cause.endswith("2 pods still there: shop/web-1, shop/odd-1")
+    assert terminate.cause.endswith("2 pods remaining: shop/web-1, shop/odd-1")
     assert any(event.message == terminate.cause for event in env.events())
 
 
@@ -125,7 +125,7 @@ def test_manual_drain_reports_the_pod() -> None:
 # Emptiness
 
 
-@pytest.mark.parametrize("before", [EMPTY, None], ids=["was empty", "was not"])
+@pytest.mark.parametrize("before", [EMPTY, None], ids=["was empty", "was not empty"])
 def test_node_with_undecodable_pod_is_not_empty(before: Any) -> None:
     conditions = (condition(MACHINE_INITIALIZED), *((before,) if before else ()))
     env = make_env(node(), conditions=conditions)
@@ -147,7 +147,7 @@ def test_node_with_undecodable_pod_is_not_a_candidate() -> None:
 
     (verdict,) = [verdict for verdict in step.verdicts if verdict.method is Method.EMPTINESS]
     assert verdict.reason is Reason.UNREADABLE_POD
-    assert "emptiness is blocked: pod shop/odd-1 cannot be read" in verdict.message
+    assert "emptiness is blocked: pod shop/odd-1 cannot be decoded" in verdict.message
     assert env.view.sorted(DISRUPTIONS) == []
 
 

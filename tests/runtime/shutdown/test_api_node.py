@@ -266,7 +266,7 @@ def test_a_command_or_a_deletion_inherits_the_cordon(
     fields: dict[str, Any], new_owner: str
 ) -> None:
     node = builders.node(
-        is_cordoned=True, annotations={names.CORDONED: node_patches.CLAIM}, **fields
+        is_cordoned=True, annotations={names.CORDONED: names.SHUTDOWN_CLAIM}, **fields
     )
     patch = node_patches.withdraw(node)
 

@@ -36,7 +36,7 @@ def _check_node(state_node: StateNode, placed: list[Pod]) -> Iterator[str]:
             state_node.allocatable.get(name, 0),
         )
         if total > available and any(_requests(pod).get(name, 0) for pod in placed):
-            yield f"{state_node.name} has {available} of {name}, {total} is asked"
+            yield f"{state_node.name} has {available} of {name}, {total} is requested"
 
 
 def _check_machine(state: ClusterState, machine: NewMachine, placed: list[Pod]) -> Iterator[str]:
@@ -51,7 +51,9 @@ def _check_machine(state: ClusterState, machine: NewMachine, placed: list[Pod]) 
                 kind.allocatable.get(name, 0),
             )
             if kind.name in machine.instance_types and total > available:
-                yield f"{machine.name} as {kind.name} has {available} of {name}, {total} is asked"
+                yield (
+                    f"{machine.name} as {kind.name} has {available} of {name}, {total} is requested"
+                )
 
 
 def _check_limits(state: ClusterState, plan: SchedulingResult) -> Iterator[str]:

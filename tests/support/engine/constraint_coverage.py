@@ -62,8 +62,8 @@ POD_FEATURES = frozenset(
 """Pod spec fields, some with a value. Those of the conformance cases are added automatically."""
 STATE_FEATURES = frozenset(
     (
-        *("taints", "cordoned", "not initialized", "reserved", "volume room", "pods there"),
-        *("started", "promised", "limits", "weight", "daemons", "problem", "hold"),
+        *("taints", "cordoned", "not initialized", "reserved", "volume limits", "bound pods"),
+        *("in flight", "nominated", "limits", "weight", "daemons", "problem", "hold"),
     )
 )
 KINDS = frozenset((*POD_FEATURES, *STATE_FEATURES, *Constraint))
@@ -112,14 +112,14 @@ def _state_features(state: ClusterState) -> Iterator[str]:
         counts["cordoned"] += state_node.is_cordoned
         counts["not initialized"] += not state_node.is_initialized
         counts["reserved"] += len(state_node.daemon_reserved)
-        counts["volume room"] += len(state_node.volume_limits)
-        counts["pods there"] += len(state_node.pods)
+        counts["volume limits"] += len(state_node.volume_limits)
+        counts["bound pods"] += len(state_node.pods)
     for template in state.templates:
         counts["limits"] += len(template.remaining)
         counts["weight"] += template.weight
         counts["daemons"] += len(template.daemon_overhead)
         counts["problem"] += bool(template.problem)
         counts["hold"] += template.hold is not None
-    counts["started"] += len(state.in_flight)
-    counts["promised"] += len(state.nominations)
+    counts["in flight"] += len(state.in_flight)
+    counts["nominated"] += len(state.nominations)
     yield from (kind for kind, count in counts.items() if count)

@@ -41,7 +41,7 @@ def find_violations(state: ClusterState, plan: SchedulingResult, pods: Iterable[
         remaining = {kind.name for kind in pending[name].types}
         if not set(new_machine.instance_types) <= remaining:
             violations.append(
-                f"{name} names {new_machine.instance_types}, of which only {remaining} would do"
+                f"{name} lists {new_machine.instance_types}, of which only {remaining} fit"
             )
         if new_machine.requirements != pending[name].requirements:
             violations.append(

@@ -46,22 +46,38 @@ BIN_PACKER_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
     SPREAD: (
         Mutation(
             "binpacking.topology_filter",
-            "return one.spread.max_skew +",
-            "return one.spread.max_skew + 1 +",
+            "return spread.spread.max_skew +",
+            "return spread.spread.max_skew + 1 +",
         ),
     ),
-    ANTI_AFFINITY: (Mutation("binpacking.topology", "in self._holders.near(marks)\n", "in ()\n"),),
-    DAEMONS: (Mutation("binpacking.scheduler", "amounts([base.daemons], ", "amounts([{}], "),),
-    PORT: (
-        Mutation("binpacking.existing_nodes", "not ask.wish.held or not", "True or not"),
-        Mutation("binpacking.machine_fit", "collisions(ask.wish.held, machine.held)", "()"),
+    ANTI_AFFINITY: (
+        Mutation(
+            "binpacking.topology", "in self._anti_affinity_terms.lookup(index_keys)\n", "in ()\n"
+        ),
     ),
-    LIMIT: (Mutation("binpacking.scheduler", "self._capacity_of(resource) <= most", "most > 0"),),
+    DAEMONS: (Mutation("binpacking.scheduler", "([base.daemon_overhead], ", "([{}], "),),
+    PORT: (
+        Mutation(
+            "binpacking.existing_nodes",
+            "not pod_class.pod_info.exclusive_resources or not",
+            "True or not",
+        ),
+        Mutation(
+            "binpacking.machine_fit",
+            "if pod_class.pod_info.exclusive_resources and",
+            "if False and",
+        ),
+    ),
+    LIMIT: (
+        Mutation(
+            "binpacking.scheduler", "self._get_capacities(resource) <= remaining", "remaining > 0"
+        ),
+    ),
     VOLUMES: (
         Mutation(
             "binpacking.existing_nodes",
-            "filters.attach_refusals(needs, site.attached, site.place.volume_room)",
-            "filters.attach_refusals(needs, site.attached, {d: n + 1 for d, n in room.items()})",
+            "node.attached, node.state_node.volume_limits)",
+            "node.attached, {driver: limit + 1 for driver, limit in limits.items()})",
         ),
     ),
 }
@@ -69,13 +85,17 @@ BIN_PACKER_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
 REFERENCE_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
     SPREAD: (
         Mutation(
-            "scheduling.topology", "- least - spread.max_skew", "- least - spread.max_skew - 1"
+            "scheduling.topology",
+            "- min_count - spread.max_skew",
+            "- min_count - spread.max_skew - 1",
         ),
     ),
-    ANTI_AFFINITY: (Mutation("scheduling.topology", "in required_apart(other, view)", "in ()"),),
+    ANTI_AFFINITY: (
+        Mutation("scheduling.topology", "in required_anti_affinity(other, view)", "in ()"),
+    ),
     DAEMONS: (
-        Mutation("scheduling.nodes", "self.requests = base.daemons", "self.requests = {}"),
-        Mutation("scheduling.nodes", "([place.reserved, *used])", "([*used])"),
+        Mutation("scheduling.nodes", "self.requests = base.daemon_overhead", "self.requests = {}"),
+        Mutation("scheduling.nodes", "([state_node.daemon_reserved, *used])", "([*used])"),
     ),
     PORT: (
         Mutation(
@@ -85,9 +105,13 @@ REFERENCE_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
         ),
     ),
     LIMIT: (
-        Mutation("scheduling.reference", "one.capacity.get(name, 0) <= most for", "most > 0 for"),
+        Mutation(
+            "scheduling.reference",
+            "instance_type.capacity.get(name, 0) <= limit for",
+            "limit > 0 for",
+        ),
     ),
-    VOLUMES: (Mutation("scheduling.filters", "- room[driver]\n", "- room[driver] - 1\n"),),
+    VOLUMES: (Mutation("scheduling.filters", "- limits[driver]\n", "- limits[driver] - 1\n"),),
 }
 
 
@@ -113,7 +137,8 @@ def mutated_reference(bug: str, folder: Path) -> Iterator[Engine]:
 @contextlib.contextmanager
 def _copy(package: str, mutations: tuple[Mutation, ...], folder: Path) -> Iterator[Engine]:
     """Write a mutated copy to ``folder`` and import it under its own name."""
-    name = "planted"
+    name = "mutated_engine"
+    pending = list(mutations)
     subpackage = package.removeprefix(ENGINE).lstrip(".")
     source = Path(engine.__path__[0]) / subpackage
     for path in sorted(source.rglob("*.py")):
@@ -121,12 +146,16 @@ def _copy(package: str, mutations: tuple[Mutation, ...], folder: Path) -> Iterat
         text = path.read_text(encoding="utf-8")
         for mutation in mutations:
             if mutation.module == module:
-                assert text.count(mutation.old) == 1, f"{mutation} is to be planted anew"
+                assert text.count(mutation.old) == 1, (
+                    f"{mutation} must match the source exactly once"
+                )
                 text = text.replace(mutation.old, mutation.new)
+                pending.remove(mutation)
         target = folder / path.relative_to(source)
         target.parent.mkdir(exist_ok=True)
         pattern = rf"\b{re.escape(package)}\b(?!\.(?:{SHARED})\b)"
         target.write_text(re.sub(pattern, name, text), encoding="utf-8")
+    assert not pending, f"no such module: {pending}"
     spec = spec_from_file_location(
         name, folder / "__init__.py", submodule_search_locations=[str(folder)]
     )

@@ -321,14 +321,14 @@ def random_templates(rng: ByteChooser) -> list[MachineTemplate]:
             "daemon_overhead": rng.choice(({}, {}, {"cpu": 200, "pods": 1})),
             "exclusive_resources": rng.choice(((), (), (), (HostPort(80),))),
             "remaining": rng.choice(({}, {}, {"cpu": 6000}, {"pods": 9})),
-            "problem": rng.choice(("", "", "", "it is broken")),
+            "problem": rng.choice(("", "", "", "invalid provisioner")),
             "hold": rng.choice(
                 (
                     None,
                     None,
                     None,
-                    ProvisionerHold("it pauses"),
-                    ProvisionerHold("it is refused", True),
+                    ProvisionerHold("launches are paused"),
+                    ProvisionerHold("Machines are rejected", True),
                 )
             ),
         }

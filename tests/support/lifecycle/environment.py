@@ -157,7 +157,7 @@ class FakeEnvironment:
             if self.fails(effect):
                 problem: Problem | None = self._time_out(effect)
             elif isinstance(effect, Patch | Delete | Create) and self.refuses(effect):
-                problem = Problem(ProblemKind.FORBIDDEN, "a webhook says no", code=403)
+                problem = Problem(ProblemKind.FORBIDDEN, "denied by a webhook", code=403)
                 self._record(*rejections.observation_key(effect), None, problem)
             else:
                 problem = self.apply(effect)

@@ -297,7 +297,7 @@ class TopologyTracker:
 
     def _affinity_group(self, terms: tuple[AffinityTerm, ...], term: AffinityTerm) -> TopologyGroup:
         selectors = sorted((member.pod_selector.content for member in terms), key=repr)
-        content = ("near", term.key, tuple(selectors))
+        content = ("affinity", term.key, tuple(selectors))
 
         def weight(signature: PodSignature) -> int:
             return int(all(member.pod_selector.matches_pod(signature.sample) for member in terms))
@@ -312,7 +312,7 @@ class TopologyTracker:
         def weight(signature: PodSignature) -> int:
             return int(selector.matches_pod(signature.sample))
 
-        content = ("near", term.key, (selector.content,))
+        content = ("affinity", term.key, (selector.content,))
         return self._get_group(_GroupSpec(content, term.key, weight, selector_index_key(selector)))
 
     def _get_group(self, spec: _GroupSpec) -> TopologyGroup:

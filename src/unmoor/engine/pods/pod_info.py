@@ -268,8 +268,8 @@ def max_relaxation(pod: Pod, *, has_soft_taints: bool = False) -> int:
 
 
 _POD_AFFINITY, _POD_ANTI_AFFINITY, _NODE_AFFINITY, _SPREAD, _SOFT_TAINT = (
-    "near",
-    "apart",
+    "affinity",
+    "anti-affinity",
     "node",
     "spread",
     "taint",

@@ -116,7 +116,7 @@ def orphaned_handle(handle: str) -> str:
 
     kube-scheduler counts it in addition to the same volume of an incoming pod.
     """
-    return f"{handle} left behind"
+    return f"{handle} (orphaned)"
 
 
 def _attachments(node: str, view: View) -> Iterator[tuple[str, str]]:

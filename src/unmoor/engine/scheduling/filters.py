@@ -139,7 +139,11 @@ def _filter_unschedulable(
     tolerations: tuple[Toleration, ...], node: StateNode
 ) -> Iterable[FilterFailure]:
     if node.is_marked_for_deletion:
-        message = "the node is being deleted" if node.is_up else "the node is not ready for pods"
+        message = (
+            "the node is being deleted"
+            if node.is_up
+            else "the node is not initialized or not Ready"
+        )
         yield FilterFailure(Constraint.UNSCHEDULABLE, node.name, message)
     elif node.is_cordoned and not taint.tolerates_all(tolerations, (taint.CORDON,)):
         yield FilterFailure(Constraint.UNSCHEDULABLE, node.name, "the node is cordoned")

@@ -27,7 +27,7 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.state.snapshot import View
 
 SchedulingNode: TypeAlias = ExistingNode | PendingMachine
-NEW_HOST = "a node to come"
+NEW_HOST = "a new node"
 """The placeholder hostname of a machine that is not added yet."""
 PotentialDomains: TypeAlias = dict[str, frozenset[str]]
 """By label key, the domains where a machine for this pod could be launched."""

@@ -177,9 +177,9 @@ def _check_duplicate_claim(view: View, key: str) -> Verdict | None:
                 method=Method.LIFECYCLE,
                 reason=Reason.CLAIMED_TWICE,
                 message=(
-                    f"machine {machine.name} and {', '.join(other.name for other in others)} claim "
-                    f"the same instance {provider_id}; delete the duplicate; the instance is kept "
-                    "while any Machine claims it"
+                    f"machines {machine.name} and {', '.join(other.name for other in others)} "
+                    f"claim the same instance {provider_id}; delete the duplicate; the instance is "
+                    "kept while any Machine claims it"
                 ),
                 evidence={"provider_id": provider_id, "others": len(others)},
                 event="ClaimedTwice",

@@ -20,7 +20,6 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.moment import exponential_delay_s, rfc3339
 from unmoor.policy.shutdown import status
 
-CLAIM = names.SHUTDOWN_CLAIM
 CONDITION = "ShuttingDown"
 TAINT = taint.Taint(key=names.SHUTTING_DOWN, effect=taint.NO_SCHEDULE)
 """Keeps out the DaemonSet pods that tolerate a cordon. NoExecute would ignore the phases."""
@@ -30,7 +29,7 @@ MIN_BACKOFF_S, MAX_BACKOFF_S = 0.2, 60.0
 def announce(node: Node, now: datetime) -> Patch | None:
     """Set the cordon and the taint together, then the condition."""
     if not taint.has(node.spec.taints, TAINT):
-        body = cordon(node, claim=CLAIM).body
+        body = cordon(node, claim=names.SHUTDOWN_CLAIM).body
         body["spec"]["taints"] = list(msgspec.to_builtins((*node.spec.taints, TAINT)))
         return patch_if_unchanged(node, body)
     existing = find_condition(node.status.conditions, CONDITION)
