@@ -255,7 +255,7 @@ def test_missing_solver_falls_back_and_names_package(
     (tmp_path / "highspy.py").write_text("raise ImportError")
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delitem(sys.modules, "highspy", raising=False)
-    remedy = "highspy is not installed: pip install 'unmoor[optimize]'"
+    remedy = "highspy is not installed: run pip install '.[optimize]' in a clone of unmoor"
 
     bound = compute_lower_bound(ctx)
 

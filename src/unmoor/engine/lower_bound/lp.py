@@ -33,7 +33,7 @@ _PRIMAL_SIMPLEX = 4
 """HiGHS's ``simplex_strategy``: with more columns, the last basis is still primal feasible."""
 _SCATTER = 2654435761
 """The factor of a multiplicative hash of 32 bits."""
-INSTALL_HINT = "pip install 'unmoor[optimize]'"
+INSTALL_HINT = "run pip install '.[optimize]' in a clone of unmoor"
 
 
 class SolverMissingError(Exception):
