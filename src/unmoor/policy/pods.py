@@ -147,6 +147,11 @@ def filter_stuck(
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts) is STUCK)
 
 
+def has_ephemeral_volume(pod: Pod) -> bool:
+    """Return whether each replacement pod needs a new PVC before it can be bound."""
+    return any(volume.ephemeral for volume in pod.spec.volumes)
+
+
 def tolerates_cordon(pod: Pod) -> bool:
     """Return whether the pod's replacement may be scheduled onto a cordoned node (R1)."""
     return not pod.is_unmanaged and taint.tolerates_all(pod.spec.tolerations, (taint.CORDON,))

@@ -22,7 +22,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import ClaimSpec
 from unmoor.model.core.storage import PersistentVolumeClaim, StorageClass
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
-from unmoor.policy.rescheduling.scale_up_delay import MAX_DELAY_S
+from unmoor.policy.provisioning.reservations import MAX_DELAY_S
 
 AFFINITY_POD = pending_pod(spec={"affinity": pod_affinity("db", names.ZONE)})
 RETRY_S = 11

@@ -19,7 +19,7 @@ from tests.support.policy.priced_cluster import pod
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import QueryKind
-from unmoor.policy.provisioning import reservations
+from unmoor.policy.provisioning.reservations import Reservations
 
 ALL = (PROVISIONING, *RECONCILERS)
 
@@ -34,6 +34,10 @@ def launching() -> FakeEnvironment:
 def created_names(env: FakeEnvironment) -> list[str]:
     """The names of the created Machines, in order."""
     return [str(body["metadata"]["name"]) for body in created_bodies(env, "Machine")]
+
+
+def reserved_pods(env: FakeEnvironment) -> list[str]:
+    return [name for _, name in Reservations.from_view(env.view, env.moment).pods]
 
 
 def nominated_pods(env: FakeEnvironment, machine: str) -> tuple[str, ...]:
@@ -96,18 +100,18 @@ def test_no_machine_is_created_when_candidates_are_deleted() -> None:
     env.run(*ALL, for_s=10)
 
     assert len(created_names(env)) == 1
-    assert reservations.find_reserved_pods(env.view) == ()
+    assert reserved_pods(env) == []
 
 
 def test_terminating_or_rescheduled_pod_has_no_reservation() -> None:
     env = launching()
-    assert [move.pod.name for move in reservations.find_reserved_pods(env.view)] == ["web-1"]
+    assert reserved_pods(env) == ["web-1"]
 
     moved_pod = env.view.get(PODS, "web-1", "shop")
     env.change(moved_pod, metadata__deletion_timestamp=builders.NOW)
-    assert reservations.find_reserved_pods(env.view) == ()
+    assert reserved_pods(env) == []
     env.put(pod("web-1", "elsewhere"))
-    assert reservations.find_reserved_pods(env.view) == ()
+    assert reserved_pods(env) == []
 
 
 def test_reservation_moves_to_registered_node() -> None:

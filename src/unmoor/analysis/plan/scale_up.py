@@ -145,9 +145,7 @@ class ScaleUpSimulator:
         if not (pending := pending_set.unschedulable):
             return []
         view, plan = projection.freeze(), None
-        state, _ = build_cluster_state(
-            view, pending_set, self._types, self._memory, projection.moment
-        )
+        state = build_cluster_state(view, pending_set, self._types, self._memory, projection.moment)
         ready_nodes = {state_node.name for state_node in state.nodes if state_node.is_up}
         if (
             len(ready_nodes) > MAX_FULLY_SCORED_NODES

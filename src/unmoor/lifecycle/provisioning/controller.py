@@ -3,14 +3,12 @@
 Each pass considers pending pods and the pods of deleting nodes. In-flight Machines count as
 capacity and Machine names are deterministic, so nothing is launched twice for the same pods and a
 crash costs only one pass.
-
-Capacity on a command's replacements stays reserved for the pods that it will evict.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import TypeVar
 
 import msgspec
@@ -29,15 +27,15 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Key, Ref
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
+from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import eviction_order
-from unmoor.policy.provisioning import nomination, offerings, pending_pods, reservations
+from unmoor.policy.provisioning import nomination, offerings, pending_pods
 from unmoor.policy.provisioning.offerings import ObservedInstanceTypes
 from unmoor.policy.provisioning.pending_pods import PendingPods
-from unmoor.policy.rescheduling import scale_up_delay
+from unmoor.policy.provisioning.reservations import Reservations, is_blocked_by_pods
 from unmoor.policy.termination import reclaim
 
 V = TypeVar("V")
@@ -159,10 +157,12 @@ def _provision(
 ) -> Step[Memory]:
     backoffs, errors = create_backoff.update_backoffs(view, batch.backoffs, moment)
     batch = msgspec.structs.replace(batch, backoffs=backoffs)
-    pending = demand.unschedulable
-    demand = scale_up_delay.filter_deferred(view, demand, batch.blocked_at, moment)
-    cluster, plan = schedule_pods(view, demand, types, batch, moment)
-    plan = _without_premature(view, plan, demand, moment)
+    pending, reservations = demand.unschedulable, Reservations.from_view(view, moment)
+    demand = reservations.defer(demand, batch.blocked_at)
+    cluster = build_cluster_state(view, demand, types, batch, moment)
+    cluster, plan = reservations.solve(batch.solver, cluster, demand.pods)
+    queued = {pod.key for pod in demand.displaced if eviction_order.is_queued(view, pod, moment)}
+    plan = reservations.drop_premature(plan, queued)
     # Diagnosing unschedulable pods takes longer than planning, and would delay a spot replacement.
     skips_diagnosis = batch.batch_started_at == URGENT or moment.mono < batch.diagnose_at
     if skips_diagnosis:
@@ -180,7 +180,7 @@ def _provision(
         batch.blocked_at, {pod.uid for pod in pending} if skips_diagnosis else deferred
     )
     for pod in demand.unschedulable:
-        if scale_up_delay.is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
+        if is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
             blocked_at[pod.uid] = moment.mono
     retry_s = view.settings.timing.pending_pod_retry_interval_s
     retry_at = moment.mono if machines.is_truncated else moment.after(retry_s)
@@ -216,97 +216,21 @@ def _filter_keys(by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
 def schedule_pods(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> tuple[ClusterState, SchedulingResult]:
-    """Return the cluster state and the plan for the pods that need capacity."""
-    cluster, moved = build_cluster_state(view, demand, types, batch, moment)
-    plan = _solve(batch.solver, cluster, demand.pods, moved)
-    if plan.machines and (reserved := _reserve_for_evicted(view, batch.solver, cluster, plan)):
-        with_reserved = msgspec.structs.replace(
-            cluster, nominations={**reserved, **cluster.nominations}
-        )
-        second_plan = _solve(batch.solver, with_reserved, demand.pods, moved)
-        if (
-            len(second_plan.machines) < len(plan.machines)
-            and second_plan.unschedulable.keys() <= plan.unschedulable.keys()
-        ):
-            return with_reserved, second_plan
-    return cluster, plan
-
-
-def _reserve_for_evicted(
-    view: View, solver: Solver, cluster: ClusterState, plan: SchedulingResult
-) -> dict[Key, str]:
-    """Place a command's evicted pods first, and return those that then need no new machine.
-
-    The command found placements for them, which a greedy solve in another order may miss.
-    """
-    running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
-    owners = {owner.uid for command in running for owner in command.moved}
-    on_new_machines = (view.all(PODS)[key] for machine in plan.machines for key in machine.pods)
-    pending = (pod for pod in on_new_machines if not pod.node_name)
-    pods = [
-        pod
-        for pod in pending
-        if (controller := pod.metadata.controller) and controller.uid in owners
-    ]
-    if not pods or len(pods) == len(plan.placements):
-        return {}
-    solo_plan = solver.solve(cluster, pods)
-    new_machines = {machine.name for machine in solo_plan.machines}
-    return {
-        pod: target for pod, target in solo_plan.placements.items() if target not in new_machines
-    }
+    """Return the cluster state and the plan, before a pass defers any pod or machine."""
+    cluster = build_cluster_state(view, demand, types, batch, moment)
+    return Reservations.from_view(view, moment).solve(batch.solver, cluster, demand.pods)
 
 
 def build_cluster_state(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
-) -> tuple[ClusterState, list[Pod]]:
-    """Return the cluster state, and the pods for which a command reserves capacity in it."""
-    moved = reservations.find_reserved_pods(view)
-    placing = [pod.key for pod in (*demand.displaced, *(move.pod for move in moved))]
+) -> ClusterState:
+    """Return the cluster state for these pods, without reservations."""
+    displaced = [pod.key for pod in demand.displaced]
     excluded = exclusions.find_exclusions(view, batch.backoffs, moment)
-    available = offerings.mark_unavailable(types, excluded.unavailable)
-    cluster = batch.state_builder.build(view, available, rescheduling=placing, exclusions=excluded)
-    cluster = reservations.close_source_nodes(
-        reservations.uncordon_recallable(view, reservations.reserve_limits(view, cluster)), moved
-    )
-    reserved = reservations.get_reserved_nominations(view, cluster, moved)
-    nominations = nomination.get_nominations(view, cluster, demand.pods) | reserved
-    cluster = msgspec.structs.replace(cluster, nominations=nominations)
-    return cluster, [move.pod for move in moved if move.pod.key in reserved]
-
-
-def _solve(
-    solver: Solver, cluster: ClusterState, pods: Sequence[Pod], moved: Sequence[Pod]
-) -> SchedulingResult:
-    """Solve with capacity reserved for the ``moved`` pods, and launch nothing for them.
-
-    A moved pod that no longer fits its destination loses its reservation.
-    """
-    while True:
-        plan = solver.solve(cluster, (*pods, *moved))
-        on_new_machines = {key for machine in plan.machines for key in machine.pods}
-        fitting = [pod for pod in moved if pod.key not in on_new_machines]
-        if len(fitting) == len(moved):
-            return plan
-        moved = fitting
-
-
-def _without_premature(
-    view: View, plan: SchedulingResult, demand: PendingPods, moment: Moment
-) -> SchedulingResult:
-    """Drop machines that only serve pods for which a command has just found capacity.
-
-    A greedy solve in another order may miss those placements. If the command was wrong, the
-    replacement pod soon becomes pending and gets its machine then.
-    """
-    queued = {pod.key for pod in demand.displaced if eviction_order.is_queued(view, pod, moment)}
-    queued |= {
-        pod.key
-        for pod in demand.unschedulable
-        if scale_up_delay.is_waiting_for_claim(view, pod, moment)
-    }
-    needed = tuple(machine for machine in plan.machines if not queued.issuperset(machine.pods))
-    return msgspec.structs.replace(plan, machines=needed)
+    types = offerings.mark_unavailable(types, excluded.unavailable)
+    cluster = batch.state_builder.build(view, types, rescheduling=displaced, exclusions=excluded)
+    nominations = nomination.get_nominations(view, cluster, demand.pods)
+    return msgspec.structs.replace(cluster, nominations=nominations)
 
 
 class MachineBatch:

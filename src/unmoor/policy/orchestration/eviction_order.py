@@ -29,11 +29,10 @@ from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.methods.registry import get_method_spec
-from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.rescheduling.drain_simulation import (
     MAX_SEQUENTIAL_NODES,
     get_pod_size,
-    has_ephemeral_volume,
     make_group_lookup,
 )
 from unmoor.policy.termination import drain, reclaim

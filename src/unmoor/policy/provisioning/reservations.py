@@ -1,109 +1,254 @@
-"""Adjusts provisioning's cluster state for running disruption commands.
+"""Capacity that running disruption commands reserve for the pods that they move.
 
-Capacity on a command's replacements is reserved for the pods that will move there. Provisioning
-launches nothing for those pods and places other pods elsewhere.
-
-Replacements count against limits from the moment their command is recorded, because provisioning
-and commands create machines concurrently from separate views (R41).
-
-Nodes that are cordoned but not yet validated are treated as schedulable. A pod that fits there is
-nominated to the node, and the command continues without it (R30).
+A command has already found a place for its pods. Any other solve must leave that capacity to them,
+and launch nothing for them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from math import inf
 
 import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import ClusterState, MachineTemplate, StateNode, to_machine_name
-from unmoor.engine.results import NewMachine
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.engine.snapshot.builder import build_cluster_state
+from unmoor.engine.solver import Solver
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
+from unmoor.model.moment import MIN_TIME, Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
+from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
 
 MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
-ACTIVE_PHASES = frozenset((DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING))
+MAX_DELAY_S = 120.0
+"""A deferred pod is planned again this long after it was last found unschedulable."""
+CLAIM_WAIT_S = 5.0
+"""Time for an ephemeral volume's PVC to be created and the scheduler to retry its pod."""
+INTER_POD_CONSTRAINTS = frozenset(
+    {Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY, Constraint.SPREAD}
+)
 
 
-class ReservedPod(msgspec.Struct, frozen=True):
-    """A pod that a command will move, and the name of its replacement machine."""
+class Reservations(msgspec.Struct, frozen=True, kw_only=True):
+    """What the running commands reserve. :meth:`apply` works on any state of the same view."""
 
-    pod: Pod
-    machine: str
-
-
-def find_reserved_pods(view: View) -> tuple[ReservedPod, ...]:
-    """Return the pods that running commands launch replacements for, sorted by key."""
-    by_key: dict[Key, ReservedPod] = {}
-    for command in view.sorted(DISRUPTIONS):
-        if command.is_running and command.phase in ACTIVE_PHASES:
-            by_key |= {
-                reserved_pod.pod.key: reserved_pod
-                for reserved_pod in _list_reserved_pods(view, command)
-            }
-    return tuple(by_key[key] for key in sorted(by_key))
-
-
-def _list_reserved_pods(view: View, command: Disruption) -> Iterable[ReservedPod]:
-    nodes = {ref.name: ref.uid for ref in command.nodes}
-    for replacement in command.spec.replacements:
-        for pod_name in command.spec.moves.get(f"{MACHINE_PREFIX}{replacement.name}", ()):
-            pod = view.all(PODS).get(parse_key(pod_name))
-            # Pods on a node that is already deleted count as displaced instead.
-            if pod is not None and _is_on_command_node(view, pod, nodes):
-                yield ReservedPod(pod, replacement.name)
-
-
-def _is_on_command_node(view: View, pod: Pod, nodes: dict[str, str]) -> bool:
-    node = view.node(pod.node_name) if pod.node_name in nodes else None
-    is_same_node = node is not None and node.uid == nodes[node.name] and not node.is_deleting
-    return is_same_node and not (pod.is_deleting or pod.is_terminal)
-
-
-def close_source_nodes(state: ClusterState, reserved_pods: Iterable[ReservedPod]) -> ClusterState:
-    """Return the state with no allocatable capacity on the nodes that these pods will leave.
-
-    The pods stay there until their replacements are ready. A cordon does not keep out tolerating
-    pods, and a nomination would block the node's removal.
+    view: View
+    moment: Moment
+    pods: Mapping[Key, str]
+    """The replacement Machine of each pod that still runs on a candidate, sorted by key."""
+    uncreated: tuple[ReplacementSpec, ...]
+    """Replacements without a Machine. They already count against limits, because provisioning and
+    commands create machines concurrently from separate views (R41).
     """
-    sources = {reserved_pod.pod.node_name for reserved_pod in reserved_pods}
-    state_nodes = tuple(
-        msgspec.structs.replace(state_node, allocatable={})
-        if state_node.is_node and state_node.name in sources
-        else state_node
-        for state_node in state.nodes
-    )
-    return msgspec.structs.replace(state, nodes=state_nodes) if sources else state
+    recallable: frozenset[str]
+    """Nodes that are cordoned but not yet validated. They count as schedulable: a pod that fits
+    is nominated to the node, and the command continues without it (R30).
+    """
+    owners: frozenset[str]
+    """The UIDs of the moved pods' controllers."""
+    draining: Disruption | None
+    """The oldest command whose pods are between nodes."""
 
-
-def get_reserved_nominations(
-    view: View, state: ClusterState, reserved_pods: Iterable[ReservedPod]
-) -> dict[Key, str]:
-    """Map each pod to its replacement's name in the state, if the machine exists yet."""
-    targets = {to_machine_name(machine.name): machine.name for machine in state.in_flight}
-    targets |= {
-        to_machine_name(state_node.name): state_node.name
-        for state_node in state.nodes
-        if not state_node.is_node
-    }
-    nodes = {state_node.name for state_node in state.nodes if state_node.is_node}
-    nominations = {}
-    for reserved_pod in reserved_pods:
-        target = _get_node_name(view, reserved_pod.machine, nodes) or targets.get(
-            reserved_pod.machine
+    @classmethod
+    def from_view(cls, view: View, moment: Moment) -> Reservations:
+        """Derive the reservations from the view's Disruptions."""
+        commands = view.sorted(DISRUPTIONS)
+        running = [command for command in commands if command.is_running]
+        pods = dict(move for command in running for move in _list_moves(view, command))
+        return cls(
+            view=view,
+            moment=moment,
+            pods=dict(sorted(pods.items())),
+            uncreated=tuple(
+                replacement
+                for command in running
+                for replacement in command.spec.replacements
+                if replacement.name not in command.status.launched
+                and view.machine(replacement.name) is None
+            ),
+            recallable=frozenset(
+                node.name
+                for command in running
+                if command.phase is DisruptionPhase.PENDING
+                for node in view.nodes_in(command.name)
+                if node.has_managed_cordon and not node.is_deleting
+            ),
+            owners=frozenset(owner.uid for command in running for owner in command.moved),
+            draining=min(
+                (command for command in commands if _is_draining(view, command, moment)),
+                key=lambda command: command.metadata.creation_timestamp or MIN_TIME,
+                default=None,
+            ),
         )
-        if target is not None:
-            nominations[reserved_pod.pod.key] = target
-    return nominations
+
+    def apply(self, state: ClusterState) -> ClusterState:
+        """Return the state with ``pods`` off their nodes and nominated to their replacements.
+
+        The nodes that they leave accept no pods: a cordon does not keep out tolerating pods, and a
+        nomination would block the node's removal.
+        """
+        if not (self.pods or self.uncreated or self.recallable):
+            return state
+        sources = {self.view.all(PODS)[key].node_name for key in self.pods}
+
+        def adjust(node: StateNode) -> StateNode:
+            if node.name in self.recallable:
+                taints = tuple(taint for taint in node.taints if taint.key != names.UNSCHEDULABLE)
+                node = replace(node, is_cordoned=False, taints=taints)
+            if node.name in sources:
+                pods = tuple(pod for pod in node.pods if pod.key not in self.pods)
+                node = replace(node, allocatable={}, pods=pods)
+            return node
+
+        def charge(template: MachineTemplate) -> MachineTemplate:
+            used = _get_max_capacity(self.view, template, self.uncreated)
+            return replace(template, remaining=resources.subtract(template.remaining, used))
+
+        return replace(
+            state,
+            nodes=tuple(map(adjust, state.nodes)),
+            templates=tuple(map(charge, state.templates)),
+            nominations={**state.nominations, **self._find_targets(state)},
+        )
+
+    def _find_targets(self, state: ClusterState) -> dict[Key, str]:
+        """Map each pod to its replacement's name in the state, if the machine exists yet."""
+        if not self.pods:
+            return {}
+        nodes = {node.name for node in state.nodes if node.is_node}
+        machines = [machine.name for machine in state.in_flight]
+        machines += [node.name for node in state.nodes if not node.is_node]
+        by_machine = {to_machine_name(name): name for name in machines}
+        return {
+            key: target
+            for key, machine in self.pods.items()
+            if (target := _get_node_name(self.view, machine, nodes) or by_machine.get(machine))
+        }
+
+    def solve(
+        self, solver: Solver, state: ClusterState, pods: Sequence[Pod]
+    ) -> tuple[ClusterState, SchedulingResult]:
+        """Plan ``pods`` around the reservations. Return the state that was solved, and the plan."""
+        reserved, plan = self._solve_with_moves(solver, state, pods)
+        if evicted := self._place_evicted(solver, reserved, plan):
+            state = replace(state, nominations={**evicted, **state.nominations})
+            retried, other = self._solve_with_moves(solver, state, pods)
+            is_smaller = len(other.machines) < len(plan.machines)
+            if is_smaller and other.unschedulable.keys() <= plan.unschedulable.keys():
+                return retried, other
+        return reserved, plan
+
+    def _solve_with_moves(
+        self, solver: Solver, state: ClusterState, pods: Sequence[Pod]
+    ) -> tuple[ClusterState, SchedulingResult]:
+        """A moved pod that would need a new machine loses its reservation."""
+        reserved = self.apply(state)
+        moved = [self.view.all(PODS)[key] for key in self._find_targets(state)]
+        while True:
+            plan = solver.solve(reserved, (*pods, *moved))
+            on_new_machines = {key for machine in plan.machines for key in machine.pods}
+            fitting = [pod for pod in moved if pod.key not in on_new_machines]
+            if len(fitting) == len(moved):
+                return reserved, plan
+            moved = fitting
+
+    def _place_evicted(
+        self, solver: Solver, state: ClusterState, plan: SchedulingResult
+    ) -> dict[Key, str]:
+        """Place evicted pods first, and return those that then need no new machine.
+
+        The command found placements for them, which a greedy solve in another order may miss.
+        """
+        planned = (self.view.all(PODS)[key] for machine in plan.machines for key in machine.pods)
+        pods = [pod for pod in planned if not pod.node_name and self._has_moved_owner(pod)]
+        if not pods or len(pods) == len(plan.placements):
+            return {}
+        alone = solver.solve(state, pods)
+        new_machines = {machine.name for machine in alone.machines}
+        return {key: to for key, to in alone.placements.items() if to not in new_machines}
+
+    def defer(self, pending: PendingPods, blocked_at: Mapping[str, float]) -> PendingPods:
+        """Skip older pods that only appear schedulable while their peers are between nodes.
+
+        ``blocked_at`` maps pod UIDs to the monotonic time when other pods last blocked them.
+        """
+        if (command := self.draining) is None:
+            return pending
+        started_at = command.metadata.creation_timestamp or MIN_TIME
+        reason = f"it is unschedulable, and is retried after {command.name} has moved its pods"
+        deferred = {
+            pod.uid: build_skipped_verdict(pod, reason)
+            for pod in pending.unschedulable
+            if self.moment.mono < blocked_at.get(pod.uid, -inf) + MAX_DELAY_S
+            and (pod.metadata.creation_timestamp or MIN_TIME) < started_at
+        }
+        others = tuple(pod for pod in pending.unschedulable if pod.uid not in deferred)
+        return PendingPods(others, pending.displaced, (*pending.verdicts, *deferred.values()))
+
+    def drop_premature(self, plan: SchedulingResult, queued: Container[Key]) -> SchedulingResult:
+        """Drop machines that only serve pods for which a command has just found capacity.
+
+        Those pods are ``queued`` for eviction, or Unschedulable only until their new PVC exists. If
+        the command was wrong, they get their machine in a later pass.
+        """
+
+        def is_waiting(pod: Pod) -> bool:
+            is_new = self.moment.is_recent(pod.metadata.creation_timestamp, CLAIM_WAIT_S)
+            is_recreated = is_new and not pod.node_name and self._has_moved_owner(pod)
+            return pod.key in queued or (is_recreated and has_ephemeral_volume(pod))
+
+        pods = self.view.all(PODS)
+        needed = (
+            machine
+            for machine in plan.machines
+            if not all(is_waiting(pods[key]) for key in machine.pods)
+        )
+        return replace(plan, machines=tuple(needed))
+
+    def _has_moved_owner(self, pod: Pod) -> bool:
+        return (owner := pod.metadata.controller) is not None and owner.uid in self.owners
+
+
+def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
+    """Yield pods with their replacements. Pods on a deleted node count as displaced instead."""
+    if command.phase not in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}:
+        return
+    sources = {
+        ref.name
+        for ref in command.nodes
+        if (node := view.node(ref.name)) and node.uid == ref.uid and not node.is_deleting
+    }
+    for replacement in command.spec.replacements:
+        for name in command.spec.moves.get(f"{MACHINE_PREFIX}{replacement.name}", ()):
+            pod = view.all(PODS).get(parse_key(name))
+            if pod and pod.node_name in sources and not (pod.is_deleting or pod.is_terminal):
+                yield pod.key, replacement.name
+
+
+def _is_draining(view: View, command: Disruption, moment: Moment) -> bool:
+    """After the command, let the scheduler retry first: a removed node may unblock pods."""
+    if command.phase is DisruptionPhase.SUCCEEDED:
+        return moment.is_recent(
+            command.status.finished_at, view.settings.timing.unschedulable_timeout_s
+        )
+    is_draining = command.phase in {DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY}
+    return command.is_running and is_draining
+
+
+def is_blocked_by_pods(failures: Iterable[FilterFailure]) -> bool:
+    """Return whether an inter-pod constraint is among the failures."""
+    return any(failure.constraint in INTER_POD_CONSTRAINTS for failure in failures)
 
 
 def get_recorded_placements(view: View, command: Disruption) -> dict[Key, str]:
@@ -121,30 +266,6 @@ def _get_node_name(view: View, machine: str, nodes: Collection[str]) -> str:
     existing = view.machine(machine)
     machine_nodes = view.nodes_by_provider_id(existing.provider_id) if existing is not None else ()
     return next((node.name for node in machine_nodes if node.name in nodes), "")
-
-
-def reserve_limits(view: View, state: ClusterState) -> ClusterState:
-    """Return the state with not yet created replacements counted against the limits."""
-    replacements = [
-        replacement
-        for command in view.sorted(DISRUPTIONS)
-        if command.is_running
-        for replacement in command.spec.replacements
-        if replacement.name not in command.status.launched
-        and view.machine(replacement.name) is None
-    ]
-    if not replacements:
-        return state
-    templates = tuple(
-        replace(
-            template,
-            remaining=resources.subtract(
-                template.remaining, _get_max_capacity(view, template, replacements)
-            ),
-        )
-        for template in state.templates
-    )
-    return replace(state, templates=templates)
 
 
 def find_over_limits(
@@ -187,33 +308,3 @@ def _get_max_capacity(
         if replacement.provisioner == template.provisioner
     )
     return {name: total.get(name, 0) for name in template.remaining}
-
-
-def find_recallable_nodes(view: View) -> frozenset[str]:
-    """Return the names of nodes that a command has cordoned but not yet validated."""
-    pending_commands = (
-        command
-        for command in view.sorted(DISRUPTIONS)
-        if command.is_running and command.phase is DisruptionPhase.PENDING
-    )
-    annotated = (node for command in pending_commands for node in view.nodes_in(command.name))
-    return frozenset(
-        node.name for node in annotated if node.has_managed_cordon and not node.is_deleting
-    )
-
-
-def uncordon_recallable(view: View, state: ClusterState) -> ClusterState:
-    """Return the state with the recallable nodes uncordoned."""
-    node_names = find_recallable_nodes(view)
-    if not node_names:
-        return state
-    state_nodes = tuple(
-        _uncordon(state_node) if state_node.name in node_names else state_node
-        for state_node in state.nodes
-    )
-    return msgspec.structs.replace(state, nodes=state_nodes)
-
-
-def _uncordon(state_node: StateNode) -> StateNode:
-    taints = tuple(taint for taint in state_node.taints if taint.key != names.UNSCHEDULABLE)
-    return msgspec.structs.replace(state_node, is_cordoned=False, taints=taints)

@@ -36,7 +36,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
-from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.termination import drain
 
 MAX_FULLY_SCORED_NODES = 100
@@ -129,11 +129,6 @@ def make_batch_key(
 
 def _single_batch(_: Pod) -> tuple[int, int]:
     return (0, 0)
-
-
-def has_ephemeral_volume(pod: Pod) -> bool:
-    """Return whether each replacement pod needs a new PVC before it can be bound."""
-    return any(volume.ephemeral for volume in pod.spec.volumes)
 
 
 def _get_creation_delay(pod: Pod) -> int:

@@ -27,7 +27,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, RemovalRejection
 from unmoor.policy.disruption.simulation import SchedulingSimulation
-from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.rescheduling import order_search
 from unmoor.policy.rescheduling.drain_simulation import (
@@ -39,7 +39,6 @@ from unmoor.policy.rescheduling.drain_simulation import (
     build_eviction_waves,
     build_expected_node,
     build_planned_nodes,
-    has_ephemeral_volume,
     is_down,
     with_cordon,
 )
