@@ -30,7 +30,9 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.rescheduling import order_search
-from unmoor.policy.rescheduling.drain_simulation import DrainSimulation, build_eviction_waves
+from unmoor.policy.rescheduling.drain_simulation import DrainSimulation
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.termination.eviction_waves import build_eviction_waves
 from unmoor.sim.fixtures import settings_config_map
 
 
@@ -49,9 +51,8 @@ def tight_cluster(**web: Any) -> list[JSON]:
 
 def get_priorities(directory: Path, *objects: JSON) -> list[tuple[str, int]]:
     snapshot = load_snapshot(directory, *objects)
-    priorities = order_search.find_eviction_priorities(
-        DisruptionContext(snapshot.store, snapshot.moment), ["old"], largest_first=True
-    )
+    ctx = DisruptionContext(snapshot.store, snapshot.moment)
+    priorities = predict_drain(ctx, Drain(["old"], is_cost_driven=True)).evict_first
     return [(priority.name, priority.batch) for priority in priorities]
 
 
@@ -195,6 +196,6 @@ def test_only_stateful_set_pod_is_not_repelled_by_its_predecessor(
     pods = pod("db-0", "old", "1", owner, affinity=anti_affinity), pod("x-0", "old")
     snapshot = load_snapshot(tmp_path, node("old", "m5.4xlarge"), protected_node("a"), *pods)
     ctx = DisruptionContext(snapshot.store, snapshot.moment)
-    drain_sim = DrainSimulation(ctx, ["old"], (), ctx.usage, largest_first=True)
+    drain_sim = DrainSimulation(ctx, Drain(["old"], is_cost_driven=True))
     result = order_search.find_best_order(drain_sim, ctx.view.all(PODS)).result
     assert [name[:-2] for _, name in result.binder.placements] == order.split()

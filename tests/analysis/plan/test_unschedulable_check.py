@@ -18,6 +18,7 @@ from tests.support.app.node_group_dumps import (
 )
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
@@ -25,8 +26,7 @@ from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.disruption import candidates
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, evaluate_removal
-from unmoor.policy.rescheduling import unschedulable_check
-from unmoor.policy.rescheduling.drain_simulation import MAX_FULLY_SCORED_NODES
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason
 from unmoor.sim.fixtures import settings_config_map
 
@@ -62,7 +62,7 @@ def test_affinity_peer_moves_to_node_too_small_for_both(
     )
     assert isinstance(removal, Removal)
     assert set(removal.plan.placements.values()) == {"large"}
-    rejection = unschedulable_check.check_reschedulable(ctx, removal, is_cost_driven=is_cost_driven)
+    rejection = predict_drain(ctx, Drain(["old"], removal.plan, is_cost_driven)).rejection
     assert (rejection is not None) == is_blocked
     if rejection:
         assert all(fragment in rejection.message for fragment in ("web-0", "db-0", "node small"))

@@ -25,8 +25,8 @@ from unmoor.model.state.observations import Observation, Problem, ProblemKind, Q
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.orchestration import eviction_order
-from unmoor.policy.rescheduling.drain_simulation import MAX_SEQUENTIAL_NODES, get_pod_size
 from unmoor.policy.termination.drain import DrainPlan
+from unmoor.policy.termination.eviction_waves import MAX_SEQUENTIAL_NODES, get_pod_size
 from unmoor.policy.verdict import Method
 from unmoor.runtime.reconcile.registry import map_pod_to_later_nodes
 

@@ -22,7 +22,7 @@ from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt, workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.rescheduling import order_search
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 
 CORDON_OWNER = "apply"
 """The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""
@@ -62,9 +62,7 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
 
 def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
     """Raise PreconditionError if an eviction order is needed; only the controller keeps one."""
-    for owner in order_search.find_eviction_priorities(
-        ctx, [owner.name for owner in nodes], largest_first=False
-    )[:1]:
+    for owner in predict_drain(ctx, Drain([node.name for node in nodes])).evict_first[:1]:
         raise PreconditionError(
             f"the pods of {owner.kind} {owner.namespace}/{owner.name} must be evicted first, or "
             "other pods could take the only capacity that fits them; start unmoor, or evict them "

@@ -42,7 +42,7 @@ from unmoor.policy.methods.registry import (
     revalidate_node,
 )
 from unmoor.policy.orchestration import validation
-from unmoor.policy.rescheduling import unschedulable_check
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
@@ -203,9 +203,8 @@ def validate_command(
         _raise_if_blocked([failure])
     removal = Removal(candidates, command.plan, None, None)
     rejection = backoff.check_validation_backoff(ctx, removal, method_spec.method)
-    if rejection := rejection or unschedulable_check.check_reschedulable(
-        ctx, removal, is_cost_driven=method_spec.is_cost_driven
-    ):
+    request = Drain([ref.name for ref in command.nodes], command.plan, method_spec.is_cost_driven)
+    if rejection := rejection or predict_drain(ctx, request).rejection:
         raise PreconditionError(rejection.message)
     return command
 

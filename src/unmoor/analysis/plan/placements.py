@@ -31,13 +31,7 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.orchestration import soft_taint
-from unmoor.policy.rescheduling import order_search
-from unmoor.policy.rescheduling.drain_simulation import (
-    DrainSimulation,
-    PlannedNodes,
-    PodBinder,
-    SimulationResult,
-)
+from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
 
 
 class PlacementPredictor:
@@ -62,10 +56,7 @@ class PlacementPredictor:
         than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
         """
         self.unschedulable, self.evict_first = frozenset(), ()
-        if (
-            not self._is_enabled
-            or len(self._projection.all(kinds.NODES)) > order_search.MAX_ORDER_SEARCH_NODES
-        ):
+        if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)
         self._apply_soft_taints(projection, command)
@@ -78,31 +69,24 @@ class PlacementPredictor:
             )
             for machine in command.replacements
         }
-        node_names = [ref.name for ref in command.nodes]
-        method_specs, additions = (
-            select_methods({command.method}),
-            PlannedNodes(projection.launched, variants),
+        method_specs = select_methods({command.method})
+        request = Drain(
+            [ref.name for ref in command.nodes],
+            command.plan,
+            is_cost_driven=any(method_spec.is_cost_driven for method_spec in method_specs),
+            has_command=bool(method_specs),
+            tainted=self._tainted,
+            launched=projection.launched,
+            variants=variants,
+            usage=self._usage,
         )
-        largest_first = any(method_spec.is_cost_driven for method_spec in method_specs)
-        drain_sim = DrainSimulation(
-            ctx, node_names, self._tainted, self._usage, additions, largest_first=largest_first
-        )
-        search = (
-            order_search.OrderSearchMode.IF_AT_RISK
-            if method_specs
-            else order_search.OrderSearchMode.NEVER
-        )
-        order = order_search.find_best_order(drain_sim, command.plan.placements, search)
-        self.unschedulable, self.evict_first = (
-            frozenset(pod.key for pod in order.unschedulable),
-            order.evict_first,
-        )
-        if (binder := _place_all(drain_sim, order.result)) is None:
+        prediction = predict_drain(ctx, request)
+        self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first
+        if (placed := prediction.placed) is None:
             return command
         machines = {node.name: name for name, node in launched.items()}
-        placements = {pod: machines.get(to, to) for pod, to in binder.placements.items()}
-        plan = replace(command.plan, placements=placements, relaxed=binder.relaxed)
-        return replace(command, plan=plan)
+        placements = {pod: machines.get(to, to) for pod, to in placed.placements.items()}
+        return replace(command, plan=replace(placed, placements=placements))
 
     def _apply_soft_taints(self, projection: Projection, command: Command) -> None:
         """Compute the soft-tainted nodes for this command, preferring those already tainted."""
@@ -122,22 +106,6 @@ class PlacementPredictor:
             node.name
             for node in soft_taint.select_nodes_to_taint(projection, disruption, projection.moment)
         }
-
-
-def _place_all(drain_sim: DrainSimulation, result: SimulationResult) -> PodBinder | None:
-    """Place every pod, in any order if necessary. Return None if that fails.
-
-    Each move is also valid without the drained nodes, so it can be verified on its own.
-    """
-    if not result.binder.is_valid_after_drain:
-        result = drain_sim.run(result.waves, is_strict=True)
-    for _ in range(1, order_search.get_max_attempts(drain_sim.view, sum(map(len, result.waves)))):
-        if not result.unschedulable:
-            break
-        keys = {pod.key for pod in result.unschedulable}
-        others = ([pod for pod in batch if pod.key not in keys] for batch in result.waves)
-        result = drain_sim.run([result.unschedulable, *others], is_strict=True)
-    return None if result.unschedulable else result.binder
 
 
 def _build_variants(

@@ -18,7 +18,12 @@ from unmoor.analysis.plan.schema import PlanBinding, PlanReplacement, PlanScaleU
 from unmoor.engine import node_classes
 from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.kube_scheduler.cache import Cache
-from unmoor.engine.kube_scheduler.schedule_one import build_required_pod_info, select_node
+from unmoor.engine.kube_scheduler.schedule_one import (
+    MAX_FULLY_SCORED_NODES,
+    bind_until_stable,
+    build_required_pod_info,
+    select_node,
+)
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import ZONE_AND_CAPACITY_TYPE, filter_instance_types
 from unmoor.lifecycle.machine import disruption_conditions, registration
@@ -35,7 +40,6 @@ from unmoor.policy.disruption import pool_limits
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.ownership import is_managed_machine
 from unmoor.policy.provisioning import offerings, pending_pods
-from unmoor.policy.rescheduling.drain_simulation import MAX_FULLY_SCORED_NODES, bind_until_stable
 
 STUCK_MACHINE_S = 300
 """A machine that is not initialized at this age is assumed to be stuck."""

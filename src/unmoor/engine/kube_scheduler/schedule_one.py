@@ -37,6 +37,10 @@ from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.resources import PODS
 from unmoor.model.state.snapshot import View
 
+MAX_FULLY_SCORED_NODES = 100
+"""In larger clusters kube-scheduler may score only some nodes (``percentageOfNodesToScore``), and a
+dump does not show which.
+"""
 DEFAULT_SPREAD_CONSTRAINTS: tuple[tuple[str, int], ...] = ((names.HOSTNAME, 3), (names.ZONE, 5))
 """Topology key and maxSkew for an owner's pods that have no constraints of their own."""
 FILTER_ORDER: tuple[Constraint, ...] = (
@@ -292,3 +296,10 @@ def _score_taints(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) ->
             by_key[node.filter_key] = len(filters.filter_taints(tolerations, taints, effects))
     counts = [by_key[node.filter_key] for node in nodes]
     return kube_scheduler_score.normalize_reverse(counts)
+
+
+def bind_until_stable(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
+    """Try to ``bind`` each pod, retrying while any succeeds. Return the unbound pods."""
+    while len(unbound := [pod for pod in pods if not bind(pod)]) < len(pods):
+        pods = unbound
+    return pods

@@ -47,7 +47,7 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.orchestration import validation
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.rescheduling import order_search
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -252,13 +252,11 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
 def _start_deleting(
     view: View, command: Disruption, memory: Memory, nodes: Sequence[Node], moment: Moment
 ) -> Transitioning:
-    method_spec, node_names = get_method_spec(command), [node.name for node in nodes]
-    ctx, is_by_size = (
-        _build_context(view, memory, moment),
-        method_spec is not None and method_spec.is_cost_driven,
-    )
-    priorities = order_search.find_eviction_priorities(ctx, node_names, largest_first=is_by_size)
-    return Transitioning(DisruptionPhase.DELETING, priorities)
+    method_spec = get_method_spec(command)
+    is_cost_driven = method_spec is not None and method_spec.is_cost_driven
+    request = Drain([node.name for node in nodes], is_cost_driven=is_cost_driven)
+    prediction = predict_drain(_build_context(view, memory, moment), request)
+    return Transitioning(DisruptionPhase.DELETING, prediction.evict_first)
 
 
 def _build_context(view: View, memory: Memory, moment: Moment) -> DisruptionContext:

@@ -50,7 +50,7 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import nomination
-from unmoor.policy.rescheduling import unschedulable_check
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
@@ -149,9 +149,9 @@ def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
             f"the drain might never finish: {pdb_deadlock.describe_returning_pods(pdb_key, needed)}"
         )
         return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
-    return check_backoff(ctx, removal, METHOD) or unschedulable_check.check_reschedulable(
-        ctx, removal, is_cost_driven=True
-    )
+    node_names = [candidate.node.name for candidate in removal.nodes]
+    request = Drain(node_names, removal.plan, is_cost_driven=True)
+    return check_backoff(ctx, removal, METHOD) or predict_drain(ctx, request).rejection
 
 
 def get_budget_reason(candidate: Candidate) -> str:

@@ -35,7 +35,7 @@ from unmoor.policy.disruption.types import (
     build_proposal,
     reject_candidate,
 )
-from unmoor.policy.rescheduling import surge, unschedulable_check
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
@@ -86,8 +86,9 @@ def rank_outcomes(
     if ctx.simulation is not None and not due_nodes.isdisjoint(default.plan.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due_nodes).simulate_removal(nodes))
     for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
-        if (with_surge := surge.add_surge_machines(ctx, nodes, outcome, due_nodes)) is not outcome:
-            yield with_surge
+        prediction = predict_drain(ctx, Drain(nodes, outcome.plan, tainted=due_nodes))
+        if prediction.with_extra_machines is not None:
+            yield SchedulingOutcome(prediction.with_extra_machines)
         yield outcome
 
 
@@ -188,9 +189,8 @@ def _check_blocked(
     if violation := pool_limits.check_launch_limits(ctx, [candidate], outcome.machines):
         return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
     removal = Removal((candidate,), outcome.plan, None, None)
-    return check_backoff(
-        ctx, removal, rolling_spec.method
-    ) or unschedulable_check.check_reschedulable(ctx, removal, is_cost_driven=False)
+    request = Drain([candidate.node.name], outcome.plan)
+    return check_backoff(ctx, removal, rolling_spec.method) or predict_drain(ctx, request).rejection
 
 
 def _find_unremovable(

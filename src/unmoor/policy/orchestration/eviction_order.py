@@ -30,13 +30,13 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
-from unmoor.policy.rescheduling.drain_simulation import (
+from unmoor.policy.termination import drain, reclaim
+from unmoor.policy.termination.drain import DrainPlan, get_tier
+from unmoor.policy.termination.eviction_waves import (
     MAX_SEQUENTIAL_NODES,
     get_pod_size,
     make_group_lookup,
 )
-from unmoor.policy.termination import drain, reclaim
-from unmoor.policy.termination.drain import DrainPlan, get_tier
 
 ORDERING_TIMEOUT_S = 60.0
 """Ordering ends this long after the nodes are deleted. With eviction priorities, it lasts for the

@@ -5,22 +5,19 @@ It predicts the node of each replacement pod for a given eviction order.
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from math import inf
-from types import MappingProxyType
 from typing import NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_one_node
-from unmoor.engine.kube_scheduler.schedule_one import score_nodes
+from unmoor.engine.kube_scheduler.schedule_one import bind_until_stable, score_nodes
 from unmoor.engine.kube_scheduler.score import weighted_totals
 from unmoor.engine.pods.pod_info import PodInfo
-from unmoor.engine.pods.requests import RequestsCache
-from unmoor.engine.pods.size_class import size_class
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.instance_selection import predict_launch
@@ -31,122 +28,12 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.disruption import EvictionPriority
-from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
-from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
+from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain
-
-MAX_FULLY_SCORED_NODES = 100
-"""In larger clusters kube-scheduler may score only some nodes (``percentageOfNodesToScore``), and a
-dump does not show which.
-"""
-MAX_SEQUENTIAL_NODES = 10
-"""Larger commands evict equal pods from all nodes at once, since each node adds a reconcile."""
-
-
-def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
-    """Return a pod's size bucket, or 0 if its requests are invalid.
-
-    ``requests`` caches parsed requests across calls.
-    """
-    try:
-        return size_class(pod, (requests or RequestsCache()).get(pod))
-    except QuantityError:
-        return 0
-
-
-def make_group_lookup(priorities: Iterable[EvictionPriority]) -> Callable[[Pod], float]:
-    """Return a function that gives a pod's eviction group: lowest first, else infinity."""
-    groups = {priority.uid: priority.batch for priority in priorities}
-    return lambda pod: groups.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
-
-
-def build_eviction_waves(
-    view: View,
-    node_names: Sequence[str],
-    moved: Iterable[Key],
-    *,
-    largest_first: bool,
-    priorities: Iterable[EvictionPriority] = (),
-    is_reversed: bool = False,
-) -> list[list[Pod]]:
-    """Group pods in rescheduling order: by tier, eviction priority and PDB batch.
-
-    ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
-    """
-    nodes, get_group = (
-        {name: index for index, name in enumerate(node_names)},
-        make_group_lookup(priorities),
-    )
-    pods = [view.all(kinds.PODS)[key] for key in moved]
-    requests = RequestsCache()
-    sort_keys = {
-        pod.key: (-get_pod_size(pod, requests) if largest_first else 0, _get_creation_delay(pod))
-        for pod in pods
-    }
-
-    def rank(pod: Pod) -> tuple[object, ...]:
-        return (
-            sort_keys[pod.key],
-            nodes.get(pod.node_name, -1),
-            -(pod.spec.priority or 0),
-            pod.key,
-        )
-
-    evicted = Counter[tuple[float, Key]]()
-    waves: dict[tuple[int, float, int], list[Pod]] = {}
-    for pod in sorted(pods, key=rank):
-        group, batch = get_group(pod), 0
-        for pdb in drain.get_pdbs(view, pod):
-            batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
-            evicted[group, pdb.key] += 1
-        waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
-    if is_reversed:
-        for (_, _, batch), wave in waves.items():
-            wave.reverse()
-            if not batch:  # Later batches start whenever a PDB recovers, regardless of size.
-                wave.sort(key=lambda pod: sort_keys[pod.key])
-    return [waves[key] for key in sorted(waves)]
-
-
-def make_batch_key(
-    node_names: Sequence[str], *, largest_first: bool
-) -> Callable[[Pod], tuple[int, int]]:
-    """Return a key for when a pod of a wave is evicted: lowest first, equal keys together."""
-    if not largest_first:
-        return _single_batch
-    requests = RequestsCache()
-    nodes = {
-        name: index
-        for index, name in enumerate(node_names)
-        if len(node_names) <= MAX_SEQUENTIAL_NODES
-    }
-    return lambda pod: (-get_pod_size(pod, requests), nodes.get(pod.node_name, 0))
-
-
-def _single_batch(_: Pod) -> tuple[int, int]:
-    return (0, 0)
-
-
-def _get_creation_delay(pod: Pod) -> int:
-    """Among pods evicted together, those with a lower value are rescheduled first."""
-    return 2 if _is_stateful(pod) else int(has_ephemeral_volume(pod))
-
-
-def _is_stateful(pod: Pod) -> bool:
-    """A StatefulSet recreates a pod only after the old one is gone."""
-    owner = pod.metadata.controller
-    return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
-
-
-def bind_until_stable(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
-    """Try to ``bind`` each pod, retrying while any succeeds. Return the unbound pods."""
-    while len(unbound := [pod for pod in pods if not bind(pod)]) < len(pods):
-        pods = unbound
-    return pods
+from unmoor.policy.termination.eviction_waves import is_stateful, make_batch_key
 
 
 class PodBinder:
@@ -181,7 +68,7 @@ class PodBinder:
         """Pods that may be bound to a NotReady node, and that node. ``placements`` has another."""
 
     def bind_all(
-        self, waves: list[list[Pod]], get_batch: Callable[[Pod], tuple[int, int]] = _single_batch
+        self, waves: list[list[Pod]], get_batch: Callable[[Pod], tuple[int, int]] = lambda _: (0, 0)
     ) -> list[Pod]:
         """Bind the pods wave by wave, with retries. Return those that stay Pending.
 
@@ -194,7 +81,7 @@ class PodBinder:
             for pod in wave:
                 while running and get_batch(running[0]) <= get_batch(pod):
                     self._during.terminate(running.popleft())
-                if _is_stateful(pod):
+                if is_stateful(pod):
                     self._during.finish(pod)
                 if self._returns_to_drained_node(pod):
                     self.returned.append(pod)
@@ -294,49 +181,48 @@ def _get_relaxed_preferences(required: PodInfo, cache: Cache, node: str) -> tupl
     return required.relaxed
 
 
-class PlannedNodes(NamedTuple):
-    """The nodes that a plan adds to a view.
+class Drain(msgspec.Struct, frozen=True):
+    """The nodes to drain, in command order, and what to assume about the drain."""
 
-    ``launched`` are nodes in the view without DaemonSet pods yet. ``variants`` holds each empty
-    replacement by name, as every type that the cloud may pick, the expected one first.
-    """
-
+    node_names: Sequence[str]
+    plan: SchedulingResult = SchedulingResult()
+    """The bin packing result. Without one, the replacements are ready nodes of the view."""
+    is_cost_driven: bool = False
+    """The largest pods are evicted first, unless a deadline is near."""
+    has_command: bool = True
+    """Without a command, as after ``kubectl delete node``, no owner is evicted first."""
+    tainted: Container[str] | None = None
+    """The nodes with the soft taint during the drain. By default, those that have it now."""
     launched: Container[str] = ()
-    variants: Mapping[str, Sequence[StateNode]] = MappingProxyType({})
+    """Nodes in the view without DaemonSet pods yet."""
+    variants: Mapping[str, Sequence[StateNode]] = {}
+    """Each empty replacement by name, as every type that the cloud may pick, the expected first."""
+    usage: SchedulerPodCache | None = None
+    """A cache to use instead of the pass's."""
 
 
 class DrainSimulation:
     """The drain of some nodes, which can be run repeatedly in different orders."""
 
-    def __init__(
-        self,
-        ctx: DisruptionContext,
-        node_names: Sequence[str],
-        tainted: Container[str],
-        usage: SchedulerPodCache,
-        additions: PlannedNodes = PlannedNodes(),
-        *,
-        largest_first: bool,
-    ) -> None:
-        """``tainted`` are the nodes with the soft taint during the drain.
-
-        With ``largest_first``, the largest pods are evicted first unless a deadline is near.
-        """
+    def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
+        """Build the nodes as they are during and after the drain."""
         assert ctx.simulation is not None, "a drain simulation requires a scheduling simulation"
+        node_names, tainted = request.node_names, request.tainted
+        if tainted is None:
+            tainted = {node.name for node in ctx.view.sorted(kinds.NODES) if node.has_soft_taint}
         self.view, self.node_names = ctx.view, node_names
         self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in node_names)
         """A drain deadline leaves no time for pods to wait for each other."""
-        self.largest_first = largest_first and not self.is_deadline_near
+        self.largest_first = request.is_cost_driven and not self.is_deadline_near
         self.run_count = 0
-        self._usage, self._variants = usage, additions.variants
+        self._usage, self._variants = request.usage or ctx.usage, request.variants
         nodes = (state_node for state_node in ctx.simulation.state.nodes if state_node.is_node)
         # Ties go to the first node, and must not depend on the names of replacements.
-        ordered = sorted(nodes, key=lambda state_node: state_node.name in additions.launched)
+        ordered = sorted(nodes, key=lambda state_node: state_node.name in request.launched)
         state_nodes = [
-            _as_seen_by_scheduler(ctx.view, state_node, additions.launched)
-            for state_node in ordered
+            _as_seen_by_scheduler(ctx.view, state_node, request.launched) for state_node in ordered
         ]
-        state_nodes += [variants[0] for variants in additions.variants.values()]
+        state_nodes += [variants[0] for variants in request.variants.values()]
         self._after = [
             state_node for state_node in state_nodes if state_node.name not in node_names
         ]
@@ -378,19 +264,18 @@ class SimulationResult(NamedTuple):
     unschedulable: list[Pod]
 
 
-def build_planned_nodes(
-    simulation: SchedulingSimulation, plan: SchedulingResult, *, check_all_types: bool = False
-) -> PlannedNodes:
-    """Return a plan's machines as the expected offering, and optionally as every type."""
+def with_expected_nodes(
+    simulation: SchedulingSimulation, request: Drain, *, check_all_types: bool = False
+) -> Drain:
+    """Add the plan's machines as the expected offering, and optionally as every type."""
 
     def variants(machine: NewMachine) -> list[StateNode]:
         types = machine.instance_types if check_all_types else ()
         per_type = (replace(machine, instance_types=(name,)) for name in types)
         return [build_expected_node(simulation, option) for option in (machine, *per_type)]
 
-    return PlannedNodes(
-        variants={get_expected_name(machine): variants(machine) for machine in plan.machines}
-    )
+    by_name = {get_expected_name(machine): variants(machine) for machine in request.plan.machines}
+    return replace(request, variants=by_name)
 
 
 def get_expected_name(machine: NewMachine) -> str:

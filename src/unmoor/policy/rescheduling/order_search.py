@@ -7,30 +7,29 @@ eviction priority, and the drain is simulated again.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Sequence
+from collections.abc import Collection, Sequence
 from enum import Enum, auto
 from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.engine.results import SchedulingResult
+from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.model import kinds
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.pods import tolerates_cordon
-from unmoor.policy.rescheduling import drain_simulation
 from unmoor.policy.rescheduling.drain_simulation import (
+    Drain,
     DrainSimulation,
     SimulationResult,
-    build_eviction_waves,
-    build_planned_nodes,
+    with_expected_nodes,
 )
 from unmoor.policy.termination import drain
+from unmoor.policy.termination.eviction_waves import build_eviction_waves
 
 MAX_ORDER_SEARCH_NODES = 500
 """Scoring each pod on more nodes would take longer than the rest of the pass."""
@@ -60,27 +59,8 @@ class EvictionOrder(NamedTuple):
     unschedulable: tuple[Pod, ...]
 
 
-def find_eviction_priorities(
-    ctx: DisruptionContext, node_names: Sequence[str], *, largest_first: bool
-) -> tuple[EvictionPriority, ...]:
-    """Return the owners to evict first if these nodes are drained now, replacements ready."""
-    view = ctx.view
-    moved = [pod.key for name in node_names for pod in view.pods_on(name) if is_reschedulable(pod)]
-    if get_max_attempts(view, len(moved)) == 1 or ctx.simulation is None:
-        return ()
-    tainted = {node.name for node in view.sorted(kinds.NODES) if node.has_soft_taint}
-    drain_sim = DrainSimulation(ctx, node_names, tainted, ctx.usage, largest_first=largest_first)
-    return find_best_order(drain_sim, moved).evict_first
-
-
 def simulate_best_order(
-    ctx: DisruptionContext,
-    node_names: Sequence[str],
-    plan: SchedulingResult,
-    tainted: Container[str] = (),
-    *,
-    largest_first: bool = False,
-    check_all_types: bool = False,
+    ctx: DisruptionContext, request: Drain, *, check_all_types: bool = False
 ) -> SimulationResult | None:
     """Simulate a command's drain in the best order found.
 
@@ -88,19 +68,18 @@ def simulate_best_order(
     has spent its budget, or nodes are assumed removed. With ``check_all_types``, a pod must fit on
     every instance type of its replacement.
     """
-    nodes = len(ctx.view.all(kinds.NODES))
+    nodes, plan = len(ctx.view.all(kinds.NODES)), request.plan
     cost = nodes * (len(plan.placements) + SETUP_COST_PODS)
     is_enabled = ctx.view.settings.simulate_drains and plan.placements and not ctx.assumed_removed
     if (
         not is_enabled
-        or nodes > drain_simulation.MAX_FULLY_SCORED_NODES
+        or nodes > MAX_FULLY_SCORED_NODES
         or cost > ctx.scores_left
         or not ctx.simulation
     ):
         return None
-    additions = build_planned_nodes(ctx.simulation, plan, check_all_types=check_all_types)
     drain_sim = DrainSimulation(
-        ctx, node_names, tainted, ctx.usage, additions, largest_first=largest_first
+        ctx, with_expected_nodes(ctx.simulation, request, check_all_types=check_all_types)
     )
     result = find_best_order(drain_sim, plan.placements, OrderSearchMode.IF_UNSCHEDULABLE).result
     ctx.scores_left -= cost * drain_sim.run_count
@@ -117,9 +96,7 @@ def find_best_order(
     is_fixed = search is OrderSearchMode.NEVER or drain_sim.is_deadline_near
     attempts = 1 if is_fixed else get_max_attempts(view, len(moved))
     # Ties between nodes, and between pods evicted together, are broken at random.
-    is_small = (
-        attempts > 1 and len(view.all(kinds.NODES)) <= drain_simulation.MAX_FULLY_SCORED_NODES
-    )
+    is_small = attempts > 1 and len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
     priorities: tuple[EvictionPriority, ...] = ()
     tried: list[EvictionOrder] = []
     while len(tried) < attempts:

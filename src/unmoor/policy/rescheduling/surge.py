@@ -6,8 +6,6 @@ launch a machine for it after the eviction. That machine is launched beforehand 
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
-
 from msgspec.structs import replace
 
 from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
@@ -17,54 +15,35 @@ from unmoor.model.core.meta import Key
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.provisioning import reservations
 from unmoor.policy.rescheduling import drain_simulation, order_search
-from unmoor.policy.rescheduling.drain_simulation import SimulationResult
+from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult
 
 MAX_ROUNDS = 2
 """Machines are added in rounds, since an empty one attracts pods and may displace others."""
 
 
-def add_surge_machines(
-    ctx: DisruptionContext,
-    node_names: Sequence[str],
-    outcome: SchedulingOutcome,
-    tainted: Container[str],
-) -> SchedulingOutcome:
-    """Return the outcome with a machine for each pod that would otherwise stay Pending.
+def add_surge_machines(ctx: DisruptionContext, request: Drain) -> SchedulingResult | None:
+    """Return the plan with a machine for each pod that would otherwise stay Pending.
 
-    The outcome is unchanged if no machine helps or limits allow none. ``tainted`` are the nodes
-    that will have the soft taint.
+    Return None if none is needed, none helps or limits allow none.
     """
-    plan = outcome.plan
-    result = order_search.simulate_best_order(ctx, node_names, plan, tainted, check_all_types=True)
+    result = order_search.simulate_best_order(ctx, request, check_all_types=True)
     for _ in range(MAX_ROUNDS):
-        if (
-            result is None
-            or not result.unschedulable
-            or (extended := _add_machines(ctx, node_names, plan, result)) is None
-        ):
+        if not (result and result.unschedulable and (plan := _add_machines(ctx, request, result))):
             break
-        plan, result = (
-            extended,
-            order_search.simulate_best_order(
-                ctx, node_names, extended, tainted, check_all_types=True
-            ),
-        )
+        request = replace(request, plan=plan)
+        result = order_search.simulate_best_order(ctx, request, check_all_types=True)
         if result is not None and not result.unschedulable:
-            return SchedulingOutcome(_apply_placements(ctx, plan, result))
-    return outcome
+            return _apply_placements(ctx, plan, result)
+    return None
 
 
 def _add_machines(
-    ctx: DisruptionContext,
-    node_names: Sequence[str],
-    plan: SchedulingResult,
-    result: SimulationResult,
+    ctx: DisruptionContext, request: Drain, result: SimulationResult
 ) -> SchedulingResult | None:
     """Add the machines that provisioning would launch once the other pods are bound."""
-    simulation = ctx.simulation
+    simulation, node_names, plan = ctx.simulation, request.node_names, request.plan
     assert simulation is not None, "the drain was simulated"
     remainder = drain_simulation.apply_bindings(simulation, plan, result.binder).simulate_removal(
         node_names

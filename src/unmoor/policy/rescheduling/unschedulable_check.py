@@ -17,7 +17,10 @@ from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache
-from unmoor.engine.kube_scheduler.schedule_one import build_required_pod_info
+from unmoor.engine.kube_scheduler.schedule_one import (
+    MAX_FULLY_SCORED_NODES,
+    build_required_pod_info,
+)
 from unmoor.engine.pods.affinity_terms import PodSelector, build_term
 from unmoor.model import kinds
 from unmoor.model.core.meta import Key
@@ -25,98 +28,65 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PodAffinityTerm
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, RemovalRejection
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
 from unmoor.policy.provisioning import pending_pods
 from unmoor.policy.rescheduling import order_search
 from unmoor.policy.rescheduling.drain_simulation import (
-    MAX_FULLY_SCORED_NODES,
+    Drain,
     DrainSimulation,
     PodBinder,
     SimulationResult,
     apply_bindings,
-    build_eviction_waves,
     build_expected_node,
-    build_planned_nodes,
     is_down,
     with_cordon,
+    with_expected_nodes,
 )
 from unmoor.policy.rescheduling.order_search import OrderSearchMode
 from unmoor.policy.termination import drain
-from unmoor.policy.verdict import Reason
+from unmoor.policy.termination.eviction_waves import build_eviction_waves
 
 _EVICTED_NODE = "evicted pods"
 """A name that no real node can have."""
 
 
-def check_reschedulable(
-    ctx: DisruptionContext, removal: Removal, *, is_cost_driven: bool
-) -> RemovalRejection | None:
-    """Return a rejection if a moved pod would stay Pending.
+def describe_unschedulable(ctx: DisruptionContext, request: Drain) -> str:
+    """Return why a moved pod would stay Pending, or "".
 
-    Unless the removal ``is_cost_driven``, a pod counts only if it also fits on no new machine.
+    Unless the drain is cost-driven, a pod counts only if it also fits on no new machine.
     """
-    view, simulation = ctx.view, ctx.simulation
+    view, simulation, request = ctx.view, ctx.simulation, replace(request, tainted=())
     if simulation is None:
-        return None
-    moved = [view.all(kinds.PODS)[key] for key in removal.plan.placements]
+        return ""
+    moved = [view.all(kinds.PODS)[key] for key in request.plan.placements]
     is_small = len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
-    if is_small and (message := _check_pending_competitors(ctx, simulation, removal, moved)):
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-    node_names, plan = [candidate.node.name for candidate in removal.nodes], removal.plan
+    if is_small and (message := _check_pending_competitors(ctx, simulation, request, moved)):
+        return message
     has_peers = any(map(_get_required_affinity, moved))
-    if has_peers:
-        waves = build_eviction_waves(
-            view, node_names, plan.placements, largest_first=is_cost_driven
-        )
-        if message := _check_affinity_deadlock(
-            view, simulation, removal, [pod for wave in waves for pod in wave]
-        ):
-            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-    result = (
-        order_search.simulate_best_order(ctx, node_names, plan, largest_first=True)
-        if is_cost_driven
-        else None
-    )
+    if has_peers and (message := _check_affinity_deadlock(view, simulation, request)):
+        return message
+    result = order_search.simulate_best_order(ctx, request) if request.is_cost_driven else None
     if is_small and (has_peers or _may_bind_to_down_node(view, moved)):
-        forced = result or _simulate_drain(ctx, simulation, removal, largest_first=is_cost_driven)
-        if message := _check_separated_peers(
-            simulation, removal, forced, is_cost_driven=is_cost_driven
-        ):
-            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
-        if forced.binder.on_down_node and view.settings.simulate_drains:
-            return RemovalRejection(
-                Reason.PODS_UNSCHEDULABLE,
-                _describe_down_node(*min(forced.binder.on_down_node.items())),
-            )
-    if result is not None and result.unschedulable:
-        return RemovalRejection(
-            Reason.PODS_UNSCHEDULABLE, _describe_fragmentation(result.unschedulable[0])
+        # These cases are simulated regardless of the pass's budget.
+        forced = (
+            result
+            or order_search.find_best_order(
+                DrainSimulation(ctx, with_expected_nodes(simulation, request)),
+                request.plan.placements,
+                OrderSearchMode.IF_UNSCHEDULABLE,
+            ).result
         )
-    if pinned := next(filter(has_ephemeral_volume, result.binder.returned if result else ()), None):
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, _describe_pinned_volume(pinned))
-    return None
-
-
-def _simulate_drain(
-    ctx: DisruptionContext,
-    simulation: SchedulingSimulation,
-    removal: Removal,
-    *,
-    largest_first: bool,
-) -> SimulationResult:
-    """Simulate regardless of the pass's budget; in default order if the order search is off."""
-    node_names, additions = (
-        [candidate.node.name for candidate in removal.nodes],
-        build_planned_nodes(simulation, removal.plan),
-    )
-    drain_sim = DrainSimulation(
-        ctx, node_names, (), ctx.usage, additions, largest_first=largest_first
-    )
-    return order_search.find_best_order(
-        drain_sim, removal.plan.placements, OrderSearchMode.IF_UNSCHEDULABLE
-    ).result
+        if message := _check_separated_peers(simulation, request, forced):
+            return message
+        if forced.binder.on_down_node and view.settings.simulate_drains:
+            return _describe_down_node(*min(forced.binder.on_down_node.items()))
+    if result is None:
+        return ""
+    if result.unschedulable:
+        return _describe_fragmentation(result.unschedulable[0])
+    pinned = filter(has_ephemeral_volume, result.binder.returned)
+    return next(map(_describe_pinned_volume, pinned), "")
 
 
 def _may_bind_to_down_node(view: View, moved: Sequence[Pod]) -> bool:
@@ -150,17 +120,17 @@ def _describe_pinned_volume(pod: Pod) -> str:
 
 
 def _check_pending_competitors(
-    ctx: DisruptionContext, simulation: SchedulingSimulation, removal: Removal, moved: Sequence[Pod]
+    ctx: DisruptionContext, simulation: SchedulingSimulation, request: Drain, moved: Sequence[Pod]
 ) -> str:
     """Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue."""
     view = ctx.view
     competitors = _find_competitors(ctx, simulation, moved)
     if not competitors:
         return ""
-    node_names, usage = [candidate.node.name for candidate in removal.nodes], ctx.usage
+    node_names, usage = request.node_names, ctx.usage
     state_nodes = [
         *simulation.state.nodes,
-        *(build_expected_node(simulation, machine) for machine in removal.plan.machines),
+        *(build_expected_node(simulation, machine) for machine in request.plan.machines),
     ]
     remaining = [state_node for state_node in state_nodes if state_node.name not in node_names]
     drained = [
@@ -177,7 +147,7 @@ def _check_pending_competitors(
         if not (bound := [pod for pod in pods if pod.key in binder.placements]):
             continue
         if (
-            unschedulable := apply_bindings(simulation, removal.plan, binder)
+            unschedulable := apply_bindings(simulation, request.plan, binder)
             .simulate_removal(node_names)
             .unschedulable
         ):
@@ -224,14 +194,15 @@ def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
     ]
 
 
-def _check_affinity_deadlock(
-    view: View, simulation: SchedulingSimulation, removal: Removal, moved: Sequence[Pod]
-) -> str:
+def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, request: Drain) -> str:
     """Detect a PDB that blocks a peer until a pod is ready which cannot bind before it."""
-    node_names = {candidate.node.name for candidate in removal.nodes}
+    waves = build_eviction_waves(
+        view, request.node_names, request.plan.placements, largest_first=request.is_cost_driven
+    )
+    node_names, moved = set(request.node_names), [pod for wave in waves for pod in wave]
     state_nodes = {state_node.name: state_node for state_node in simulation.state.nodes}
     state_nodes |= {
-        machine.name: build_expected_node(simulation, machine) for machine in removal.plan.machines
+        machine.name: build_expected_node(simulation, machine) for machine in request.plan.machines
     }
     covered: dict[Key, list[Pod]] = {}
     for pod in (pod for pod in moved if pod.is_ready and pod.node_name in node_names):
@@ -248,7 +219,7 @@ def _check_affinity_deadlock(
             and not _has_peers_in_domain(
                 view,
                 pod,
-                state_nodes.get(removal.plan.placements[pod.key]),
+                state_nodes.get(request.plan.placements[pod.key]),
                 _get_nodes_while_blocked(state_nodes, node_names, last),
             )
         ]
@@ -324,21 +295,15 @@ def _find_unschedulable(
 
 
 def _check_separated_peers(
-    simulation: SchedulingSimulation,
-    removal: Removal,
-    result: SimulationResult,
-    *,
-    is_cost_driven: bool,
+    simulation: SchedulingSimulation, request: Drain, result: SimulationResult
 ) -> str:
     view, binder = simulation.state.view, result.binder
     unbound = [pod for pod in result.unschedulable if _get_required_affinity(pod)]
     bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
-    separated = [pod for pod in unbound if is_cost_driven and _find_peers(view, pod, bound)]
+    separated = [pod for pod in unbound if request.is_cost_driven and _find_peers(view, pod, bound)]
     if unbound and not separated:
-        after_binding = apply_bindings(simulation, removal.plan, binder)
-        unschedulable = after_binding.simulate_removal(
-            [candidate.node.name for candidate in removal.nodes]
-        ).unschedulable
+        after_binding = apply_bindings(simulation, request.plan, binder)
+        unschedulable = after_binding.simulate_removal(request.node_names).unschedulable
         separated = [pod for pod in unbound if pod.key in unschedulable]
     if not separated:
         return ""
