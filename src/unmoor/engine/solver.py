@@ -26,7 +26,7 @@ class Solver:
         self._usage_cache = usage_cache or PodUsageCache()
         self._owns_cache = usage_cache is None
         self._type_cache: InstanceTypeCache | None = None
-        self._last: _CachedSolve | None = None
+        self._last: tuple[SolveInputs, SchedulingResult] | None = None
 
     def release_view(self) -> None:
         """Drop the cached view before an idle period, since an old view keeps growing."""
@@ -42,8 +42,8 @@ class Solver:
 
         last, self._last = self._last, None
         pending = tuple(pods)
-        if last is not None and last.matches(state, pending):
-            result = scheduler.reuse_result(last.result)
+        if last is not None and last[0].matches(state, pending):
+            result = scheduler.reuse_result(last[1])
         else:
             self._type_cache = self._type_cache or instance_types.InstanceTypeCache()
             pod_count = len(pending) + sum(len(node.pods) for node in state.nodes)
@@ -56,16 +56,18 @@ class Solver:
                 type_cache=self._type_cache,
                 usage_cache=self._usage_cache,
             )
-        self._last = _CachedSolve(state, pending, result)
+        self._last = SolveInputs(state, pending), result
         return result
 
 
-class _CachedSolve(NamedTuple):
+class SolveInputs(NamedTuple):
+    """The inputs of a cached result."""
+
     state: ClusterState
     pods: tuple[Pod, ...]
-    result: SchedulingResult
 
     def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
+        """Return whether these inputs would give the same result."""
         has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
         return has_same_pods and is_same_state(state, self.state)
 

@@ -33,10 +33,14 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 def cloud_queries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
     """Return the queries for instance types and discoveries that are due."""
+    return (*types_due(view, moment), *discoveries_due(view, moment))
+
+
+def types_due(view: View, moment: Moment) -> tuple[Observe, ...]:
+    """Return the query for instance types, if it is due."""
     cached, scheme = offerings.get_observed_types(view), view.identity.scheme
     is_due = cached is None or moment.mono >= offerings.get_refresh_time(view, cached)
-    types = (Observe(kind=QueryKind.INSTANCE_TYPES, subject=scheme),) if is_due and scheme else ()
-    return (*types, *discoveries_due(view, moment))
+    return (Observe(kind=QueryKind.INSTANCE_TYPES, subject=scheme),) if is_due and scheme else ()
 
 
 def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:

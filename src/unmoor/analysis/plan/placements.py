@@ -112,15 +112,7 @@ def _build_variants(
     view: View, simulation: SchedulingSimulation, machine: NewMachine, node: Node
 ) -> list[StateNode]:
     """Return the empty replacement as each type the cloud may pick, the expected one first."""
-    template = next(
-        template
-        for template in simulation.state.templates
-        if template.provisioner == machine.provisioner
-    )
-    types = {
-        **simulation.get_instance_types(machine.provisioner),
-        **{instance_type.name: instance_type for instance_type in template.types},
-    }
+    template, types = simulation.get_launch_options(machine.provisioner)
     expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], DaemonSetTracker(view).all
     common = {k: v for k, v in node.metadata.labels.items() if k not in expected.labels}
     variants = []

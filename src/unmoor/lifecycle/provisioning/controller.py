@@ -18,7 +18,7 @@ from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.effects import AnyEffect, Create, MetricSample, Nominate, Observe, publish_all
+from unmoor.lifecycle.effects import Create, MetricSample, Nominate, publish_all
 from unmoor.lifecycle.provisioning import create_backoff, events, exclusions, machine_template
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.events import CreatedCounts, ProvisioningResult, PublishedEvents
@@ -29,7 +29,6 @@ from unmoor.model.core.meta import Key, Ref
 from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.model.moment import Moment
-from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import eviction_order
 from unmoor.policy.provisioning import nomination, offerings, pending_pods
@@ -122,9 +121,7 @@ def _batch_ends_at(batch: Memory, settings: Settings) -> float | None:
 def _run_pass(view: View, demand: PendingPods, batch: Memory, moment: Moment) -> Step[Memory]:
     """Provision once the instance types and selector results are available."""
     instance_types = offerings.get_observed_types(view)
-    queries: tuple[AnyEffect, ...] = ()
-    if instance_types is None or moment.mono >= offerings.get_refresh_time(view, instance_types):
-        queries = (Observe(kind=QueryKind.INSTANCE_TYPES, subject=view.identity.scheme),)
+    queries = live_reads.types_due(view, moment)
     if instance_types is None or instance_types.problem is not None:
         waiting = Step(effects=queries, memory=batch, verdicts=demand.verdicts)
         return (

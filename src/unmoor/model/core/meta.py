@@ -17,6 +17,8 @@ from typing import Any, TypeAlias, TypeVar, dataclass_transform
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.model.moment import MIN_TIME
+
 JSON: TypeAlias = dict[str, Any]
 """An API object as plain JSON. Used only by adapters and the simulator."""
 
@@ -139,6 +141,11 @@ class Object(Struct):
     def key(self) -> Key:
         """(namespace, name)."""
         return (self.metadata.namespace, self.metadata.name)
+
+    @property
+    def created_at(self) -> datetime:
+        """The creation timestamp, or the earliest time if there is none."""
+        return self.metadata.creation_timestamp or MIN_TIME
 
     @property
     def is_deleting(self) -> bool:

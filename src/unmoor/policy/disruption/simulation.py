@@ -8,7 +8,6 @@ machines.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from operator import is_
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -19,12 +18,12 @@ from unmoor.engine.cluster_state import (
     Exclusions,
     MachineTemplate,
     StateNode,
-    is_same_state,
 )
 from unmoor.engine.reasons import FilterFailure
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
+from unmoor.engine.solver import SolveInputs
 from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
 from unmoor.model.core.meta import Key
@@ -245,6 +244,15 @@ class SchedulingSimulation:
         template = self.get_template(provisioner)
         return template.resolved if template is not None and template.resolved else self.types
 
+    def get_launch_options(
+        self, provisioner: str
+    ) -> tuple[MachineTemplate, dict[str, InstanceType]]:
+        """Return a planned machine's template, and the instance types as it would launch them."""
+        template = self.get_template(provisioner)
+        assert template is not None, provisioner
+        available = {instance_type.name: instance_type for instance_type in template.types}
+        return template, {**self.get_instance_types(provisioner), **available}
+
     def get_price(self, labels: Mapping[str, str]) -> float | None:
         """Return the price of the offering that these labels name, even if it is unavailable."""
         return price_for_labels(self.types, labels)
@@ -358,7 +366,7 @@ class SimulationCache:
             nominations = nomination.get_nominations(view, state, pending.pods)
             state = msgspec.structs.replace(state, nominations=nominations)
         last, self._last = self._last, None  # If this fails midway, the state is not reused.
-        if last is None or not last.matches(state, pending.pods):
+        if last is None or not last.inputs.matches(state, pending.pods):
             cached_loads = {} if last is None else last.simulation.cached_loads
             what_if = self._update_with_pending(
                 state, pending, None if last is None else last.what_if
@@ -370,7 +378,7 @@ class SimulationCache:
             )
         else:
             what_if, simulation = last.what_if, last.simulation
-        self._last = _CachedSimulation(state, pending.pods, what_if, simulation)
+        self._last = _CachedSimulation(SolveInputs(state, pending.pods), what_if, simulation)
         return simulation
 
     def _update_with_pending(
@@ -396,15 +404,9 @@ class SimulationCache:
 class _CachedSimulation(NamedTuple):
     """The inputs and the simulation of the last pass."""
 
-    state: ClusterState
-    pods: tuple[Pod, ...]
+    inputs: SolveInputs
     what_if: RemovalSimulator
     simulation: SchedulingSimulation
-
-    def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
-        """Return whether the inputs are unchanged."""
-        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
-        return has_same_pods and is_same_state(state, self.state)
 
 
 def _create_or_update(

@@ -24,7 +24,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority, MovedOwner
 from unmoor.model.kinds import STATEFUL_SETS
-from unmoor.model.moment import MIN_TIME, Moment
+from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
@@ -193,7 +193,11 @@ def _is_rescheduling(
     pods = [
         pod for pod in view.pods_owned_by(owner.uid) if not (pod.is_deleting or pod.is_terminal)
     ]
-    unbound = [pod for pod in pods if not (pod.node_name or pod.is_gated) and _is_new(pod, command)]
+    unbound = [
+        pod
+        for pod in pods
+        if not (pod.node_name or pod.is_gated) and pod.created_at >= command.created_at
+    ]
     # A new pod is briefly unschedulable while its PVC is created or the old pod terminates.
     retry_s = view.settings.timing.unschedulable_timeout_s
     unschedulable_since = (
@@ -227,7 +231,7 @@ def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Itera
     is_expected: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
         for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
-            if _is_new(pod, command) and tolerates_cordon(pod):
+            if pod.created_at >= command.created_at and tolerates_cordon(pod):
                 continue  # It returned to the node, and may do so until the node is gone (R1).
             owner = _get_owner_uid(pod)
             if pod.is_deleting and owner not in is_expected:
@@ -261,7 +265,10 @@ def _is_replacement_expected(view: View, command: Disruption, owner: MovedOwner)
     if owner.kind == STATEFUL_SETS.kind:
         return workload_recovery.get_desired_ready(view, owner) > 0
     pods = (pod for pod in view.pods_owned_by(owner.uid) if not pod.is_deleting)
-    created = (pod.node_name or (pod.is_unschedulable and _is_new(pod, command)) for pod in pods)
+    created = (
+        pod.node_name or (pod.is_unschedulable and pod.created_at >= command.created_at)
+        for pod in pods
+    )
     return sum(map(bool, created)) < owner.ready
 
 
@@ -272,11 +279,6 @@ def _is_recreating_pod(view: View, owner: MovedOwner) -> bool:
     pods = view.pods_owned_by(owner.uid)
     is_short = len(pods) < workload_recovery.get_desired_ready(view, owner)
     return is_short and all(pod.is_ready and not pod.is_deleting for pod in pods)
-
-
-def _is_new(pod: Pod, command: Disruption) -> bool:
-    created_at, started_at = (obj.metadata.creation_timestamp or MIN_TIME for obj in (pod, command))
-    return created_at >= started_at
 
 
 def _get_owner_uid(pod: Pod) -> str:

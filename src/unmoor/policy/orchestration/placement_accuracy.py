@@ -14,10 +14,10 @@ import msgspec
 
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import MACHINES, NODES, PODS
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
+from unmoor.policy.provisioning.reservations import MACHINE_PREFIX
 
-MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
 NODE_PREFIX = f"{NODES.kind.lower()}/"
 
 

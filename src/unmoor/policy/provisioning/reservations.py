@@ -23,7 +23,7 @@ from unmoor.model.core.meta import Key, parse_key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
-from unmoor.model.moment import MIN_TIME, Moment
+from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pods import has_ephemeral_volume
@@ -87,7 +87,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             owners=frozenset(owner.uid for command in running for owner in command.moved),
             draining=min(
                 (command for command in commands if _is_draining(view, command, moment)),
-                key=lambda command: command.metadata.creation_timestamp or MIN_TIME,
+                key=lambda command: command.created_at,
                 default=None,
             ),
         )
@@ -185,13 +185,12 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         """
         if (command := self.draining) is None:
             return pending
-        started_at = command.metadata.creation_timestamp or MIN_TIME
         reason = f"it is unschedulable, and is retried after {command.name} has moved its pods"
         deferred = {
             pod.uid: build_skipped_verdict(pod, reason)
             for pod in pending.unschedulable
             if self.moment.mono < blocked_at.get(pod.uid, -inf) + MAX_DELAY_S
-            and (pod.metadata.creation_timestamp or MIN_TIME) < started_at
+            and pod.created_at < command.created_at
         }
         others = tuple(pod for pod in pending.unschedulable if pod.uid not in deferred)
         return PendingPods(others, pending.displaced, (*pending.verdicts, *deferred.values()))

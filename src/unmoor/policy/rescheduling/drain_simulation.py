@@ -30,7 +30,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain
 from unmoor.policy.termination.eviction_waves import is_stateful, make_batch_key
@@ -76,10 +76,11 @@ class PodBinder:
         evicted.
         """
         waiting: list[Pod] = []
+        batches = {pod.key: get_batch(pod) for wave in waves for pod in wave}
         for wave in waves:
-            running = deque(sorted(wave, key=get_batch))
+            running = deque(sorted(wave, key=lambda pod: batches[pod.key]))
             for pod in wave:
-                while running and get_batch(running[0]) <= get_batch(pod):
+                while running and batches[running[0].key] <= batches[pod.key]:
                     self._during.terminate(running.popleft())
                 if is_stateful(pod):
                     self._during.finish(pod)
@@ -285,15 +286,7 @@ def get_expected_name(machine: NewMachine) -> str:
 
 def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -> StateNode:
     """Return the empty replacement, as the offering that the cloud would pick."""
-    template = next(
-        template
-        for template in simulation.state.templates
-        if template.provisioner == machine.provisioner
-    )
-    types = {
-        **simulation.get_instance_types(machine.provisioner),
-        **{instance_type.name: instance_type for instance_type in template.types},
-    }
+    template, types = simulation.get_launch_options(machine.provisioner)
     choice = predict_launch(
         (types[type_name] for type_name in machine.instance_types), machine.requirements
     )
@@ -314,15 +307,17 @@ def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -
     )
 
 
-def apply_bindings(
-    simulation: SchedulingSimulation, plan: SchedulingResult, binder: PodBinder
-) -> SchedulingSimulation:
-    """Return the simulation with the plan's machines ready and the pods bound."""
+def list_nodes(simulation: SchedulingSimulation, plan: SchedulingResult) -> dict[str, StateNode]:
+    """Return the existing and the expected nodes, by their names in the plan."""
+    expected = {machine.name: build_expected_node(simulation, machine) for machine in plan.machines}
+    return {state_node.name: state_node for state_node in simulation.state.nodes} | expected
+
+
+def simulate_remainder(
+    simulation: SchedulingSimulation, request: Drain, binder: PodBinder
+) -> SchedulingOutcome:
+    """Bin pack the unbound pods, with the machines ready and the other pods bound."""
     view, placed = simulation.state.view, binder.placements
-    state_nodes = (
-        *simulation.state.nodes,
-        *(build_expected_node(simulation, machine) for machine in plan.machines),
-    )
     incoming: dict[str, list[Pod]] = {}
     for key, to in placed.items():
         incoming.setdefault(to, []).append(view.all(kinds.PODS)[key])
@@ -334,8 +329,8 @@ def apply_bindings(
                 *incoming.get(state_node.name, ()),
             ),
         )
-        for state_node in state_nodes
-    )
+        for state_node in list_nodes(simulation, request.plan).values()
+    ).simulate_removal(request.node_names)
 
 
 def with_cordon(state_node: StateNode) -> StateNode:

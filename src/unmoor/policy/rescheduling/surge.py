@@ -45,9 +45,7 @@ def _add_machines(
     """Add the machines that provisioning would launch once the other pods are bound."""
     simulation, node_names, plan = ctx.simulation, request.node_names, request.plan
     assert simulation is not None, "the drain was simulated"
-    remainder = drain_simulation.apply_bindings(simulation, plan, result.binder).simulate_removal(
-        node_names
-    )
+    remainder = drain_simulation.simulate_remainder(simulation, request, result.binder)
     extra = (
         replace(machine, name=placeholder_name(index))
         for index, machine in enumerate(remainder.machines, len(plan.machines))

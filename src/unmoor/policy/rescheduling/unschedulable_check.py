@@ -11,7 +11,7 @@ Cost-driven removals are simulated whatever their pods require.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -37,9 +37,9 @@ from unmoor.policy.rescheduling.drain_simulation import (
     DrainSimulation,
     PodBinder,
     SimulationResult,
-    apply_bindings,
-    build_expected_node,
     is_down,
+    list_nodes,
+    simulate_remainder,
     with_cordon,
     with_expected_nodes,
 )
@@ -128,10 +128,7 @@ def _check_pending_competitors(
     if not competitors:
         return ""
     node_names, usage = request.node_names, ctx.usage
-    state_nodes = [
-        *simulation.state.nodes,
-        *(build_expected_node(simulation, machine) for machine in request.plan.machines),
-    ]
+    state_nodes = list_nodes(simulation, request.plan).values()
     remaining = [state_node for state_node in state_nodes if state_node.name not in node_names]
     drained = [
         with_cordon(state_node) for state_node in state_nodes if state_node.name in node_names
@@ -146,11 +143,7 @@ def _check_pending_competitors(
         binder.bind_all([pods])
         if not (bound := [pod for pod in pods if pod.key in binder.placements]):
             continue
-        if (
-            unschedulable := apply_bindings(simulation, request.plan, binder)
-            .simulate_removal(node_names)
-            .unschedulable
-        ):
+        if unschedulable := simulate_remainder(simulation, request, binder).unschedulable:
             return (
                 f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
                 f"{'/'.join(bound[0].key)}, now Pending because of podAntiAffinity or topology "
@@ -200,10 +193,8 @@ def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, reque
         view, request.node_names, request.plan.placements, largest_first=request.is_cost_driven
     )
     node_names, moved = set(request.node_names), [pod for wave in waves for pod in wave]
-    state_nodes = {state_node.name: state_node for state_node in simulation.state.nodes}
-    state_nodes |= {
-        machine.name: build_expected_node(simulation, machine) for machine in request.plan.machines
-    }
+    state_nodes = list_nodes(simulation, request.plan)
+    remaining = [state_node for name, state_node in state_nodes.items() if name not in node_names]
     covered: dict[Key, list[Pod]] = {}
     for pod in (pod for pod in moved if pod.is_ready and pod.node_name in node_names):
         for pdb in drain.get_pdbs(view, pod):
@@ -212,15 +203,13 @@ def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, reque
         allowed = max(view.all(kinds.PDBS)[key].status.disruptions_allowed, 1)
         # Pods that wait for the last one may exhaust the PDB before it is evicted.
         *earlier, last = pods
+        while_blocked = [replace(state_nodes[last.node_name], pods=(last,)), *remaining]
         waiting = [
             pod.key
             for pod in earlier
             if _find_peers(view, pod, [last])
             and not _has_peers_in_domain(
-                view,
-                pod,
-                state_nodes.get(request.plan.placements[pod.key]),
-                _get_nodes_while_blocked(state_nodes, node_names, last),
+                view, pod, state_nodes.get(request.plan.placements[pod.key]), while_blocked
             )
         ]
         if len(waiting) < allowed:
@@ -236,14 +225,6 @@ def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, reque
                 "disruptions, or make the affinity preferred"
             )
     return ""
-
-
-def _get_nodes_while_blocked(
-    state_nodes: Mapping[str, StateNode], node_names: Collection[str], last: Pod
-) -> list[StateNode]:
-    """Return the nodes and pods that are certain to exist while ``last`` is blocked."""
-    remaining = (state_node for name, state_node in state_nodes.items() if name not in node_names)
-    return [replace(state_nodes[last.node_name], pods=(last,)), *remaining]
 
 
 def _has_peers_in_domain(
@@ -302,8 +283,7 @@ def _check_separated_peers(
     bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
     separated = [pod for pod in unbound if request.is_cost_driven and _find_peers(view, pod, bound)]
     if unbound and not separated:
-        after_binding = apply_bindings(simulation, request.plan, binder)
-        unschedulable = after_binding.simulate_removal(request.node_names).unschedulable
+        unschedulable = simulate_remainder(simulation, request, binder).unschedulable
         separated = [pod for pod in unbound if pod.key in unschedulable]
     if not separated:
         return ""
