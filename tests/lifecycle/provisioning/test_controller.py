@@ -347,7 +347,7 @@ def test_t217_exceeded_limit_blocks_provisioning() -> None:
 
     assert list_machines(env) == []
     [event] = env.events("FailedScheduling")
-    assert "may have 20 (spec.limits.resources), 100 already in use" in event.message
+    assert "is limited to 20 (spec.limits.resources), 100 already in use" in event.message
 
 
 @pytest.mark.parametrize(

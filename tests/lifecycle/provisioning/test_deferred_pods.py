@@ -68,7 +68,7 @@ def test_deferral_is_reported() -> None:
     env.wait(RETRY_S)
     [key] = PROVISIONING.keys(env.view)
     [verdict] = env.step(PROVISIONING, key).verdicts
-    assert "looked at again when emptiness-1 has moved its pods" in verdict.message
+    assert "retried after emptiness-1 has moved its pods" in verdict.message
 
 
 def test_pod_created_during_command_is_not_deferred() -> None:

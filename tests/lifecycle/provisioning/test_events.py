@@ -50,13 +50,16 @@ def test_nominated_event_names_the_machine() -> None:
     [event] = env.events("Nominated")
 
     assert (event.regarding.name, event.is_warning) == ("web-1", False)
-    assert event.message == f"it is to run on machine {only_machine(env).name}, which is coming up"
+    assert (
+        event.message
+        == f"pod should schedule on machine {only_machine(env).name}, which is launching"
+    )
 
 
 def test_nominated_event_is_published_once_per_target() -> None:
     env = provisioned_env(node(), machine(), pending_pod())
     env.run(PROVISIONING, for_s=300, tick_s=10)
-    assert [event.message for event in env.events("Nominated")] == ["it is to run on node a"]
+    assert [event.message for event in env.events("Nominated")] == ["pod should schedule on node a"]
     env.drop(env.view.node("a"))
     env.drop(env.view.machine("m-a"))
     env.run(PROVISIONING, for_s=15)
@@ -80,7 +83,7 @@ def test_failed_scheduling_is_published_every_five_minutes() -> None:
     env = provisioned_env(pending_pod(cpu="100"))
     [event] = env.events("FailedScheduling")
     assert event.is_warning
-    assert event.message.startswith("there is no place for pod shop/web-1, nor can one be made: ")
+    assert event.message.startswith("pod shop/web-1 is unschedulable on existing and new nodes: ")
     env.run(PROVISIONING, for_s=285, tick_s=5)
     assert len(unschedulable_pods(env)) == 1
     env.run(PROVISIONING, for_s=20, tick_s=5)
@@ -146,8 +149,8 @@ def test_undiagnosed_pod_gets_its_event_in_a_later_pass() -> None:
 
     assert [event.regarding.name for event in (*first_events, *later_events)] == ["other", "one"]
     assert {verdict.message for verdict in build_verdicts(demand, first)} == {
-        "there is no place for pod shop/one, nor can one be made; a later look says why",
-        "there is no place for pod shop/other, nor can one be made: resources: cpu: 4 short",
+        "pod shop/one is unschedulable on existing and new nodes; a later pass reports the cause",
+        "pod shop/other is unschedulable on existing and new nodes: resources: cpu: 4 short",
     }
 
 
@@ -165,7 +168,7 @@ def test_created_machines_are_summarized() -> None:
     env.run(PROVISIONING, for_s=0.9, tick_s=0.9)
     [verdict] = next_verdicts(env, Reason.PLANNED)
 
-    assert verdict.message == "2 pods without a place: provisioner default makes 1 machine"
+    assert verdict.message == "provisioner default is creating 1 machine for 2 unschedulable pods"
     assert verdict.evidence == {"pods": 2, "machines": 1}
     assert not verdict.is_refusal
 
@@ -177,7 +180,8 @@ def test_summary_counts_pods_still_to_be_evicted() -> None:
     [verdict] = next_verdicts(env, Reason.PLANNED)
 
     assert verdict.message == (
-        "1 pod without a place, 1 of them still to be evicted: provisioner default makes 1 machine"
+        "provisioner default is creating 1 machine for 1 unschedulable pod, 1 of them still to be "
+        "evicted"
     )
 
 
@@ -189,7 +193,7 @@ def test_exceeded_limit_is_reported_for_each_pod() -> None:
         next_verdicts(env, Reason.UNPLACEABLE),
         next_verdicts(env, Reason.PROVISIONER_SKIPPED),
     )
-    expected_text = "provisioner default may have 2 (spec.limits.resources), 3 already in use"
+    expected_text = "provisioner default is limited to 2 (spec.limits.resources), 3 already in use"
 
     assert [created.subject.name for created in verdicts] == ["web-0", "web-1", "web-2"]
     assert expected_text in verdicts[0].message
@@ -211,7 +215,7 @@ def test_preference_that_may_block_consolidation_is_logged() -> None:
 
     assert not verdict.is_refusal
     assert verdict.event == ""
-    assert "pod shop/web-1 prefers to be apart" in verdict.message
+    assert "pod shop/web-1 has preferred pod anti-affinity" in verdict.message
 
 
 def test_relaxed_preference_is_reported() -> None:
@@ -223,7 +227,7 @@ def test_relaxed_preference_is_reported() -> None:
     [verdict] = next_verdicts(provisioned_env(pending_pod(spec=spec)), Reason.PREFERENCE_RELAXED)
 
     assert verdict.is_refusal
-    assert "pod shop/web-1 is placed without what it would prefer" in verdict.message
+    assert "relaxed a scheduling preference of pod shop/web-1" in verdict.message
 
 
 def test_failures_are_listed_per_provisioner_up_to_a_limit() -> None:
@@ -232,7 +236,7 @@ def test_failures_are_listed_per_provisioner_up_to_a_limit() -> None:
     env = provisioned_env(pending_pod(cpu="1000"), *tainted, provisioner("general"))
 
     (event,) = env.events("FailedScheduling")
-    assert event.message.count("no type has room") == 1
+    assert event.message.count("no instance type is large enough") == 1
     assert "(at general, own-0, own-1, own-2); taint: own" in event.message
     assert event.message.endswith(" (at own-0, own-1, own-2); and 3 more provisioners")
 
@@ -244,9 +248,9 @@ def test_only_first_misconfigured_provisioner_is_explained() -> None:
 
     (event,) = env.events("FailedScheduling")
     assert event.message.endswith(
-        "(at general); provisioner/broken-0: spec.weight is '200': it is above 100; use 1 to 100; "
-        "not in order either, as kubectl describe provisioner says: "
-        "broken-1, broken-2, broken-3 and 1 more"
+        "(at general); provisioner/broken-0: spec.weight is '200': must be at most 100; use 1 to "
+        "100; also misconfigured (see kubectl describe provisioner): broken-1, broken-2, broken-3 "
+        "and 1 more"
     )
 
 
@@ -265,11 +269,9 @@ def test_insufficient_capacity_is_not_listed_as_misconfigured() -> None:
         if verdict.reason is Reason.UNPLACEABLE
     ]
 
-    assert (
-        ": provisioner/sound: spec.requirements: m.large would suit, none is to be had" in message
-    )
+    assert ": provisioner/sound: spec.requirements: insufficient capacity for m.large" in message
     assert message.index("provisioner/sound") < message.index("provisioner/a-bad")
-    assert message.endswith("says: b-bad")
+    assert message.endswith("also misconfigured (see kubectl describe provisioner): b-bad")
 
 
 def test_only_first_unsatisfiable_requirement_is_explained() -> None:
@@ -278,7 +280,7 @@ def test_only_first_unsatisfiable_requirement_is_explained() -> None:
     env = provisioned_env(pending_pod(), provisioner("unsold", requirements=typos))
 
     (event,) = env.events("FailedScheduling")
-    assert "In [mips]; there is " in event.message
+    assert "In [mips]; options: " in event.message
     assert event.message.endswith("; and 1 more")
 
 

@@ -48,16 +48,16 @@ def add_unready_nodes(env: FakeEnvironment) -> None:
 
 
 def reject_creates(env: FakeEnvironment) -> None:
-    problem = Problem(ProblemKind.FORBIDDEN, "a webhook says no")
+    problem = Problem(ProblemKind.FORBIDDEN, "denied by a webhook")
     env.view._observations[QueryKind.CREATION][UID] = Observation(env.moment, None, problem)
 
 
 HOLDS: dict[Hold, str] = {
     exceed_limit: (
-        "limits: cpu: provisioner heavy may have 2 (spec.limits.resources), 3 already in use"
+        "limits: cpu: provisioner heavy is limited to 2 (spec.limits.resources), 3 already in use"
     ),
-    add_unready_nodes: "it pauses: its last 2 nodes have not become ready",
-    reject_creates: "the server refuses its machines (forbidden): a webhook says no",
+    add_unready_nodes: "launches are paused: its last 2 nodes never became ready",
+    reject_creates: "the API server rejected its Machines (forbidden): denied by a webhook",
 }
 
 

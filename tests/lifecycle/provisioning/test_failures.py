@@ -106,8 +106,8 @@ def test_insufficient_capacity_launches_one_machine_at_a_time() -> None:
 
     assert counts == [5, 6, 7, 10, 10]
     assert message == (
-        "provisioner on hold: default: the cloud had no capacity for its last machine: there is "
-        "none; one is tried at a time (at default)"
+        "provisioner on hold: default: its last launch failed with insufficient capacity: there is "
+        "none; launching one machine at a time (at default)"
     )
 
 
@@ -128,13 +128,14 @@ def test_rejected_create_is_reported_on_provisioner_and_pods() -> None:
 
     assert reported[0] == "default"
     assert (
-        "refuses the machines of provisioner default (forbidden): a webhook says no" in reported[1]
+        "rejected the Machines of provisioner default (forbidden): denied by a webhook"
+        in reported[1]
     )
     assert all(published.is_warning for published in env.events("FailedCreate"))
     [event] = env.events("FailedScheduling")
     assert event.message == (
-        "there is no place for pod shop/web-1, nor can one be made: provisioner on hold: default: "
-        "the server refuses its machines (forbidden): a webhook says no (at default)"
+        "pod shop/web-1 is unschedulable on existing and new nodes: provisioner on hold: default: "
+        "the API server rejected its Machines (forbidden): denied by a webhook (at default)"
     )
 
 
@@ -216,7 +217,7 @@ def test_registration_timeout_switches_to_another_offering() -> None:
         "other",
     )
     assert requirements_by_key(second)[names.INSTANCE_TYPE].values == ("other",)
-    assert event.message.endswith(f"Provisioner default does not ask for {offering} for 15 min")
+    assert event.message.endswith(f"Provisioner default avoids {offering} for 15m")
     requests = [effect.request for effect in env.effects_by_type(Launch)]
     assert [tuple(map(str, request.avoid)) for request in requests] == [(), (offering,)]
 

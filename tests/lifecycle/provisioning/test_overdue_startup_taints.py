@@ -44,8 +44,8 @@ def test_event_names_node_and_taint_after_two_minutes_and_repeats() -> None:
     [event] = taint_events(env)
     assert (event.regarding.name, event.is_warning) == ("web-1", True)
     assert event.message == (
-        "it is to run on node a, which still has the startup taint "
-        "example.com/agent-not-ready:NoExecute: whatever it waits for must remove it"
+        "pod is nominated to node a, which still has the startup taint "
+        "example.com/agent-not-ready:NoExecute; the component that it waits for must remove it"
     )
     env.run(PROVISIONING, for_s=280, tick_s=10)
     assert len(taint_events(env)) == 1
@@ -57,9 +57,9 @@ def test_n03_cloud_taint_event_names_the_responsible_controller() -> None:
     [event] = taint_events(tainted_node_env(CLOUD, for_s=600))
 
     assert event.message == (
-        "it is to run on node a, which still has the taint "
-        "node.cloudprovider.kubernetes.io/uninitialized:NoSchedule: "
-        "the cloud's controller or the node controller must remove it"
+        "pod is nominated to node a, which still has the taint "
+        "node.cloudprovider.kubernetes.io/uninitialized:NoSchedule; "
+        "the cloud controller manager or the node controller must remove it"
     )
     assert taint_events(tainted_node_env(CLOUD, for_s=100)) == []
 

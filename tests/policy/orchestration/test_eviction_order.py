@@ -352,7 +352,7 @@ def test_drain_and_explain_name_the_priority_owner() -> None:
     assert isinstance(node_b, Node)
     view, expected = (
         View.from_objects(node_b, *others, OWNER, PRIORITY_POD, OTHER, small_first_command()),
-        "shop/small go first",
+        "evicting the pods of ReplicaSet shop/small first",
     )
     plan = eviction_order.apply_eviction_order(
         view, node_b, DrainPlan(waiting=(OTHER,), to_evict=(OTHER,)), moment(1), None

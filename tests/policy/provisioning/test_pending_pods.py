@@ -37,19 +37,19 @@ def required(*terms: tuple[dict[str, Any], ...]) -> dict[str, Any]:
     ("overrides", "expected"),
     [
         ({}, ""),
-        ({"status": {"conditions": []}}, "has not said"),
-        ({"status": {"nominatedNodeName": "stays"}}, "makes room for it on node stays"),
+        ({"status": {"conditions": []}}, "has not marked it Unschedulable"),
+        ({"status": {"nominatedNodeName": "stays"}}, "nominated it to node stays"),
         ({"status": {"nominatedNodeName": "goes"}}, ""),
         ({"status": {"nominatedNodeName": "gone"}}, ""),
         ({"spec": {"schedulingGates": [{"name": "example.org/wait"}]}}, "gate example.org/wait"),
         ({"spec": {"schedulerName": "batch-scheduler"}}, ""),
         (
             {"spec": {"schedulerName": "batch-scheduler"}, "status": {"conditions": []}},
-            "has not said",
+            "has not marked it Unschedulable",
         ),
-        ({"status": {"phase": "Failed"}}, "not to run any more"),
-        (owned_by("DaemonSet"), "a node of its own"),
-        (owned_by("Node"), "a node of its own"),
+        ({"status": {"phase": "Failed"}}, "deleted or finished"),
+        (owned_by("DaemonSet"), "a DaemonSet or static pod"),
+        (owned_by("Node"), "a DaemonSet or static pod"),
         (required((OPTS_OUT,)), "without the label"),
         (required((OPTS_OUT,), (ELSEWHERE,)), ""),
         (required((ELSEWHERE, OPTS_OUT), (OPTS_OUT,)), "without the label"),
@@ -139,7 +139,7 @@ def test_terminating_pod_is_not_displaced() -> None:
                     }
                 }
             },
-            "apart from other pods",
+            "preferred pod anti-affinity",
         ),
         (
             {

@@ -135,7 +135,7 @@ def test_backoff_message_names_nodes() -> None:
         view, find_overdue_nodes(view, moment()), moment()
     ).values()
 
-    assert str(backoff).startswith("its last 5 nodes have not become ready (n0, n1, n2 and 2 more)")
+    assert str(backoff).startswith("its last 5 nodes never became ready (n0, n1, n2 and 2 more)")
 
 
 def test_unmanaged_nodes_cause_no_backoff() -> None:
