@@ -28,6 +28,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Method
 
+SETTING = "unmoor.observe"
 MAX_ACTIVE_OBSERVED = 200
 """Caps the active observed commands, since every pass simulates all of them."""
 METHOD_CONDITIONS = frozenset({MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY})
@@ -39,7 +40,7 @@ def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> 
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if method in view.settings.observe:
-        return f"the setting unmoor.observe includes {method}"
+        return f"the setting {SETTING} includes {method}"
     if has_observe_annotation(provisioner):
         return f'provisioner {provisioner.name} has the annotation "{names.OBSERVE}"'
     return ""

@@ -1,7 +1,7 @@
 """Pauses voluntary disruption for the cluster, a provisioner or a node.
 
 The annotation ``unmoor.dev/paused`` and the setting ``unmoor.paused`` take a value such as
-``by=anna, until=2026-12-01T18:00:00Z, reason=database migration``. Every part is optional, and
+``by=ops, until=2026-12-01T18:00:00Z, reason=database migration``. Every part is optional, and
 ``true`` sets none. An invalid time is reported and the pause does not expire. Manual deletions and
 cloud interruptions are never paused.
 """
@@ -19,6 +19,8 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 
+SETTING = "unmoor.paused"
+INVALID_TIME_REMEDY = "use a time such as 2026-12-01T18:00:00Z"
 _KEYS = ("by", "until", "reason")
 
 
@@ -35,12 +37,14 @@ class Pause(msgspec.Struct, frozen=True):
         return self.until is not None and moment.wall >= self.until
 
     def __str__(self) -> str:
-        """``paused by anna until 2026-12-01T18:00:00Z: the database moves``."""
+        """``paused by ops until 2026-12-01T18:00:00Z: database migration``."""
         message = "paused"
         message += f" by {self.by}" if self.by else ""
         message += f" until {rfc3339(self.until)}" if self.until is not None else ""
         message += f": {self.reason}" if self.reason else ""
-        return message + (f" ({self.parse_error})" if self.parse_error else "")
+        return message + (
+            f" ({self.parse_error}; {INVALID_TIME_REMEDY})" if self.parse_error else ""
+        )
 
 
 def parse_pause(text: str) -> Pause | None:
@@ -89,7 +93,7 @@ def explain_pause(view: View, node: Node, provisioner: Provisioner | None, momen
             "resume"
         )
     if pause := get_cluster_pause(view, moment):
-        return f"the cluster is {pause}; remove the setting unmoor.paused to resume"
+        return f"the cluster is {pause}; remove the setting {SETTING} to resume"
     return ""
 
 
@@ -104,11 +108,5 @@ def _parse_time(text: str) -> tuple[datetime | None, str]:
     try:
         at = datetime.fromisoformat(text)
     except ValueError:
-        return (
-            None,
-            (
-                f"until={text} is not a valid time, so the pause does not expire; use a time such "
-                "as 2026-12-01T18:00:00Z"
-            ),
-        )
+        return None, f"until={text} is not a valid time, so the pause does not expire"
     return (at if at.tzinfo is not None else at.replace(tzinfo=UTC)), ""

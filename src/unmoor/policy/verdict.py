@@ -181,7 +181,9 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The result of one check for one object.
 
     ``message`` names the object, field and value and, if the action is blocked, the remedy.
-    ``evidence`` holds the same as data, for ``explain`` and JSON. ``event`` is the Kubernetes event
+    ``evidence`` holds the same as data, for ``explain`` and JSON; code never parses the message.
+    Common keys are ``until`` (when a wait ends, in RFC 3339), ``disruption`` (the command that
+    caused it) and ``setting`` (the settings key that blocks). ``event`` is the Kubernetes event
     reason to publish it under, or "".
     """
 
@@ -197,3 +199,5 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_refusal: bool = True
     also_on: tuple[Ref, ...] = ()
     """Other objects on which the event is published, such as the node's Machine."""
+    cause: str = ""
+    """The message without its lead-in, for reports that already name the method or command."""

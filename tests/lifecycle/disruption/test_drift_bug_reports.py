@@ -34,13 +34,13 @@ from tests.support.policy.priced_cluster import (
     make_context,
     pod,
 )
-from unmoor.analysis.explain.timing import parse_end_time
 from unmoor.lifecycle.effects import AnyEffect, Create
 from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.disruption import DisruptionPhase, ReplacementSpec
 from unmoor.model.karpenter.machine import MACHINE_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
+from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import drift
 from unmoor.policy.verdict import Method, Reason
@@ -135,9 +135,9 @@ def test_single_node_evaluation_sees_replacement_drifted_at_launch() -> None:
         propose_after_replacement("AMIDrift: image ami-1 -> ami-2", only="b"), "b"
     )
 
-    assert (verdict.reason, parse_end_time(verdict.message)) == (
+    assert (verdict.reason, verdict.evidence["until"]) == (
         Reason.REPLACEMENT_DRIFTED,
-        builders.at(1800),
+        rfc3339(builders.at(1800)),
     )
 
 

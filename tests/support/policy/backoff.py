@@ -17,7 +17,7 @@ def cancelled_command(
         name,
         phase=overrides.pop("phase", DisruptionPhase.CANCELLED),
         finished_at=at(ended_s),
-        excluded=overrides.pop("left_out", {}),
+        excluded=overrides.pop("excluded", {}),
         method=overrides.pop("method", "consolidation"),
     )
     refs = tuple(DisruptedNode(name=letter, uid=f"uid-node-{letter}") for letter in nodes)

@@ -81,9 +81,7 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
     for phase, description in _PHASES.items():
         if phase is command.phase:
             verdicts = orchestration.reconcile(view, command, None, moment).verdicts
-            message = join_limited(
-                (verdict.message.removeprefix(f"{command.name}: ") for verdict in verdicts), "; "
-            )
+            message = join_limited((verdict.cause or verdict.message for verdict in verdicts), "; ")
             since = status.phase_since or command.metadata.creation_timestamp
             reason = str(verdicts[0].reason) if verdicts else ""
             until = _get_phase_deadline(view, command)

@@ -118,7 +118,7 @@ def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) 
     return GateCheck(
         name=name,
         result=GateResult.REFUSE if verdict.is_refusal else GateResult.PASS,
-        message=verdict.message.removeprefix(f"{verdict.method} is blocked: "),
+        message=verdict.cause or verdict.message,
         reason=str(verdict.reason),
         remedy=REMEDIES.get(verdict.reason, ""),
         since=timing.get_start_time(ctx, node, verdict),
@@ -166,12 +166,15 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
         GateCheck(
             "health",
             GateResult.REFUSE,
-            message,
+            breaker.message,
             str(Reason.CIRCUIT_BREAKER_OPEN),
-            until=timing.parse_end_time(message),
+            until=breaker.until,
         )
-        for message in circuit_breakers.list_open_breakers(ctx.view, -inf, ctx.moment)
-        + circuit_breakers.check_apply_only(ctx.view)
+        for breaker in (
+            *circuit_breakers.evaluate_breakers(ctx.view, -inf, ctx.moment).values(),
+            *map(circuit_breakers.OpenBreaker, circuit_breakers.check_apply_only(ctx.view)),
+        )
+        if breaker is not None
     ] or [GateCheck("health", GateResult.PASS, "no circuit breaker is open")]
     return GateSection("Cluster", (*running, *breakers))
 

@@ -5,8 +5,6 @@ A time that the cluster does not record, such as the age of an annotation, is No
 
 from __future__ import annotations
 
-import re
-from contextlib import suppress
 from datetime import datetime
 
 from unmoor.model.core.meta import find_condition
@@ -22,25 +20,6 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason, Verdict
 
-_END = re.compile(r"(?:until|again at) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)")
-_POST_COMMAND_REASONS = frozenset(
-    {
-        Reason.MANUALLY_UNCORDONED,
-        Reason.WRITE_REFUSED,
-        Reason.REPLACEMENT_FAILED,
-        Reason.VALIDATION_BACKOFF,
-        Reason.NOT_WORTH_IT,
-        Reason.REPLACEMENT_DRIFTED,
-    }
-)
-
-
-def parse_end_time(message: str) -> datetime | None:
-    """Return the last end time in a message. Times in quoted messages come earlier."""
-    with suppress(IndexError, ValueError):
-        return datetime.fromisoformat(_END.findall(message)[-1])
-    return None
-
 
 def get_exhausted_since(pdb: PodDisruptionBudget | None) -> datetime | None:
     """Return since when a PDB has allowed no disruptions, if its status records that."""
@@ -51,9 +30,8 @@ def get_exhausted_since(pdb: PodDisruptionBudget | None) -> datetime | None:
 def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> datetime | None:
     """Return when the state that the verdict reports began."""
     view, candidate = ctx.view, ctx.candidate_cache.candidates.get(node.name)
-    if verdict.reason in _POST_COMMAND_REASONS:
-        commands = filter(None, map(view.disruption, re.findall(r"[\w.-]+", verdict.message)))
-        return next((command.status.finished_at for command in commands), None)
+    if cause := view.disruption(str(verdict.evidence.get("disruption", ""))):
+        return cause.status.finished_at
     if verdict.reason is Reason.PDB_BLOCKED:
         namespace, _, name = str(verdict.evidence["budget"]).partition("/")
         return get_exhausted_since(view.get(PDBS, name, namespace))
@@ -102,7 +80,8 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
                 ctx.moment.wall,
             )
         case _:
-            return parse_end_time(verdict.message)
+            until = verdict.evidence.get("until")
+            return datetime.fromisoformat(str(until)) if until else None
 
 
 def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:

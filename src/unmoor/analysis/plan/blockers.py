@@ -26,7 +26,13 @@ from unmoor.model.config.settings import SETTINGS
 from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.provisioner import Consolidation, Provisioner
 from unmoor.policy import observe_mode, pause, pods
-from unmoor.policy.disruption import do_not_disrupt, pdb_deadlock
+from unmoor.policy.disruption import (
+    budget_accounting,
+    cooldown,
+    do_not_disrupt,
+    pdb_deadlock,
+    removal,
+)
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination import drain
@@ -34,20 +40,21 @@ from unmoor.policy.verdict import Reason, Verdict
 
 MAX_NODE_PASSES = 4_000
 """The default number of passes for all blockers is this, divided by the remaining nodes."""
-WORKLOAD_COOLDOWN = "unmoor.workloadMoveCooldown"
-INSTANCE_TYPE_COOLDOWN = "unmoor.instanceTypeCooldown"
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
-    "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
-    "unmoor.minSavingsRatio": (
+    removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),
+    removal.MIN_SAVINGS_SETTING: (
         0.0,
         "lower it: it is the fraction of the price that a replacement must save",
     ),
-    WORKLOAD_COOLDOWN: (0.0, "none needed: the cooldown expires; raise --wait to plan past it"),
-    INSTANCE_TYPE_COOLDOWN: (0.0, "none needed: the cooldown expires"),
-    "unmoor.maxDisruptedNodesPerProvisioner": (None, "raise it"),
-    "unmoor.maxDisruptedNodes": (None, "raise it"),
-    "unmoor.paused": ("", "remove it"),
-    "unmoor.observe": ((), "remove it"),
+    cooldown.WORKLOAD_SETTING: (
+        0.0,
+        "none needed: the cooldown expires; raise --wait to plan past it",
+    ),
+    cooldown.INSTANCE_TYPE_SETTING: (0.0, "none needed: the cooldown expires"),
+    budget_accounting.PROVISIONER_LIMIT_KEY: (None, "raise it"),
+    budget_accounting.CLUSTER_LIMIT_KEY: (None, "raise it"),
+    pause.SETTING: ("", "remove it"),
+    observe_mode.SETTING: ((), "remove it"),
 }
 """Settings that can block a node: the value that unblocks it, and the remedy."""
 SETTING_KIND = "Setting"
@@ -95,10 +102,11 @@ def rank_blockers(
             scope = replace(planner.scope, deleted=(), steps=steps)
             # That cooldown ends for all nodes; a narrower search would find other commands.
             if not (
-                is_workload_cooldown := planner.is_complete and cause.name == WORKLOAD_COOLDOWN
+                is_workload_cooldown := planner.is_complete
+                and cause.name == cooldown.WORKLOAD_SETTING
             ):
                 scope = replace(scope, nodes=frozenset(unblocked[cause]))
-            no_cooldown = _override_setting(WORKLOAD_COOLDOWN, 0.0)
+            no_cooldown = _override_setting(cooldown.WORKLOAD_SETTING, 0.0)
             continuation = Planner(
                 _apply_edits(projection, [no_cooldown, *edits[cause]]),
                 scope,
@@ -131,8 +139,8 @@ def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Ca
 def is_cooldown(blocker: PlanBlocker) -> bool:
     """Return whether the blocker is a cooldown, which expires without user action."""
     return blocker.kind == SETTING_KIND and blocker.name in {
-        WORKLOAD_COOLDOWN,
-        INSTANCE_TYPE_COOLDOWN,
+        cooldown.WORKLOAD_SETTING,
+        cooldown.INSTANCE_TYPE_SETTING,
     }
 
 
@@ -300,7 +308,7 @@ def _setting_causes(
         cause = _Cause(_get_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
         yield cause, lambda projection: projection.put(replace(provisioner, spec=spec))
     for verdict in verdicts:
-        if key := next((key for key in BLOCKING_SETTINGS if key in verdict.message), ""):
+        if (key := str(verdict.evidence.get("setting"))) in BLOCKING_SETTINGS:
             value, remedy = BLOCKING_SETTINGS[key]
             yield _Cause(SETTING_KIND, key, verdict.reason, remedy), _override_setting(key, value)
 

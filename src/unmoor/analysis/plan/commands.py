@@ -89,7 +89,7 @@ def execute_and_describe(
     saving = None if old is None or new is None else old - new
     return schema.PlanCommand(
         method=str(command.method),
-        reason=command.reason.partition(", saves ")[0],
+        reason=command.cause or command.reason,
         nodes=tuple(pods_by_node),
         node_refs=command.nodes,
         replacements=tuple(

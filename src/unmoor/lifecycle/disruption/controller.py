@@ -50,7 +50,9 @@ def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
         )
 
 
-def circuit_breaker_gauges(breakers: Mapping[str, str]) -> Iterator[MetricSample]:
+def circuit_breaker_gauges(
+    breakers: Mapping[str, circuit_breakers.OpenBreaker | None],
+) -> Iterator[MetricSample]:
     """Yield 1 for each open circuit breaker and 0 for the others."""
     for name, cause in breakers.items():
         yield MetricSample("deprovisioning_braked", {"brake": name}, float(bool(cause)))
@@ -91,7 +93,8 @@ def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     breakers = circuit_breakers.evaluate_breakers(
         view, memory.simulator.get_first_pass_time(moment), moment
     )
-    causes = tuple(filter(None, breakers.values())) + circuit_breakers.check_apply_only(view)
+    causes = tuple(breaker.message for breaker in breakers.values() if breaker)
+    causes += circuit_breakers.check_apply_only(view)
     step = (
         _report_circuit_breakers(view, causes, memory, moment)
         if causes

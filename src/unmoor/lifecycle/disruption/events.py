@@ -202,6 +202,7 @@ def _command_verdict(
         method=get_method(command),
         reason=reason,
         message=f"{command.name}: {message}",
+        cause=message,
         evidence={"phase": command.phase, "nodes": len(command.nodes)},
         event=event,
         is_warning=is_warning,

@@ -32,7 +32,6 @@ from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import (
     Removal,
-    RemovalRejection,
     evaluate_removal,
     get_offering_price,
     get_total_price,
@@ -44,6 +43,7 @@ from unmoor.policy.disruption.types import (
     CandidateResult,
     CandidateScan,
     Proposal,
+    RemovalRejection,
     accept_candidate,
     build_proposal,
     reject_candidate,
@@ -90,7 +90,8 @@ def propose(ctx: DisruptionContext) -> Proposal:
     scan, empty = budget_accounting.select_within_budgets(ctx, full_scan, empties, budgets.EMPTY)
     empty_removal = _try_removal(ctx, empty[:MAX_COMMAND_NODES]) if empty else None
     if isinstance(empty_removal, Removal) and not empty_removal.is_replacement:
-        return _build_proposal(scan, empty_removal, "empty")
+        saving = empty_removal.saving_usd_per_h
+        return build_proposal(scan, empty_removal.nodes, "empty", empty_removal.plan, saving)
     # Otherwise, some of the empty nodes are needed for pending pods.
     others = [candidate for candidate in ordered if candidate.pods]
     scan, non_empty = budget_accounting.select_within_budgets(
@@ -108,7 +109,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
         ctx, combinable, lambda option: _check_blocked(ctx, option) is None
     )
     if removal is not None:
-        return _build_proposal(scan, removal, _describe_removal(removal))
+        return _propose_removal(scan, removal)
     return _propose_single_node(ctx, full_scan, (*empties, *others))
 
 
@@ -125,7 +126,7 @@ def _propose_single_node(
             continue
         single = _try_removal(ctx, [candidate])
         if isinstance(single, Removal):
-            return _build_proposal(scan, single, _describe_removal(single))
+            return _propose_removal(scan, single)
         rejections[candidate.node.uid] = single
     return build_proposal(_apply_rejections(ctx, scan, rejections), (), "")
 
@@ -215,17 +216,12 @@ def validate_savings(
     return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
 
 
-def _build_proposal(scan: CandidateScan, removal: Removal, reason: str) -> Proposal:
-    return build_proposal(scan, removal.nodes, reason, removal.plan, removal.saving_usd_per_h)
-
-
-def _describe_removal(removal: Removal) -> str:
-    count = len(removal.plan.placements)
-    moved = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
-    saved = (
-        f", saves {format_usd_per_h(removal.saving_usd_per_h)}" if removal.saving_usd_per_h else ""
-    )
-    return f"{moved} with one cheaper machine{saved}" if removal.is_replacement else moved + saved
+def _propose_removal(scan: CandidateScan, removal: Removal) -> Proposal:
+    count, saving = len(removal.plan.placements), removal.saving_usd_per_h
+    cause = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
+    cause += " with one cheaper machine" if removal.is_replacement else ""
+    reason = f"{cause}, saves {format_usd_per_h(saving)}" if saving else cause
+    return build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
 
 
 def _apply_rejections(
@@ -239,18 +235,15 @@ def _apply_rejections(
         if upcoming and simulation is not None and rejection.reason in CAPACITY_REASONS:
             used = simulation.get_load(candidate.node.name).used
             if any(resources.fits(used, free) for free in upcoming):
-                rejection = RemovalRejection(
-                    rejection.reason, f"{rejection.message}; {UNINITIALIZED_HINT}"
+                rejection = msgspec.structs.replace(
+                    rejection, message=f"{rejection.message}; {UNINITIALIZED_HINT}"
                 )
         return _to_event_verdict(candidate, rejection)
 
-    results = tuple(
-        result
-        if result.candidate is None or result.candidate.node.uid not in rejections
-        else CandidateResult(build_verdict(result.candidate))
-        for result in scan.results
+    rejected = (candidate for candidate in scan.candidates if candidate.node.uid in rejections)
+    return scan.with_verdicts(
+        {candidate.node.uid: build_verdict(candidate) for candidate in rejected}
     )
-    return CandidateScan(scan.method, results)
 
 
 def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[Resources]:
@@ -286,7 +279,7 @@ def _relabel_verdict(verdict: Verdict) -> Verdict:
     if verdict.reason is not Reason.PDB_BLOCKED:
         return verdict
     message = f"pdb {verdict.evidence['budget']} prevents pod evictions"
-    return msgspec.structs.replace(verdict, message=message, event=UNCONSOLIDATABLE)
+    return msgspec.structs.replace(verdict, message=message, cause="", event=UNCONSOLIDATABLE)
 
 
 def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:

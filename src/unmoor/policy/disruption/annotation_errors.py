@@ -50,8 +50,7 @@ def _check_pause(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]
     value = provisioner.metadata.annotations.get(names.PAUSED, "")
     parsed = pause.parse_pause(value)
     if parsed is not None and parsed.parse_error:
-        problem, _, remedy = parsed.parse_error.partition("; ")
-        yield names.PAUSED, value, problem, remedy
+        yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
 
 
 def _check_misspelled(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:

@@ -15,7 +15,8 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, RemovalRejection
+from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.verdict import Method, Reason
 
 
@@ -57,7 +58,8 @@ def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRej
                 f"commands, most recently {last.name}: {last.status.message}; trying again at "
                 f"{rfc3339(retry_at)}"
             )
-            return RemovalRejection(Reason.REPLACEMENT_FAILED, message)
+            evidence = {"disruption": last.name, "until": rfc3339(retry_at)}
+            return RemovalRejection(Reason.REPLACEMENT_FAILED, message, evidence)
     return None
 
 
@@ -101,7 +103,8 @@ def check_validation_backoff(
         f"the same command was recently cancelled {pluralize(len(failures), 'time')}, most "
         f"recently as {last.name}: {last.status.message}; trying again at {rfc3339(retry_at)}"
     )
-    return RemovalRejection(Reason.VALIDATION_BACKOFF, message)
+    evidence = {"disruption": last.name, "until": rfc3339(retry_at)}
+    return RemovalRejection(Reason.VALIDATION_BACKOFF, message, evidence)
 
 
 def _list_validation_failures(

@@ -10,7 +10,7 @@ and those already deleted or in a command.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
@@ -26,7 +26,6 @@ from unmoor.policy.disruption.budgets import AllowedDisruptions
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
-    CandidateResult,
     CandidateScan,
     reject_candidate,
 )
@@ -62,12 +61,12 @@ def select_within_budgets(
     tracker = _BudgetTracker(ctx, already_selected)
     selected, blocked = [], {}
     for candidate in eligible:
-        if failure := tracker.check(candidate, reason):
-            blocked[candidate.node.uid] = _build_verdict(candidate, scan, *failure)
+        if verdict := tracker.check(candidate, scan.method, reason):
+            blocked[candidate.node.uid] = verdict
         else:
             tracker.consume(candidate)
             selected.append(candidate)
-    return _apply_verdicts(scan, blocked), tuple(selected)
+    return scan.with_verdicts(blocked), tuple(selected)
 
 
 def filter_individually_allowed(
@@ -85,11 +84,11 @@ def filter_individually_allowed(
         return scan, eligible
     tracker = _BudgetTracker(ctx)
     blocked = {
-        candidate.node.uid: _build_verdict(candidate, scan, *failure)
+        candidate.node.uid: verdict
         for candidate in eligible
-        if (failure := tracker.check(candidate, get_reason(candidate))) is not None
+        if (verdict := tracker.check(candidate, scan.method, get_reason(candidate))) is not None
     }
-    return _apply_verdicts(scan, blocked), tuple(
+    return scan.with_verdicts(blocked), tuple(
         candidate for candidate in eligible if candidate.node.uid not in blocked
     )
 
@@ -106,8 +105,8 @@ def find_over_budget(
         return ()
     tracker, blocked = _BudgetTracker(ctx, running=command.name), []
     for candidate in nodes:
-        if failure := tracker.check(candidate, get_reason(candidate)):
-            blocked.append(reject_candidate(candidate, method, *failure))
+        if verdict := tracker.check(candidate, method, get_reason(candidate)):
+            blocked.append(verdict)
         else:
             tracker.consume(candidate)
     return tuple(blocked)
@@ -152,16 +151,16 @@ class _BudgetTracker:
         for candidate in already_selected:
             self.consume(candidate)
 
-    def check(self, candidate: Candidate, reason: str) -> tuple[Reason, str] | None:
+    def check(self, candidate: Candidate, method: Method, reason: str) -> Verdict | None:
         """Return why the node exceeds a budget or limit, or None if it does not."""
         settings, name = self._ctx.view.settings, candidate.provisioner.name
         counts = self._counts
         allowed = self._get_allowed(candidate.provisioner, reason)
         if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
-            if not allowed.max_nodes:
-                return Reason.BUDGET_EXHAUSTED, allowed.message
-            message = f"{allowed.message}; {counts.unavailable[name]} in use"
-            return Reason.BUDGET_EXHAUSTED, message
+            in_use = f"; {counts.unavailable[name]} in use" if allowed.max_nodes else ""
+            return reject_candidate(
+                candidate, method, Reason.BUDGET_EXHAUSTED, allowed.message + in_use
+            )
         limits = (
             (
                 settings.max_disrupted_nodes_per_provisioner,
@@ -174,9 +173,8 @@ class _BudgetTracker:
         for limit, disrupting, scope, key in limits:
             if limit is not None and disrupting >= limit:
                 message = f"{key} allows disrupting {pluralize(limit, 'node')}{scope} at once"
-                if not limit:
-                    return Reason.AT_LIMIT, message
-                return Reason.AT_LIMIT, f"{message}; {disrupting} in use"
+                message += f"; {disrupting} in use" if limit else ""
+                return reject_candidate(candidate, method, Reason.AT_LIMIT, message, setting=key)
         return None
 
     def get_remaining(self, provisioner: Provisioner, reason: str) -> int | None:
@@ -204,12 +202,6 @@ def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
     return any(budgets.has_budgets(candidate.provisioner) for candidate in ordered)
 
 
-def _build_verdict(
-    candidate: Candidate, scan: CandidateScan, reason: Reason, message: str
-) -> Verdict:
-    return reject_candidate(candidate, scan.method, reason, message)
-
-
 def _filter_by_mode(
     ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
@@ -219,7 +211,7 @@ def _filter_by_mode(
         if (verdict := _check_mode(ctx, scan, candidate)) is not None
     }
     eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
-    return _apply_verdicts(scan, excluded) if excluded else scan, eligible
+    return scan.with_verdicts(excluded) if excluded else scan, eligible
 
 
 def _check_mode(
@@ -237,18 +229,8 @@ def _check_mode(
         if observe_reason
         else "it is not observed"
     )
-    return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
-
-
-def _apply_verdicts(scan: CandidateScan, blocked: Mapping[str, Verdict]) -> CandidateScan:
-    """Return the scan with these verdicts, keyed by node UID, replacing the results."""
-    results = tuple(
-        CandidateResult(blocked[result.candidate.node.uid])
-        if result.candidate is not None and result.candidate.node.uid in blocked
-        else result
-        for result in scan.results
-    )
-    return CandidateScan(scan.method, results)
+    evidence = {"setting": observe_mode.SETTING} if scan.method in ctx.view.settings.observe else {}
+    return reject_candidate(candidate, scan.method, Reason.OBSERVED, message, **evidence)
 
 
 def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:

@@ -9,11 +9,10 @@ and the do-not-evict annotation are checked here so that no method can skip them
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from datetime import datetime
 from functools import partial
 from itertools import islice
 from typing import TypeAlias
-
-import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.meta import find_condition
@@ -26,13 +25,17 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock
 from unmoor.policy.disruption.candidate_cache import CandidateCache
-from unmoor.policy.disruption.types import Candidate, CandidateResult, CandidateScan
+from unmoor.policy.disruption.types import (
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    build_blocked_verdict,
+)
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.shutdown import status
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-BLOCKED_EVENT = "DeprovisioningBlocked"
 REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 
 ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
@@ -90,7 +93,7 @@ def _evaluate(
     if provisioner is None:
         # Without a provisioner the method cannot evaluate the node, so this is always published.
         message = f'its provisioner "{node.provisioner_name}" does not exist'
-        missing = _blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
+        missing = build_blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
         return _blocked_result(*_check_node_metadata(node, machine, method), missing)
     candidate = Candidate(node, machine, provisioner, cache.get_counted_pods(node.name))
     cache.candidates[node.name] = candidate
@@ -159,11 +162,11 @@ def _check_eligibility(
 def _check_node_metadata(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
     if annotation := do_not_disrupt.get_node_protection(node, machine):
         message = f'it has the annotation "{annotation}"; remove it to allow disruption'
-        yield _blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
+        yield build_blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
     for label in REQUIRED_LABELS:
         if label not in node.metadata.labels and not machine.converted_from:
             message = f'the required label "{label}" is missing'
-            yield _blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
+            yield build_blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
 
 
 def _check_node_state(
@@ -171,63 +174,71 @@ def _check_node_state(
 ) -> Iterator[Verdict]:
     view, moment = cache.view, cache.moment
     node, machine = candidate.node, candidate.machine
+    block = partial(build_blocked_verdict, node, machine, method)
     if paused := pause.explain_pause(view, node, candidate.provisioner, moment):
-        yield _blocked_verdict(node, machine, method, Reason.PAUSED, paused)
-    errors = cache.get_errors(candidate.provisioner)
-    if errors:
-        message = f"its provisioner is invalid: {errors[0]}"
-        yield _blocked_verdict(node, machine, method, Reason.PROVISIONER_INVALID, message)
-    if blocker := _check_shutdown(view, node, moment):
-        yield _blocked_verdict(node, machine, method, Reason.SHUTTING_DOWN, blocker)
+        evidence = {"setting": pause.SETTING} if pause.get_cluster_pause(view, moment) else {}
+        yield block(Reason.PAUSED, paused, **evidence)
+    if errors := cache.get_errors(candidate.provisioner):
+        yield block(Reason.PROVISIONER_INVALID, f"its provisioner is invalid: {errors[0]}")
+    if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
+        yield block(Reason.SHUTTING_DOWN, "it is shutting down")
+    elif until := _get_reboot_deadline(view, node, moment):
+        message = f"it may be rebooting; skipped until {until}"
+        yield block(Reason.SHUTTING_DOWN, message, until=until)
     nominated = nomination.find_nominated_pod(view, node, moment)
     if nominated is not None:
         message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
-        yield _blocked_verdict(node, machine, method, Reason.NOMINATED, message)
-    if blocker := _check_replacement_backoff(view, candidate, method, moment):
-        yield _blocked_verdict(node, machine, method, Reason.REPLACEMENT_FAILED, blocker)
-    if (cooldown := _check_exclusion_cooldown(view, candidate, method, moment)) is not None:
-        yield cooldown
+        yield block(Reason.NOMINATED, message)
+    for check in (_check_replacement_backoff, _check_exclusion_cooldown):
+        if (verdict := check(view, candidate, method, moment)) is not None:
+            yield verdict
 
 
-def _check_shutdown(view: View, node: Node, moment: Moment) -> str:
+def _get_reboot_deadline(view: View, node: Node, moment: Moment) -> str:
     """Skip a rebooting node, but only for a limited time, since it may stay off."""
-    if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
-        return "it is shutting down"
     ready = find_condition(node.status.conditions, "Ready") if node.has_shutdown_taint else None
     since = ready.last_transition_time if ready else None
     limit_s = view.settings.timing.reboot_timeout_s
     if since is None or not moment.is_recent(since, limit_s):
         return ""
-    return f"it may be rebooting; skipped until {rfc3339(add_seconds(since, limit_s))}"
+    return rfc3339(add_seconds(since, limit_s))
 
 
 def _check_exclusion_cooldown(
     view: View, candidate: Candidate, method: Method, moment: Moment
 ) -> Verdict | None:
     """Block a node that a recent command had to exclude, using the latest such command."""
-    node, machine = candidate.node, candidate.machine
+    node = candidate.node
     cooldown_s = view.settings.timing.uncordon_cooldown_s
     for command in view.disruptions_excluding(node.uid):
         since = command.status.finished_at
         is_expired = since is None or not moment.is_recent(since, cooldown_s)
         if since is None or is_expired or node.uid in command.unreplaced_uids:
             continue
-        until = add_seconds(since, cooldown_s)
         if node.uid in command.uncordoned_uids:
-            message = (
-                f"it was manually uncordoned during disruption {command.name}; skipped until "
-                f"{rfc3339(until)}"
-            )
-            return _blocked_verdict(node, machine, method, Reason.MANUALLY_UNCORDONED, message)
-        cause = command.status.excluded[node.name].message
-        message = f"disruption {command.name} excluded it: {cause}; skipped until {rfc3339(until)}"
-        return _blocked_verdict(node, machine, method, Reason.WRITE_REFUSED, message)
+            reason = Reason.MANUALLY_UNCORDONED
+            cause = f"it was manually uncordoned during disruption {command.name}"
+        else:
+            reason, exclusion = Reason.WRITE_REFUSED, command.status.excluded[node.name]
+            cause = f"disruption {command.name} excluded it: {exclusion.message}"
+        until = add_seconds(since, cooldown_s)
+        return _skipped_verdict(candidate, method, reason, cause, command.name, until)
     return None
+
+
+def _skipped_verdict(
+    candidate: Candidate, method: Method, reason: Reason, cause: str, command: str, until: datetime
+) -> Verdict:
+    message = f"{cause}; skipped until {rfc3339(until)}"
+    evidence = {"disruption": command, "until": rfc3339(until)}
+    return build_blocked_verdict(
+        candidate.node, candidate.machine, method, reason, message, **evidence
+    )
 
 
 def _check_replacement_backoff(
     view: View, candidate: Candidate, method: Method, moment: Moment
-) -> str:
+) -> Verdict | None:
     """Back off after a failed replacement of this node.
 
     Empty nodes need no replacement, and other methods may choose a different one.
@@ -243,9 +254,10 @@ def _check_replacement_backoff(
     ]
     until = backoff.get_retry_time((finished_at for finished_at, _ in failed), timing, moment)
     if until is None or not candidate.pods:
-        return ""
+        return None
     _, name = max(failed)
-    return f"its replacement in disruption {name} failed; skipped until {rfc3339(until)}"
+    cause = f"its replacement in disruption {name} failed"
+    return _skipped_verdict(candidate, method, Reason.REPLACEMENT_FAILED, cause, name, until)
 
 
 def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> Iterator[Verdict]:
@@ -256,7 +268,7 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
     view, node, machine = cache.view, candidate.node, candidate.machine
     for unreadable in view.unreadable_pods_on(node.name)[:MAX_VERDICTS_PER_REASON]:
         message = pods.describe_unreadable(*unreadable)
-        yield _blocked_verdict(node, machine, method, Reason.UNREADABLE_POD, message)
+        yield build_blocked_verdict(node, machine, method, Reason.UNREADABLE_POD, message)
     blocking = pods.filter_blocking(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
     yield from islice(_check_pdbs(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
     for protected in islice(
@@ -267,7 +279,8 @@ def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> 
             f"pod {protected.pod.namespace}/{protected.pod.name} has the annotation "
             f'"{protected.annotation}"; {protected.remedy}'
         )
-        yield _blocked_verdict(node, machine, method, Reason.DO_NOT_EVICT, message)
+        evidence = {"until": rfc3339(protected.until)} if protected.until else {}
+        yield build_blocked_verdict(node, machine, method, Reason.DO_NOT_EVICT, message, **evidence)
 
 
 def _check_pdbs(
@@ -287,7 +300,7 @@ def _check_pdbs(
         reported.add(pdb_names)
         message = drain.describe_pdb_block(pod, pdbs)
         if has_multiple:
-            yield _blocked_verdict(node, machine, method, Reason.MULTIPLE_PDBS, message)
+            yield build_blocked_verdict(node, machine, method, Reason.MULTIPLE_PDBS, message)
         else:
             yield _pdb_verdict(candidate, method, pdb_names[0], message)
     for pdb in pdb_deadlock.find_deadlocked_pdbs(blocking, cache.get_pdbs):
@@ -297,10 +310,9 @@ def _check_pdbs(
 
 
 def _pdb_verdict(candidate: Candidate, method: Method, pdb_name: str, message: str) -> Verdict:
-    verdict = _blocked_verdict(
-        candidate.node, candidate.machine, method, Reason.PDB_BLOCKED, message
+    return build_blocked_verdict(
+        candidate.node, candidate.machine, method, Reason.PDB_BLOCKED, message, budget=pdb_name
     )
-    return msgspec.structs.replace(verdict, evidence={**verdict.evidence, "budget": pdb_name})
 
 
 def _ineligible_verdict(
@@ -312,19 +324,4 @@ def _ineligible_verdict(
         reason=reason,
         message=message,
         evidence={"machine": machine.name if machine is not None else ""},
-    )
-
-
-def _blocked_verdict(
-    node: Node, machine: Machine, method: Method, reason: Reason, message: str
-) -> Verdict:
-    """Return a verdict that is published as an event on the Node and the Machine."""
-    return Verdict(
-        subject=object_ref(node),
-        method=method,
-        reason=reason,
-        message=f"{method} is blocked: {message}",
-        evidence={"machine": machine.name},
-        event=BLOCKED_EVENT,
-        also_on=(object_ref(machine),),
     )

@@ -14,6 +14,8 @@ interruptions are not affected.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
+from typing import NamedTuple
 
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
@@ -26,13 +28,26 @@ TOLERATED_NOT_READY = 3
 """This many NotReady nodes never open the breaker, however small the cluster."""
 
 
+class OpenBreaker(NamedTuple):
+    """Why a breaker is open, and when it closes by itself if the cluster records that."""
+
+    message: str
+    until: datetime | None = None
+
+
 def list_open_breakers(view: View, started_at: float, moment: Moment) -> tuple[str, ...]:
     """Return the message of each open circuit breaker."""
-    return tuple(filter(None, evaluate_breakers(view, started_at, moment).values()))
+    return tuple(
+        breaker.message
+        for breaker in evaluate_breakers(view, started_at, moment).values()
+        if breaker
+    )
 
 
-def evaluate_breakers(view: View, started_at: float, moment: Moment) -> dict[str, str]:
-    """Return each circuit breaker's message by name, or "" if it is closed.
+def evaluate_breakers(
+    view: View, started_at: float, moment: Moment
+) -> dict[str, OpenBreaker | None]:
+    """Return each circuit breaker by name, or None if it is closed.
 
     ``started_at`` is the monotonic time of the controller's first pass.
     """
@@ -42,7 +57,7 @@ def evaluate_breakers(view: View, started_at: float, moment: Moment) -> dict[str
         "moved-pods-pending": _check_unschedulable_pods(view, moment),
         "failed-commands": _check_failed_commands(view),
     }
-    return {name: next(messages, "") for name, messages in breakers.items()}
+    return {name: next(results, None) for name, results in breakers.items()}
 
 
 def check_apply_only(view: View) -> tuple[str, ...]:
@@ -51,14 +66,16 @@ def check_apply_only(view: View) -> tuple[str, ...]:
     return ("commands start only through `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()
 
 
-def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[str]:
+def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[OpenBreaker]:
     delay_s = view.settings.startup_delay_s
     if moment.mono < started_at + delay_s:  # a constant message, so that it is one event
         delay = format_duration(delay_s)
-        yield f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
+        yield OpenBreaker(
+            f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
+        )
 
 
-def _check_not_ready(view: View) -> Iterator[str]:
+def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
     """Nodes that are deleted or not yet initialized do not count."""
     initialized = [
         node for node in view.sorted(NODES) if not node.is_deleting and node.is_initialized
@@ -66,14 +83,14 @@ def _check_not_ready(view: View) -> Iterator[str]:
     not_ready = tuple(node.name for node in initialized if not node.is_ready)
     max_ratio = view.settings.max_not_ready_ratio
     if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
-        yield (
+        yield OpenBreaker(
             f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are NotReady "
             f"({format_names(not_ready)}), more than unmoor.maxNotReadyRatio ({max_ratio:g}) "
             "allows"
         )
 
 
-def _check_failed_commands(view: View) -> Iterator[str]:
+def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
     """Stay open until a user deletes one of the failed Disruptions, or a command succeeds.
 
     A command cancelled by a resource limit neither extends nor ends a series of failures.
@@ -88,14 +105,14 @@ def _check_failed_commands(view: View) -> Iterator[str]:
     finished.sort(key=lambda command: command.sort_key)
     last = finished[-max_failures:] if max_failures else []
     if max_failures and len(last) == max_failures and all(command.has_failed for command in last):
-        yield (
+        yield OpenBreaker(
             f"the last {pluralize(max_failures, 'command')} failed, most recently {last[-1].name}: "
             f"{last[-1].status.message}; fix the cause, then run kubectl delete disruption "
             f"{last[-1].name} (unmoor.maxConsecutiveFailures)"
         )
 
 
-def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[str]:
+def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreaker]:
     """Unschedulable moved pods count for the recovery timeout after their command ends (R3)."""
     limit_s = view.settings.timing.workload_recovery_timeout_s
     for command in view.sorted(DISRUPTIONS):
@@ -108,9 +125,11 @@ def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[str]:
             view, command.moved, command.metadata.creation_timestamp
         ):
             if workload.unschedulable_pod:
-                yield (
+                until = add_seconds(finished_at, limit_s).replace(microsecond=0)
+                message = (
                     f"pod {workload.unschedulable_pod}, moved by {command.name}, is unschedulable: "
                     f"add capacity for it, or wait {format_duration(limit_s)} after that command "
-                    f"(until {rfc3339(add_seconds(finished_at, limit_s))})"
+                    f"(until {rfc3339(until)})"
                 )
+                yield OpenBreaker(message, until)
                 return

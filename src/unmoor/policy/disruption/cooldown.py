@@ -15,7 +15,11 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Candidate, WorkloadCooldown
+from unmoor.policy.disruption.types import Candidate, RemovalRejection, WorkloadCooldown
+from unmoor.policy.verdict import Reason
+
+WORKLOAD_SETTING = "unmoor.workloadMoveCooldown"
+INSTANCE_TYPE_SETTING = "unmoor.instanceTypeCooldown"
 
 
 def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
@@ -44,10 +48,10 @@ def is_spot(candidate: Candidate) -> bool:
 
 def check_workload_cooldown(
     ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
-) -> str:
-    """Return a message if one of the nodes' workloads is in cooldown, else ""."""
+) -> RemovalRejection | None:
+    """Reject the removal if one of the nodes' workloads is in cooldown."""
     if not get_workload_cooldowns(ctx):
-        return ""
+        return None
     owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
     for cooldown in get_workload_cooldowns(ctx):
         if cooldown.owner.uid in owners and (cooldown.blocks_deletions or not is_deletion):
@@ -56,33 +60,40 @@ def check_workload_cooldown(
                 if cooldown.unschedulable_pod
                 else ""
             )
-            return (
-                f"{cooldown.owner.kind} {cooldown.owner.namespace}/{cooldown.owner.name} was moved "
-                f"by {cooldown.command_name}{detail}: no "
-                f"{'consolidation' if cooldown.blocks_deletions else 'replacement'} moves it again "
-                f"until {rfc3339(cooldown.until)} (unmoor.workloadMoveCooldown)"
+            owner, until = cooldown.owner, rfc3339(cooldown.until)
+            action = "consolidation" if cooldown.blocks_deletions else "a replacement"
+            message = (
+                f"{owner.kind} {owner.namespace}/{owner.name} was moved by {cooldown.command_name}"
+                f"{detail}; {action} cannot move it again until {until} ({WORKLOAD_SETTING})"
             )
-    return ""
+            evidence = {
+                "setting": WORKLOAD_SETTING,
+                "disruption": cooldown.command_name,
+                "until": until,
+            }
+            return RemovalRejection(Reason.NOT_WORTH_IT, message, evidence)
+    return None
 
 
 def get_instance_type_cooldowns(
     ctx: DisruptionContext, nodes: Iterable[Candidate]
-) -> Mapping[str, str]:
-    """Return the instance types that these nodes recently replaced, each with a message."""
+) -> Mapping[str, RemovalRejection]:
+    """Return the instance types that these nodes recently replaced, each with its rejection."""
     cooldown_s = ctx.view.settings.instance_type_cooldown_s
-    messages: dict[str, str] = {}
+    rejections: dict[str, RemovalRejection] = {}
     for candidate in nodes:
         created_at = candidate.machine.metadata.creation_timestamp
         if created_at is None or not ctx.moment.is_recent(created_at, cooldown_s):
             continue
         until = rfc3339(add_seconds(created_at, cooldown_s))
+        evidence = {"setting": INSTANCE_TYPE_SETTING, "until": until}
         for name in candidate.machine.replaced_types:
-            messages.setdefault(
-                name,
+            message = (
                 f"node {candidate.node.name} replaced a node of type {name}, so it is not replaced "
-                f"by that type until {until} (unmoor.instanceTypeCooldown)",
+                f"by that type until {until} ({INSTANCE_TYPE_SETTING})"
             )
-    return messages
+            rejections.setdefault(name, RemovalRejection(Reason.NOT_WORTH_IT, message, evidence))
+    return rejections
 
 
 def _get_owner_uids(candidate: Candidate) -> Iterator[str]:

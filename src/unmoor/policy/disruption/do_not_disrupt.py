@@ -117,7 +117,9 @@ def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment
         f"skipped until {rfc3339(until)}"
     )
     left_s = (until - moment.wall).total_seconds()
-    return reject_candidate(candidate, method, Reason.TTL_RUNNING, message, left_s=left_s)
+    return reject_candidate(
+        candidate, method, Reason.TTL_RUNNING, message, left_s=left_s, until=rfc3339(until)
+    )
 
 
 def _parse_seconds(text: str) -> float:

@@ -21,9 +21,11 @@ from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.policy.disruption import balanced, cooldown, pool_limits
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
-from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
 from unmoor.policy.verdict import Reason
 
+MIN_SAVINGS_SETTING = "unmoor.minSavingsRatio"
+SPOT_TO_SPOT_SETTING = "unmoor.spotToSpot"
 MIN_SPOT_TO_SPOT_TYPES = 15
 """Cheaper instance types required for spot-to-spot consolidation (R9)."""
 
@@ -44,14 +46,6 @@ class Removal(msgspec.Struct, frozen=True):
     def is_replacement(self) -> bool:
         """Whether the removal launches a replacement."""
         return bool(self.plan.machines)
-
-
-class RemovalRejection(msgspec.Struct, frozen=True):
-    """Why nodes cannot be removed: the reason, message and evidence for a verdict."""
-
-    reason: Reason
-    message: str
-    evidence: dict[str, str] = {}
 
 
 def reject_unschedulable(details: str) -> RemovalRejection:
@@ -96,8 +90,8 @@ def evaluate_outcome(
         return reject_unschedulable(ctx.explain_unschedulable(outcome))
     price = get_total_price(nodes, simulation)
     if not outcome.machines:
-        if cooldown_message := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
-            return RemovalRejection(Reason.NOT_WORTH_IT, cooldown_message)
+        if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
+            return rejection
         return _check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
     if len(outcome.machines) > 1:
         message = f"can't remove without creating {len(outcome.machines)} nodes"
@@ -114,12 +108,12 @@ def evaluate_outcome(
     if saving < min_saving:
         message = (
             f"a replacement would save {format_usd_per_h(saving)} of {format_usd_per_h(price)}, "
-            f"less than unmoor.minSavingsRatio ({ctx.view.settings.min_savings_ratio:g})"
+            f"less than {MIN_SAVINGS_SETTING} ({ctx.view.settings.min_savings_ratio:g})"
         )
-        return RemovalRejection(Reason.NOT_WORTH_IT, message)
-    # Checked last: its message has a time, which users read as when the node is removed.
-    if cooldown_message := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
-        return RemovalRejection(Reason.NOT_WORTH_IT, cooldown_message)
+        return RemovalRejection(Reason.NOT_WORTH_IT, message, {"setting": MIN_SAVINGS_SETTING})
+    # Checked last: users read its end time as when the node is removed.
+    if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
+        return rejection
     return _check_limits_and_balance(ctx, Removal(nodes, plan, price, saving))
 
 
@@ -188,7 +182,7 @@ def _filter_cheaper_types(
         return RemovalRejection(Reason.NOT_CHEAPER, message)
     cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
     if not (others := [name for name in type_names if name not in cooling_down]):
-        return RemovalRejection(Reason.NOT_WORTH_IT, cooling_down[type_names[0]])
+        return cooling_down[type_names[0]]
     type_names = others
     return msgspec.structs.replace(
         planned,
@@ -200,9 +194,9 @@ def _filter_cheaper_types(
 
 def _check_spot_to_spot(type_names: list[str], ctx: DisruptionContext) -> RemovalRejection | None:
     """Return why a spot node cannot be replaced by one of these types (R9)."""
-    message = "spot nodes are only deleted, never replaced"
     if not ctx.view.settings.spot_to_spot:
-        return RemovalRejection(Reason.SPOT_TO_SPOT, f"{message} (unmoor.spotToSpot is off)")
+        message = f"spot nodes are only deleted, never replaced ({SPOT_TO_SPOT_SETTING} is off)"
+        return RemovalRejection(Reason.SPOT_TO_SPOT, message, {"setting": SPOT_TO_SPOT_SETTING})
     if len(type_names) >= MIN_SPOT_TO_SPOT_TYPES:
         return None
     message = (

@@ -5,7 +5,7 @@ One command runs at a time. A candidate that is not part of it gets a verdict th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from itertools import chain
 
@@ -20,6 +20,7 @@ from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import object_ref
 from unmoor.policy.verdict import Method, Reason, Verdict
 
+BLOCKED_EVENT = "DeprovisioningBlocked"
 MAX_COMMAND_NODES = 1_000
 """Caps the nodes per command, since one Disruption object must list them all."""
 MAX_SUMMARY_NODES = 2
@@ -72,12 +73,31 @@ class CandidateScan(msgspec.Struct, frozen=True):
         """The nodes that the method should disrupt and that nothing blocks."""
         return tuple(result.candidate for result in self.results if result.candidate is not None)
 
+    def with_verdicts(self, verdicts: Mapping[str, Verdict]) -> CandidateScan:
+        """Return the scan with these candidates, by node UID, rejected."""
+        results = tuple(
+            CandidateResult(verdicts[result.candidate.node.uid])
+            if result.candidate is not None and result.candidate.node.uid in verdicts
+            else result
+            for result in self.results
+        )
+        return CandidateScan(self.method, results)
+
+
+class RemovalRejection(msgspec.Struct, frozen=True):
+    """Why nodes cannot be removed: the reason, message and evidence for a verdict."""
+
+    reason: Reason
+    message: str
+    evidence: dict[str, str] = {}
+
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
     """Nodes to disrupt together.
 
     ``plan`` holds the pod placements and the replacements. ``saving_usd_per_h`` is None if a price
-    is unknown or the saving was not computed.
+    is unknown or the saving was not computed. ``cause`` is the reason without the saving, if the
+    reason states one.
     """
 
     method: Method
@@ -85,6 +105,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[DisruptedNode, ...]
     plan: SchedulingResult = SchedulingResult()
     saving_usd_per_h: float | None = None
+    cause: str = ""
 
     @property
     def action(self) -> str:
@@ -121,6 +142,7 @@ def build_proposal(
     reason: str,
     plan: SchedulingResult = SchedulingResult(),
     saving_usd_per_h: float | None = None,
+    cause: str = "",
 ) -> Proposal:
     """Propose a command for the ``chosen`` candidates, with verdicts for all nodes."""
     nodes = tuple(candidate.identity for candidate in chosen)[:MAX_COMMAND_NODES]
@@ -134,6 +156,7 @@ def build_proposal(
         nodes=nodes,
         plan=plan,
         saving_usd_per_h=saving_usd_per_h,
+        cause=cause,
     )
     chosen_uids = {node.uid for node in nodes}
     verdicts = (
@@ -146,7 +169,7 @@ def build_proposal(
 
 
 def reject_candidate(
-    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: float
+    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str | float
 ) -> Verdict:
     """Return a verdict that the method does not disrupt this node."""
     return Verdict(
@@ -158,8 +181,24 @@ def reject_candidate(
     )
 
 
+def build_blocked_verdict(
+    node: Node, machine: Machine, method: Method, reason: Reason, cause: str, **evidence: str
+) -> Verdict:
+    """Return a verdict that is published as an event on the Node and the Machine."""
+    return Verdict(
+        subject=object_ref(node),
+        method=method,
+        reason=reason,
+        message=f"{method} is blocked: {cause}",
+        cause=cause,
+        evidence={"machine": machine.name, **evidence},
+        event=BLOCKED_EVENT,
+        also_on=(object_ref(machine),),
+    )
+
+
 def accept_candidate(
-    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: float
+    candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str | float
 ) -> Verdict:
     """Return a verdict that the method should disrupt this node."""
     verdict = reject_candidate(candidate, method, reason, message, **evidence)

@@ -22,14 +22,15 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.disruption import budgets
-from unmoor.policy.disruption.candidates import BLOCKED_EVENT, evaluate_node
+from unmoor.policy.disruption.candidates import evaluate_node
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
-    CandidateResult,
     CandidateScan,
     Proposal,
+    RemovalRejection,
     accept_candidate,
+    build_blocked_verdict,
     reject_candidate,
 )
 from unmoor.policy.drift.static import get_node_template
@@ -123,19 +124,15 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
         observation = ctx.view.observation(QueryKind.SELECTION, selectors.subject)
         selection = None if observation is None else observation.result
         if selection is not None and (empty := find_empty_selectors(selectors, selection)):
-            blocked[name] = (
-                f"drift is blocked: awsnodetemplate/{template.name} matches nothing with "
+            blocked[name] = RemovalRejection(
+                Reason.NOTHING_SELECTED,
+                f"awsnodetemplate/{template.name} matches nothing with "
                 f"{' and '.join(empty)}, so no replacement can be launched; fix the selector or "
-                "the cloud resources"
+                "the cloud resources",
             )
     if not blocked:
         return scan
-    return _reject_candidates(
-        scan,
-        lambda candidate: blocked.get(candidate.provisioner.name, ""),
-        Reason.NOTHING_SELECTED,
-        BLOCKED_EVENT,
-    )
+    return _block_candidates(scan, lambda candidate: blocked.get(candidate.provisioner.name))
 
 
 def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
@@ -146,25 +143,23 @@ def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> Candid
         if command.spec.method == Method.DRIFT
         for replacement in command.spec.replacements
     }
-    blocked: dict[tuple[str, str], str] = {}
+    blocked: dict[tuple[str, str], RemovalRejection] = {}
     for candidate in _find_drifted_candidates(ctx, command_by_machine) if scan.candidates else ():
         command = command_by_machine.get(candidate.machine.name)
         if (
             command is not None
-            and (message := _check_replacement_drifted(ctx, candidate, command)) is not None
+            and (rejection := _check_replacement_drifted(ctx, candidate, command)) is not None
         ):
             blocked.setdefault(
-                (candidate.provisioner.name, _get_drift_signature(candidate)), message
+                (candidate.provisioner.name, _get_drift_signature(candidate)), rejection
             )
     if not blocked:
         return scan
-    return _reject_candidates(
+    return _block_candidates(
         scan,
         lambda candidate: blocked.get(
-            (candidate.provisioner.name, _get_drift_signature(candidate)), ""
+            (candidate.provisioner.name, _get_drift_signature(candidate))
         ),
-        Reason.REPLACEMENT_DRIFTED,
-        BLOCKED_EVENT,
     )
 
 
@@ -186,8 +181,8 @@ def _find_drifted_candidates(ctx: DisruptionContext, machines: Iterable[str]) ->
 
 def _check_replacement_drifted(
     ctx: DisruptionContext, candidate: Candidate, command: Disruption
-) -> str | None:
-    """Return a message if a recent replacement has the drift that it was meant to fix."""
+) -> RemovalRejection | None:
+    """Return a rejection if a recent replacement has the drift that it was meant to fix."""
     created_at = candidate.machine.metadata.creation_timestamp
     backoff_s = ctx.view.settings.timing.max_replacement_backoff_s
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
@@ -197,13 +192,16 @@ def _check_replacement_drifted(
         f"{_get_drift_signature(candidate)}; "
     ):
         return None
-    return (
-        f"drift is blocked: machine {candidate.machine.name}, which replaced "
+    until = rfc3339(add_seconds(created_at, backoff_s))
+    message = (
+        f"machine {candidate.machine.name}, which replaced "
         f"{', '.join(node.name for node in command.spec.nodes)} in {command.name}, has drifted in "
         "the same way, so launched machines do not match their spec; retrying "
         f"{round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted (blocked "
-        f"until {rfc3339(add_seconds(created_at, backoff_s))})"
+        f"until {until})"
     )
+    evidence = {"disruption": command.name, "until": until}
+    return RemovalRejection(Reason.REPLACEMENT_DRIFTED, message, evidence)
 
 
 def _get_drift_signature(candidate: Candidate) -> str:
@@ -220,15 +218,31 @@ def _strip_names(text: str, object_names: Iterable[str]) -> str:
 
 
 def _reject_candidates(
-    scan: CandidateScan, get_message: Callable[[Candidate], str], reason: Reason, event: str = ""
+    scan: CandidateScan, get_message: Callable[[Candidate], str], reason: Reason
 ) -> CandidateScan:
-    """Reject each candidate for which ``get_message`` returns a message."""
-    results = []
-    for result in scan.results:
-        message = "" if result.candidate is None else get_message(result.candidate)
-        if result.candidate is None or not message:
-            results.append(result)
-        else:
-            verdict = reject_candidate(result.candidate, Method.DRIFT, reason, message)
-            results.append(CandidateResult(msgspec.structs.replace(verdict, event=event)))
-    return CandidateScan(scan.method, tuple(results))
+    """Reject, without an event, each candidate for which ``get_message`` returns a message."""
+    verdicts = {
+        candidate.node.uid: reject_candidate(candidate, Method.DRIFT, reason, message)
+        for candidate in scan.candidates
+        if (message := get_message(candidate))
+    }
+    return scan.with_verdicts(verdicts)
+
+
+def _block_candidates(
+    scan: CandidateScan, check: Callable[[Candidate], RemovalRejection | None]
+) -> CandidateScan:
+    """Reject, with an event on the Node only, each candidate that fails ``check``."""
+    verdicts = {}
+    for candidate in scan.candidates:
+        if rejection := check(candidate):
+            verdict = build_blocked_verdict(
+                candidate.node,
+                candidate.machine,
+                Method.DRIFT,
+                rejection.reason,
+                rejection.message,
+                **rejection.evidence,
+            )
+            verdicts[candidate.node.uid] = msgspec.structs.replace(verdict, also_on=())
+    return scan.with_verdicts(verdicts)

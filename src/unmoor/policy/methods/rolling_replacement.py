@@ -18,22 +18,20 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import budget_accounting, candidates, pool_limits
 from unmoor.policy.disruption.backoff import check_backoff
-from unmoor.policy.disruption.candidates import BLOCKED_EVENT
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal, RemovalRejection
+from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import (
     Candidate,
-    CandidateResult,
     CandidateScan,
     Proposal,
+    RemovalRejection,
+    build_blocked_verdict,
     build_proposal,
-    reject_candidate,
 )
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -111,7 +109,7 @@ def check_other_controller(candidate: Candidate, rolling_spec: RollingMethod) ->
     if value in {None, names.DISRUPTION_EXPIRED, names.DISRUPTION_DRIFTED}:
         return None
     message = (
-        f'{rolling_spec.method} is blocked: its annotation "{names.VOLUNTARY_DISRUPTION}" is '
+        f'its annotation "{names.VOLUNTARY_DISRUPTION}" is '
         f'"{value}", so another controller is disrupting it; remove the annotation to allow '
         "disruption"
     )
@@ -145,18 +143,21 @@ def propose(
         if candidate.node.uid in rejections:
             continue
         if ctx.simulation is None:
-            message = f"{rolling_spec.method} is blocked: instance types are not available yet"
-            rejections[candidate.node.uid] = reject_candidate(
-                candidate, rolling_spec.method, Reason.TYPES_UNKNOWN, message
-            )
+            cause = "instance types are not available yet"
+            verdict = _to_event_verdict(candidate, rolling_spec.method, Reason.TYPES_UNKNOWN, cause)
+            # Not published: it happens briefly after startup and is not specific to this node.
+            rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
         outcome = ctx.simulation.simulate_removal([candidate.node.name])
         if outcome.is_feasible and (
             rejection := _check_blocked(ctx, rolling_spec, candidate, outcome)
         ):
-            message = f"{rolling_spec.method} is blocked: {rejection.message}"
             rejections[candidate.node.uid] = _to_event_verdict(
-                candidate, rolling_spec.method, rejection.reason, message, **rejection.evidence
+                candidate,
+                rolling_spec.method,
+                rejection.reason,
+                rejection.message,
+                **rejection.evidence,
             )
             continue
         if outcome.is_feasible:
@@ -171,13 +172,11 @@ def propose(
             reason = (
                 f"{reasons[candidate.node.uid]}; {_describe_work(candidate, len(outcome.machines))}"
             )
-            return build_proposal(
-                _apply_verdicts(scan, rejections), [candidate], reason, outcome.plan
-            )
+            return build_proposal(scan.with_verdicts(rejections), [candidate], reason, outcome.plan)
         rejections[candidate.node.uid] = _unschedulable_verdict(
             candidate, rolling_spec, ctx.explain_unschedulable(outcome)
         )
-    return build_proposal(_apply_verdicts(scan, rejections), (), "")
+    return build_proposal(scan.with_verdicts(rejections), (), "")
 
 
 def _check_blocked(
@@ -211,7 +210,7 @@ def _find_unremovable(
 def _unschedulable_verdict(
     candidate: Candidate, rolling_spec: RollingMethod, details: str
 ) -> Verdict:
-    message = f"{rolling_spec.method} is blocked: not all pods would schedule: {details}"
+    message = f"not all pods would schedule: {details}"
     return _to_event_verdict(candidate, rolling_spec.method, Reason.PODS_UNSCHEDULABLE, message)
 
 
@@ -251,24 +250,9 @@ def _describe_work(candidate: Candidate, machines: int) -> str:
     return f"launching {pluralize(machines, 'replacement')}, then evicting {moved}"
 
 
-def _apply_verdicts(scan: CandidateScan, rejections: Mapping[str, Verdict]) -> CandidateScan:
-    """Replace the result of each rejected candidate with its verdict."""
-    results = tuple(
-        result
-        if result.candidate is None or result.candidate.node.uid not in rejections
-        else CandidateResult(rejections[result.candidate.node.uid])
-        for result in scan.results
-    )
-    return CandidateScan(scan.method, results)
-
-
 def _to_event_verdict(
     candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str
 ) -> Verdict:
-    verdict = reject_candidate(candidate, method, reason, message)
-    return msgspec.structs.replace(
-        verdict,
-        event=BLOCKED_EVENT,
-        also_on=(object_ref(candidate.machine),),
-        evidence={"machine": candidate.machine.name, **evidence},
+    return build_blocked_verdict(
+        candidate.node, candidate.machine, method, reason, message, **evidence
     )
