@@ -21,6 +21,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
 from unmoor.model.kinds import (
     ATTACHMENTS,
     CLAIMS,
@@ -161,8 +162,13 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     problem: str = ""
     is_config_valid: bool = False
     hold: ProvisionerHold | None = None
+    cause: str = ""
+    """The problem without the provisioner's name and without ``remedy``; "" for a validation error."""
     remedy: str = ""
     """Set when the problem is in the node class."""
+    retry_at: str = ""
+    """When the first excluded offering is tried again, if all are excluded (RFC 3339)."""
+    terms: PoolTerms = DEFAULT_TERMS
     resolved: Mapping[str, InstanceType] = {}
     """By name, every type as its node class makes it, whatever the requirements."""
     volume_limits: VolumeLimits = VolumeLimits()

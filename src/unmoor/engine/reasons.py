@@ -88,7 +88,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         """``resources: cpu: 500m short``; a provisioner's problem already names the provisioner."""
-        if self.constraint is Constraint.PROVISIONER and self.message.startswith("provisioner/"):
+        if self.constraint is Constraint.PROVISIONER and self.subject:
             return self.message
         subject = f"{join_limited((self.subject,))}: " if self.subject else ""
         return f"{self.constraint}: {subject}{self.message}"

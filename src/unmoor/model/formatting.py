@@ -40,6 +40,13 @@ def format_dollars(amount: float) -> str:
     return f"{amount:,.{2 if 0 < abs(amount) < CENTS_BELOW_USD else 0}f}"
 
 
+def format_cost(per_hour: float | None) -> str:
+    """Format a cost per hour and per month: ``0.1 USD/h (73 USD a month)``."""
+    if per_hour is None:
+        return format_usd_per_h(None)
+    return f"{format_usd_per_h(per_hour)} ({format_monthly(per_hour * HOURS_PER_MONTH)})"
+
+
 def format_monthly(usd_per_month: float) -> str:
     """Format a monthly amount: ``1,095 USD a month``, ``3.07 USD a month``."""
     return f"{format_dollars(usd_per_month)} USD a month"

@@ -238,7 +238,7 @@ def _tighter_bound(
     return pick(bounds) if bounds else None
 
 
-UNDEFINED_LABEL_HINT = "define it in a Provisioner's spec.labels or spec.requirements"
+UNDEFINED_LABEL_HINT = "define it in the labels or requirements of a Provisioner or NodePool"
 """The hint for a required label that no Provisioner defines."""
 
 

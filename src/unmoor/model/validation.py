@@ -42,10 +42,15 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
     problem: str
     remedy: str
 
+    @property
+    def cause(self) -> str:
+        """``field is 'value': problem``."""
+        value = f" is {self.value!r}" if self.value else ""
+        return f"{self.field}{value}: {self.problem}"
+
     def __str__(self) -> str:
         """Format as ``object: field is 'value': problem; remedy``."""
-        value = f" is {self.value!r}" if self.value else ""
-        return f"{self.object}: {self.field}{value}: {self.problem}; {self.remedy}"
+        return f"{self.object}: {self.cause}; {self.remedy}"
 
 
 def truncate_text(text: str, max_chars: int = MAX_SHOWN_CHARS) -> str:

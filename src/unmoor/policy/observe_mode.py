@@ -42,7 +42,7 @@ def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> 
     if method in view.settings.observe:
         return f"the setting {SETTING} includes {method}"
     if has_observe_annotation(provisioner):
-        return f'provisioner {provisioner.name} has the annotation "{names.OBSERVE}"'
+        return f'{provisioner.display_name} has the annotation "{names.OBSERVE}"'
     return ""
 
 

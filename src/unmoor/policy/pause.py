@@ -89,7 +89,7 @@ def explain_pause(view: View, node: Node, provisioner: Provisioner | None, momen
         return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to resume'
     if provisioner is not None and (pause := get_provisioner_pause(provisioner, moment)):
         return (
-            f'provisioner {provisioner.name} is {pause}; remove its annotation "{names.PAUSED}" to '
+            f'{provisioner.display_name} is {pause}; remove its annotation "{names.PAUSED}" to '
             "resume"
         )
     if pause := get_cluster_pause(view, moment):

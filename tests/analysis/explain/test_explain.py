@@ -28,7 +28,7 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
-from unmoor.analysis import history, v1_terms
+from unmoor.analysis import history
 from unmoor.analysis.explain import provisioner
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
@@ -275,16 +275,3 @@ def test_actual_saving_counts_only_removed_nodes(price: str, real: float | None)
     assert (entry.real_saving_per_hour, entry.pods_moved, entry.duration_seconds) == (real, 3, 95)
     totals = history.sum_entries([entry, history.build_entry(SUCCEEDED_COMMAND)])
     assert totals.compared_predicted_per_hour == (0 if real is None else 1.9)
-
-
-def test_only_converted_provisioners_are_called_node_pools() -> None:
-    view = make_context(
-        annotated_provisioner(names.CONVERTED_FROM, names.FROM_NODE_POOL), consolidating_pool("old")
-    ).view
-    unchanged = ("provisioner old sets ttlSecondsUntilExpired", "pod x/csi-provisioner default")
-
-    translated = v1_terms.translate_report(
-        view, ("provisioner default sets ttlSecondsUntilExpired", *unchanged)
-    )
-
-    assert translated == ("NodePool default sets expireAfter", *unchanged)

@@ -7,9 +7,8 @@ from enum import StrEnum
 
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.plan.schema import ReportStruct
-from unmoor.analysis.v1_terms import format_cost
 from unmoor.model.core.pod import Pod
-from unmoor.model.formatting import pluralize
+from unmoor.model.formatting import format_cost, pluralize
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -50,7 +49,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "provisioner-annotation": (Severity.WARNING, "the setting does not have the intended effect"),
     "provisioner-overlap": (
         Severity.WARNING,
-        "name order decides which provisioner launches a node",
+        "name order decides which of them launches a node",
     ),
     "provisioner-shadowed": (
         Severity.INFO,

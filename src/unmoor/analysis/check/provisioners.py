@@ -33,15 +33,14 @@ _NAME_LABELS = frozenset({names.PROVISIONER_NAME, names.NODE_POOL})
 def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
     """Find invalid fields, and node budgets that never allow a removal."""
     for provisioner in cluster.view.sorted(PROVISIONERS):
-        name = f"provisioner/{provisioner.name}"
+        name = provisioner.display_ref
         nodes = [candidate.node.name for candidate in cluster.managed.get(provisioner.name, ())]
         for rule, errors in (
             ("provisioner-unusable", validate(provisioner)),
             ("provisioner-annotation", annotation_errors.validate_annotations(provisioner)),
         ):
             for error in errors:
-                message = str(error).removeprefix(f"{name}: ").removesuffix(f"; {error.remedy}")
-                yield cluster.make_finding(rule, name, message, error.remedy, nodes)
+                yield cluster.make_finding(rule, name, error.cause, error.remedy, nodes)
         if blocked_reasons := join_limited(
             reason
             for reason in budgets.REASONS
@@ -50,7 +49,10 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
             )
         ):
             message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
-            fix = f"allow at least one node in {names.BUDGETS}, or leave a gap in the schedule"
+            fix = (
+                f"allow at least one node in {provisioner.terms.budgets}, or leave a gap in the "
+                "schedule"
+            )
             yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
 
 
@@ -70,13 +72,15 @@ def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:
 def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
     """Find provisioners that cannot launch any instance type."""
     for template in _list_templates(cluster):
-        name = f"provisioner/{template.provisioner}"
+        name = template.terms.format_ref(template.provisioner)
         if template.problem and not template.is_config_valid:
-            message = template.problem.removeprefix(f"{name}: ")
-            fix = "correct spec.requirements; if the instance types exist, add them with --prices"
-            if template.remedy:
-                message, fix = message.removesuffix(f"; {template.remedy}"), template.remedy
-            yield cluster.make_finding("provisioner-unusable", name, message, fix)
+            fix = template.remedy or (
+                f"correct {template.terms.requirements}; if the instance types exist, add them "
+                "with --prices"
+            )
+            yield cluster.make_finding(
+                "provisioner-unusable", name, template.cause or template.problem, fix
+            )
         if template.types and not any(
             resources.fits(template.daemon_overhead, instance_type.allocatable)
             for instance_type in template.types
@@ -102,7 +106,8 @@ def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
         common = first_reqs.intersection(second_reqs)
         if not first_reqs.has_intersection(second_reqs) or not is_offered(second.types, common):
             continue
-        name, other = f"provisioner/{second.provisioner}", f"provisioner {first.provisioner}"
+        name = second.terms.format_ref(second.provisioner)
+        other = f"{first.terms.noun} {first.provisioner}"
         if first.weight == second.weight:
             message = f"{other} has the same weight ({first.weight}) and taints, and allows "
             message += "overlapping nodes"
@@ -176,10 +181,11 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
             else ""
         )
         min_ttl_s = max(roll_s / open_ratio, ttl_s * total_load)
-        fix = f"raise ttlSecondsUntilExpired well above {format_duration(round(min_ttl_s))}"
+        provisioner = nodes[0].provisioner
+        fix = f"raise {provisioner.terms.expiry} well above {format_duration(round(min_ttl_s))}"
         node_names = (candidate.node.name for candidate in nodes)
         yield cluster.make_finding(
-            "expiry-too-short", f"provisioner/{name}", message, fix, node_names
+            "expiry-too-short", provisioner.display_ref, message, fix, node_names
         )
 
 

@@ -82,7 +82,7 @@ def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, 
 
 def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
     """Find provisioners with half or more of their nodes protected indefinitely."""
-    for provisioner, nodes in cluster.managed.items():
+    for nodes in cluster.managed.values():
         blocked, causes = [], set[str]()
         for candidate in nodes:
             protections = do_not_disrupt.find_protected_pods(
@@ -106,7 +106,7 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
             )
             fix = "use a PodDisruptionBudget instead, or give these workloads dedicated nodes"
             yield cluster.make_finding(
-                "do-not-evict-everywhere", f"provisioner/{provisioner}", message, fix, blocked
+                "do-not-evict-everywhere", nodes[0].provisioner.display_ref, message, fix, blocked
             )
 
 
@@ -137,7 +137,7 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
             )
             message += f"; closest: {join_limited(closest, '; ')}"
         fix = (
-            "relax the constraint, or let a provisioner launch a node that meets it; see "
+            "relax the constraint, or allow new nodes that meet it; see "
             f"unmoor explain pod/{'/'.join(pods[0].key)}"
         )
         yield cluster.make_finding(

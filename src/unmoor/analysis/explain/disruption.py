@@ -11,10 +11,9 @@ from datetime import datetime
 from unmoor.analysis import history
 from unmoor.analysis.explain import eviction
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
-from unmoor.analysis.v1_terms import format_cost
 from unmoor.lifecycle.disruption import orchestration
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.formatting import format_names, join_limited
+from unmoor.model.formatting import format_cost, format_names, join_limited
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from unmoor.analysis.explain import timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
-from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.terms import PoolTerms, get_terms
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
@@ -32,7 +32,7 @@ TRIGGER, PDBS, NODE_BUDGET = "trigger", "pod budgets", "node budget"
 PLACEMENT, SAVING = "placement", "saving"
 
 ELIGIBILITY = (
-    GateSpec("managed", "it has a machine to manage", (Reason.NOT_MANAGED, Reason.NO_MACHINE)),
+    GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_MACHINE)),
     GateSpec("in service", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
     GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
 )
@@ -43,7 +43,7 @@ PROTECTION = (
     GateSpec("pause", "it is not paused", (Reason.PAUSED,)),
     GateSpec(
         "configuration",
-        "its provisioner is valid",
+        "its {terms.noun} is valid",
         (Reason.PROVISIONER_MISSING, Reason.PROVISIONER_INVALID),
     ),
     GateSpec("shutdown", "it is not shutting down", (Reason.SHUTTING_DOWN,)),
@@ -91,12 +91,12 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
     Reason.LABEL_MISSING: "add the label with kubectl label node",
     Reason.PROVISIONER_MISSING: (
-        "recreate the provisioner, or remove the node with kubectl delete node"
+        "recreate the {terms.noun}, or remove the node with kubectl delete node"
     ),
     Reason.SHUTTING_DOWN: "wait until it is back; if it already is, start its agent",
     Reason.NOMINATED: "wait until that pod is scheduled",
     Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
-    Reason.BUDGET_EXHAUSTED: f"raise the budget in {names.BUDGETS}; NotReady nodes also consume it",
+    Reason.BUDGET_EXHAUSTED: "raise the budget in {terms.budgets}; NotReady nodes also consume it",
     Reason.AT_LIMIT: "raise that setting, or wait for the current disruptions to finish",
     Reason.POOL_LIMIT: "relax that limit",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
@@ -113,6 +113,17 @@ REMEDIES: Mapping[Reason, str] = {
 """Remedies for verdicts whose message has none."""
 
 
+def get_remedy(reason: Reason, terms: PoolTerms) -> str:
+    """Return the remedy for a reason, or "" if its messages include one."""
+    return REMEDIES.get(reason, "").format(terms=terms)
+
+
+def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
+    """Return the terms of the node's provisioner, even if that no longer exists."""
+    source = ctx.view.provisioner(node.provisioner_name) or ctx.view.machine_for_node(node)
+    return get_terms(source.converted_from if source else "")
+
+
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
     """Convert a verdict to the result of the gate called ``name``."""
     return GateCheck(
@@ -120,7 +131,7 @@ def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) 
         result=GateResult.REFUSE if verdict.is_refusal else GateResult.PASS,
         message=verdict.cause or verdict.message,
         reason=str(verdict.reason),
-        remedy=REMEDIES.get(verdict.reason, ""),
+        remedy=get_remedy(verdict.reason, get_node_terms(ctx, node)),
         since=timing.get_start_time(ctx, node, verdict),
         until=timing.get_end_time(ctx, node, verdict),
         evidence=verdict.evidence,
@@ -191,4 +202,11 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: 
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)
     spent = Reason.BUDGET_EXHAUSTED
-    return GateCheck(reason, GateResult.REFUSE, message, str(spent), REMEDIES[spent], until=until)
+    return GateCheck(
+        reason,
+        GateResult.REFUSE,
+        message,
+        str(spent),
+        get_remedy(spent, provisioner.terms),
+        until=until,
+    )

@@ -19,12 +19,11 @@ from unmoor.analysis.explain.schema import (
     GateSection,
     UnschedulablePod,
 )
-from unmoor.analysis.v1_terms import format_cost
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
-from unmoor.model.formatting import join_limited, pluralize
+from unmoor.model.formatting import format_cost, join_limited, pluralize
 from unmoor.model.kinds import PODS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
@@ -100,7 +99,7 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
         answer=answer,
         because=cluster.failures
         or tuple(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
-        moves=placement.describe_moves(command.plan),
+        moves=placement.describe_moves(ctx.view, command.plan),
     )
 
 
@@ -121,12 +120,20 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     pdb_summary = eviction.describe_allowed_evictions(
         ctx.view, ctx.candidate_cache.get_counted_pods(node.name)
     )
-    specs = [
-        spec._replace(pass_message=pdb_summary) if spec.name == gates.PDBS else spec
-        for spec in gates.PROTECTION
-    ]
+    terms = gates.get_node_terms(ctx, node)
+    eligibility_specs, specs = (
+        [
+            spec._replace(
+                pass_message=pdb_summary
+                if spec.name == gates.PDBS
+                else spec.pass_message.format(terms=terms)
+            )
+            for spec in group
+        ]
+        for group in (gates.ELIGIBILITY, gates.PROTECTION)
+    )
     is_eligible = node.name in ctx.candidate_cache.candidates
-    eligibility = gates.evaluate_gates(ctx, node, gates.ELIGIBILITY, failures, stop_on_failure=True)
+    eligibility = gates.evaluate_gates(ctx, node, eligibility_specs, failures, stop_on_failure=True)
     protections = gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=False, is_reached=is_eligible
     )
@@ -190,7 +197,9 @@ def _method_gates(
     budget = gates.build_budget_gate(
         ctx, candidate.provisioner, method_spec.budget_reason(candidate)
     )
-    pass_messages = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(proposal.command)
+    pass_messages = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(
+        ctx.view, proposal.command
+    )
     specs = [
         spec._replace(pass_message=pass_messages.get(spec.name, spec.pass_message))
         for spec in gates.PER_METHOD
@@ -200,27 +209,30 @@ def _method_gates(
         ctx, node, specs, failures, stop_on_failure=True, is_reached=is_reached
     ):
         if gate.name == gates.SAVING and gate.result is GateResult.REFUSE and ctx.simulation:
-            needed = _describe_plan(ctx.simulation.simulate_removal([node.name]).plan)
+            needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([node.name]).plan)
             price = format_cost(NodePricer(ctx.view).get_price(node))
             yield replace(gate, message=f"{gate.message}. Without it: {needed}. This node: {price}")
         else:
             yield gate
 
 
-def _get_pass_messages(command: Command | None) -> dict[str, str]:
+def _get_pass_messages(view: View, command: Command | None) -> dict[str, str]:
     if command is None:
         return {}
     return {
-        gates.PLACEMENT: _describe_plan(command.plan),
+        gates.PLACEMENT: _describe_plan(view, command.plan),
         gates.SAVING: format_cost(command.saving_usd_per_h),
     }
 
 
-def _describe_plan(plan: SchedulingResult) -> str:
+def _describe_plan(view: View, plan: SchedulingResult) -> str:
     existing = len(plan.placements) - sum(len(machine.pods) for machine in plan.machines)
     parts = [f"{pluralize(existing, 'pod')} would move to existing nodes"] if existing else []
     parts += [
-        f"{pluralize(len(machine.pods), 'pod')} would need {placement.describe_machine(machine)}"
+        (
+            f"{pluralize(len(machine.pods), 'pod')} would need "
+            f"{placement.describe_machine(view, machine)}"
+        )
         for machine in plan.machines
     ]
     return join_limited(parts) or "no pod needs rescheduling"
@@ -266,13 +278,15 @@ def _explain_blocked(
     plan = ctx.simulation.simulate_removal([node.name]).plan
     max_detailed = MAX_DETAILED_PODS if len(ctx.view.all(PODS)) <= MAX_PODS_FOR_DETAILS else 0
     detailed = (
-        placement.explain_unschedulable(plan, key)
+        placement.explain_unschedulable(ctx.view, plan, key)
         for key in islice(plan.unschedulable, max_detailed)
     )
     others = (
         UnschedulablePod("/".join(key)) for key in islice(plan.unschedulable, max_detailed, None)
     )
-    return replace(explanation, moves=placement.describe_moves(plan), unplaced=(*detailed, *others))
+    return replace(
+        explanation, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
+    )
 
 
 def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
@@ -285,7 +299,9 @@ def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
         allocatable = {}
     return {
         "instance": join_limited(filter(None, labels)) or "unknown",
-        "owner": f"provisioner {node.provisioner_name}" if node.provisioner_name else "none",
+        "owner": f"{gates.get_node_terms(ctx, node).noun} {node.provisioner_name}"
+        if node.provisioner_name
+        else "none",
         "state": ("Ready" if node.is_ready else "NotReady") + ", cordoned" * node.is_cordoned,
         "cost": format_cost(NodePricer(ctx.view).get_price(node)),
         "pods": (

@@ -9,24 +9,26 @@ from unmoor.engine.reasons import FilterFailures, rank_failures, rank_limit_fail
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.state.snapshot import View
 
 MAX_DESTINATIONS = 3
 """Number of nodes, and of provisioners, shown per pod."""
 
 
-def describe_machine(machine: NewMachine) -> str:
+def describe_machine(view: View, machine: NewMachine) -> str:
     """Describe a planned machine by its cheapest instance type."""
     price = format_usd_per_h(machine.price_usd_per_h)
-    return f"a new {machine.instance_types[0]} ({price}) of provisioner {machine.provisioner}"
+    noun = view.pool_terms(machine.provisioner).noun
+    return f"a new {machine.instance_types[0]} ({price}) of {noun} {machine.provisioner}"
 
 
-def describe_moves(plan: SchedulingResult) -> dict[str, str]:
+def describe_moves(view: View, plan: SchedulingResult) -> dict[str, str]:
     """Map ``namespace/name`` of each placed pod to a description of its destination."""
-    new_machines = {machine.name: describe_machine(machine) for machine in plan.machines}
+    new_machines = {machine.name: describe_machine(view, machine) for machine in plan.machines}
     return {"/".join(key): new_machines.get(to, to) for key, to in sorted(plan.placements.items())}
 
 
-def explain_unschedulable(plan: SchedulingResult, key: Key) -> UnschedulablePod:
+def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> UnschedulablePod:
     """Return the closest destinations of an unschedulable pod, with the other pods placed."""
     from unmoor.engine.binpacking.scheduler import LazyFailures  # noqa: PLC0415 - imports numpy
 
@@ -40,7 +42,9 @@ def explain_unschedulable(plan: SchedulingResult, key: Key) -> UnschedulablePod:
     destinations = (
         *(_build_destination("node", failures) for failures in closest[:MAX_DESTINATIONS]),
         *(
-            _build_destination("a new node of provisioner", failures)
+            _build_destination(
+                f"a new node of {view.pool_terms(failures[0].destination).noun}", failures
+            )
             for failures in offers[:MAX_DESTINATIONS]
         ),
     )

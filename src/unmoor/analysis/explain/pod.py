@@ -45,10 +45,12 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     node = view.node(pod.node_name)
     if node is None:
         return _build_explanation(
-            pod, "orphaned", [GateCheck("node", GateResult.REFUSE, pod.node_name)]
+            view, pod, "orphaned", [GateCheck("node", GateResult.REFUSE, pod.node_name)]
         )
     if outage_gates := outage.explain_pod_outage(view, moment, node, pod):
-        return replace(_build_explanation(pod, "stuck", []), because=outage_gates, sections=())
+        return replace(
+            _build_explanation(view, pod, "stuck", []), because=outage_gates, sections=()
+        )
     ctx = FocusedContext(view, moment, [node])
     node_summary = explain_in_context(ctx, node).answer
     drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
@@ -66,11 +68,11 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
         if pod.is_unmanaged:
             message = "it has no controller, so it is not recreated after eviction"
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
-        checks += _placement_gates(plan, pod)
+        checks += _placement_gates(view, plan, pod)
     outcome = "movable" if drain_class.is_evicted else "ignored"
     if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
-    explanation = _build_explanation(pod, outcome, checks, plan)
+    explanation = _build_explanation(view, pod, outcome, checks, plan)
     return replace(explanation, facts=explanation.facts | {"node": node_summary})
 
 
@@ -103,15 +105,15 @@ def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
     name, since = "needs a node", pod.metadata.creation_timestamp
     if message := pending_pods.check_provisionable(view, pod):
         gate = GateCheck(name, GateResult.REFUSE, message, str(Reason.NOT_PROVISIONABLE))
-        return _build_explanation(pod, "not-provisioned", [gate])
+        return _build_explanation(view, pod, "not-provisioned", [gate])
     plan = _simulate_provisioning(view, moment)
     first = GateCheck(name, GateResult.PASS, "the scheduler marked it Unschedulable", since=since)
     outcome = "unplaceable" if pod.key not in plan.placements else "placeable"
-    return _build_explanation(pod, outcome, [first, *_placement_gates(plan, pod)], plan)
+    return _build_explanation(view, pod, outcome, [first, *_placement_gates(view, plan, pod)], plan)
 
 
-def _placement_gates(plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:
-    if to := placement.describe_moves(plan).get("/".join(pod.key)):
+def _placement_gates(view: View, plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:
+    if to := placement.describe_moves(view, plan).get("/".join(pod.key)):
         yield GateCheck(gates.PLACEMENT, GateResult.PASS, f"it would be scheduled to {to}")
         for preference in plan.relaxed.get(pod.key, ()):
             yield GateCheck("preference", GateResult.INFO, f"relaxed: {preference}")
@@ -126,7 +128,11 @@ def _placement_gates(plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:
 
 
 def _build_explanation(
-    pod: Pod, outcome: str, checks: list[GateCheck], plan: SchedulingResult = SchedulingResult()
+    view: View,
+    pod: Pod,
+    outcome: str,
+    checks: list[GateCheck],
+    plan: SchedulingResult = SchedulingResult(),
 ) -> Explanation:
     name, owner = "/".join(pod.key), pod.metadata.controller
     section = GateSection("Pod", tuple(checks))
@@ -147,7 +153,7 @@ def _build_explanation(
             "grace": f"{format_duration(pod.grace_s)}",
         },
         sections=(section,),
-        unplaced=(placement.explain_unschedulable(plan, pod.key),)
+        unplaced=(placement.explain_unschedulable(view, plan, pod.key),)
         if pod.key in set(plan.unschedulable)
         else (),
     )

@@ -6,19 +6,19 @@ Removals are not simulated; ``explain node`` and ``plan`` do that.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import gates, timing
+from unmoor.analysis.explain import gates
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
-from unmoor.analysis.v1_terms import format_cost
 from unmoor.engine.cluster_state import MachineTemplate
 from unmoor.engine.reasons import rank_limit_failures
 from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
-from unmoor.model.formatting import format_names, join_limited, pluralize
+from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
 from unmoor.model.karpenter.provisioner import Provisioner, validate
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import MAX_TIME, Moment
@@ -52,12 +52,12 @@ def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) ->
     )
     because = tuple(gate for section in sections for gate in section.failures)
     answer = (
-        f"Provisioner {provisioner.name} has {pluralize(len(nodes), 'node')} and "
+        f"{provisioner.terms.kind} {provisioner.name} has {pluralize(len(nodes), 'node')} and "
         f"{'cannot' if launching.failures else 'can'} launch more. Candidates for removal: "
     )
     answer += f"{eligible}; unmoor plan shows which can be removed." if eligible else "none."
     return Explanation(
-        object=f"provisioner/{provisioner.name}",
+        object=provisioner.display_ref,
         outcome="restricted" if because else "active",
         answer=answer,
         because=because,
@@ -87,7 +87,9 @@ def build_limits_gate(template: MachineTemplate) -> GateCheck:
         default=(),
     ):
         message = f"no allowed instance type fits within its limits: {used} in use"
-        return GateCheck("limits", GateResult.REFUSE, message, remedy="raise spec.limits.resources")
+        return GateCheck(
+            "limits", GateResult.REFUSE, message, remedy=f"raise {template.terms.limits}"
+        )
     return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
 
 
@@ -115,11 +117,11 @@ def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[
         "instance types",
         GateResult.REFUSE if template.problem else GateResult.PASS,
         template.problem or f"{pluralize(len(template.types), 'type')} allowed and available",
-        until=timing.parse_end_time(template.problem),
+        until=datetime.fromisoformat(template.retry_at) if template.retry_at else None,
     )
     if hold := template.hold:
         result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
-        yield GateCheck("hold", result, hold.message, until=timing.parse_end_time(hold.message))
+        yield GateCheck("hold", result, hold.message)
     yield build_limits_gate(template)
 
 
@@ -132,7 +134,7 @@ def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Itera
         f"remove the annotation {names.PAUSED}": pause.get_provisioner_pause(
             provisioner, ctx.moment
         ),
-        "remove the setting unmoor.paused": pause.get_cluster_pause(ctx.view, ctx.moment),
+        f"remove the setting {pause.SETTING}": pause.get_cluster_pause(ctx.view, ctx.moment),
     }
     yield from [
         GateCheck(
@@ -147,7 +149,13 @@ def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Itera
     )
     for message in dict.fromkeys(filter(None, observed)):
         reason = Reason.OBSERVED
-        yield GateCheck("mode", GateResult.REFUSE, message, str(reason), gates.REMEDIES[reason])
+        yield GateCheck(
+            "mode",
+            GateResult.REFUSE,
+            message,
+            str(reason),
+            gates.get_remedy(reason, provisioner.terms),
+        )
     for budget_reason in budgets.REASONS:
         yield replace(
             gates.build_budget_gate(ctx, provisioner, budget_reason), name=f"budget {budget_reason}"

@@ -263,7 +263,7 @@ def _annotation_causes(
         ),
     ):
         if is_set:
-            kind = kinds.NODES.kind if obj is node else _get_kind(provisioner)
+            kind = kinds.NODES.kind if obj is node else provisioner.terms.kind
             yield (
                 _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
                 _remove_annotations(obj, key),
@@ -273,7 +273,7 @@ def _annotation_causes(
         (Reason.TTL_RUNNING, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
     ):
         if key in provisioner.metadata.annotations:
-            cause = _Cause(_get_kind(provisioner), provisioner.name, reason, remedy)
+            cause = _Cause(provisioner.terms.kind, provisioner.name, reason, remedy)
             if reason is Reason.TTL_RUNNING and provisioner.ttl_after_empty_s:
                 yield cause, _clear_empty_ttl(provisioner)  # WhenEmpty is converted to this TTL
             else:
@@ -290,7 +290,7 @@ def _pool_limit_causes(
         if pool := projection.provisioner(str(evidence["pool"])):
             key = str(evidence["bound"])
             cause = _Cause(
-                _get_kind(pool), pool.name, Reason.POOL_LIMIT, f"relax its {POOL_LIMIT_NAMES[key]}"
+                pool.terms.kind, pool.name, Reason.POOL_LIMIT, f"relax its {POOL_LIMIT_NAMES[key]}"
             )
             yield cause, _remove_annotations(pool, key)
 
@@ -305,7 +305,7 @@ def _setting_causes(
             ttl_seconds_after_empty=None,
         )
         remedy = _describe_consolidation_remedy(provisioner)
-        cause = _Cause(_get_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
+        cause = _Cause(provisioner.terms.kind, provisioner.name, Reason.NOT_CONFIGURED, remedy)
         yield cause, lambda projection: projection.put(replace(provisioner, spec=spec))
     for verdict in verdicts:
         if (key := str(verdict.evidence.get("setting"))) in BLOCKING_SETTINGS:
@@ -320,10 +320,6 @@ def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
         )
     also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
     return f"set spec.consolidation.enabled to true{also}"
-
-
-def _get_kind(provisioner: Provisioner) -> str:
-    return provisioner.converted_from or kinds.PROVISIONERS.kind
 
 
 def _clear_empty_ttl(provisioner: Provisioner) -> _Edit:

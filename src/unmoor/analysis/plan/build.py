@@ -14,7 +14,6 @@ from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.v1_terms import translate_report
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
@@ -60,10 +59,7 @@ def build_plan(
     before = _build_totals(initial)
     return schema.PlanDocument(
         at=moment.wall,
-        commands=tuple(
-            replace(command, reason=translate_report(initial, command.reason))
-            for command in commands
-        ),
+        commands=tuple(commands),
         before=before,
         after=_build_totals(planner.projection),
         bound=_build_bound(initial, commands) if before.price_per_hour else None,
@@ -151,7 +147,7 @@ def _build_nodes(
     skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
     for verdict in planner.verdicts:
         skip_reason = schema.PlanSkipReason(
-            str(verdict.method), str(verdict.reason), translate_report(initial, verdict.message)
+            str(verdict.method), str(verdict.reason), verdict.message
         )
         if not verdict.is_refusal:
             message = "it is a candidate, but the plan ends before reaching it"
@@ -210,7 +206,7 @@ def _build_warnings(initial: Projection, commands: list[schema.PlanCommand]) -> 
     if pending := pending_pods.get_pending_pods(initial, initial.moment).unschedulable:
         yield (
             f"pending: {pluralize(len(pending), 'pod')}; they get capacity before moved pods, and "
-            "new nodes if a Provisioner can launch them"
+            "new nodes if those can be launched"
         )
     for command in commands:
         exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)

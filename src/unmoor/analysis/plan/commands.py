@@ -158,18 +158,13 @@ def describe_replacement(
 def _get_node_budget_use(
     projection: Projection, command: Command, candidates: Sequence[Candidate]
 ) -> Iterator[BudgetUse]:
-    source_kinds = {
-        candidate.provisioner.name: candidate.provisioner.converted_from for candidate in candidates
-    }
     for method_spec in select_methods({command.method}):
         used = Counter(candidate.provisioner.name for candidate in candidates)
         remaining = budget_accounting.get_allowed_disruptions(
             DisruptionContext(projection, projection.moment), candidates, method_spec.budget_reason
         )
         for name, allowed in sorted(remaining.items()):
-            yield BudgetUse(
-                source_kinds[name] or kinds.PROVISIONERS.kind, name, used[name], allowed
-            )
+            yield BudgetUse(projection.pool_terms(name).kind, name, used[name], allowed)
 
 
 def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:

@@ -62,7 +62,6 @@ def check(
     """
     from unmoor.analysis.check import finding  # noqa: PLC0415
     from unmoor.analysis.check.runner import run_checks  # noqa: PLC0415
-    from unmoor.analysis.v1_terms import translate_report  # noqa: PLC0415
     from unmoor.app.render import reports  # noqa: PLC0415 - heavy
     from unmoor.app.snapshot.loader import without_gc  # noqa: PLC0415
 
@@ -76,7 +75,7 @@ def check(
         all_findings = run_checks(snapshot.store, snapshot.moment, ignore, progress, overrides)
     findings = [
         item
-        for item in translate_report(snapshot.store, all_findings)
+        for item in all_findings
         if not any(fnmatchcase(f"{item.rule}:{item.object}", pattern) for pattern in ignore)
     ]
     is_failing = any(_LEVELS.index(item.severity) <= _LEVELS.index(fail_on) for item in findings)

@@ -61,7 +61,6 @@ def explain(
     cut off, using the configuration that its agent reports or --config and the shutdown flags. For
     a node that is down, it shows what happens next to its pods and volumes.
     """
-    from unmoor.analysis.v1_terms import translate_report  # noqa: PLC0415
     from unmoor.app.render import reports  # noqa: PLC0415 - heavy
     from unmoor.app.snapshot.loader import without_gc  # noqa: PLC0415
 
@@ -91,7 +90,7 @@ def explain(
         snapshot = read_snapshot(source, edits=edits)
         view, moment = snapshot.store, snapshot.moment
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
-        explanation = translate_report(view, explain_subject(view, moment, subject, *extra_args))
+        explanation = explain_subject(view, moment, subject, *extra_args)
         reports.print_report(
             snapshot, output, explanation, reports.format_explanation(explanation, moment.wall)
         )

@@ -21,12 +21,11 @@ from unmoor.analysis.explain.schema import (
 )
 from unmoor.analysis.explain.shutdown import ShutdownExplanation
 from unmoor.analysis.history import HistoryEntry, HistoryTotals
-from unmoor.analysis.v1_terms import format_cost
 from unmoor.app.render import shutdown_timeline
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model.duration import format_duration
-from unmoor.model.formatting import format_names, format_usd, join_limited, pluralize
+from unmoor.model.formatting import format_cost, format_names, format_usd, join_limited, pluralize
 from unmoor.model.moment import rfc3339
 from unmoor.policy.verdict import Reason
 

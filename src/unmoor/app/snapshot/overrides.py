@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from unmoor.analysis.plan import what_if
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.v1_terms import translate_report
 from unmoor.app.snapshot.conversion import adoption, node_classes
 from unmoor.app.snapshot.conversion.karpenter_v1 import convert_node_pool
 from unmoor.app.snapshot.loader import consolidation_hint
@@ -46,7 +45,7 @@ def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterabl
         _, old_problems = _convert_pool(snapshot, old)
         converted, problems = _convert_pool(snapshot, pools[old.name])
         if new_problems := [problem for problem in problems if problem not in old_problems]:
-            raise what_if.WhatIfError(translate_report(projection, new_problems[0]))
+            raise what_if.WhatIfError(new_problems[0])
         projection.put(converted)
         projection.backfill_hashes()
         projection.update_conditions(disruption_conditions.CHECKS)

@@ -13,6 +13,7 @@ import msgspec
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.model import resources
 from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
 from unmoor.model.resources import Resources
 from unmoor.model.validation import ErrorList
 
@@ -33,11 +34,12 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
     limits: Resources = {}
     has_in_flight: bool = False
     problem: str = ""
+    terms: PoolTerms = DEFAULT_TERMS
 
     def check(self, capacity: Resources) -> tuple[FilterFailure, ...]:
         """Return a failure for each limit that a machine of this capacity would exceed."""
         if self.problem:
-            subject = "spec.limits.resources"
+            subject = self.terms.limits
             return (
                 FilterFailure(
                     Constraint.PROVISIONER, subject, self.problem, destination=self.provisioner
@@ -58,8 +60,8 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
             resources.humanize(name, value, up=True) for value in (limit - remaining, amount)
         )
         message = (
-            f"provisioner {self.provisioner} is limited to {limit_text} (spec.limits.resources), "
-            f"{used} "
+            f"{self.terms.noun} {self.provisioner} is limited to {limit_text} "
+            f"({self.terms.limits}), {used} "
         )
         message += "already in use" if remaining < 0 else "in use"
         if self.has_in_flight:
@@ -71,12 +73,16 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 def compute_remaining(provisioner: Provisioner, used: Resources) -> RemainingLimits:
     """Return the limits that remain after ``used``. Never raises."""
-    findings = ErrorList(f"provisioner/{provisioner.name}")
-    findings.check_amounts("spec.limits.resources", provisioner.limits)
+    findings = ErrorList(provisioner.display_ref)
+    findings.check_amounts(provisioner.terms.limits, provisioner.limits)
     if findings.errors:
         problem = str(findings.errors[0])
-        return RemainingLimits(provisioner=provisioner.name, amounts={}, problem=problem)
+        return RemainingLimits(
+            provisioner=provisioner.name, amounts={}, problem=problem, terms=provisioner.terms
+        )
     limits = resources.parse_resources(provisioner.limits)
     counted = {name: used.get(name, 0) for name in limits}
     amounts = resources.subtract(limits, counted)
-    return RemainingLimits(provisioner=provisioner.name, amounts=amounts, limits=limits)
+    return RemainingLimits(
+        provisioner=provisioner.name, amounts=amounts, limits=limits, terms=provisioner.terms
+    )

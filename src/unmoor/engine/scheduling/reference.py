@@ -499,6 +499,7 @@ class ReferenceScheduler:
             provisioner=template.provisioner,
             amounts=self.remaining[template.provisioner],
             limits=template.limits,
+            terms=template.terms,
             has_in_flight=any(
                 machine.provisioner == template.provisioner for machine in self.machines
             ),

@@ -303,6 +303,7 @@ def _build_template(
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
         return MachineTemplate(
             provisioner=provisioner.name,
+            terms=provisioner.terms,
             weight=provisioner.weight,
             requirements=Requirements({}),
             problem=f"{errors[0]}{more}",
@@ -314,7 +315,9 @@ def _build_template(
             weight=provisioner.weight,
             requirements=requirements,
             taints=provisioner.spec.taints,
-            problem=f"provisioner/{provisioner.name}: {problem[0]}; {problem[1]}",
+            terms=provisioner.terms,
+            problem=f"{provisioner.display_ref}: {problem[0]}; {problem[1]}",
+            cause=problem[0],
             remedy=problem[1],
         )
     compatible = _compatible_types(types, requirements)
@@ -324,11 +327,13 @@ def _build_template(
         else compatible
     )
     available = filter_available(not_avoided, requirements)
-    fault = (
-        ""
-        if available
-        else _explain_invalid_requirements(provisioner, requirements, types, compatible)
-    )
+    fault = cause = retry_at = ""
+    if not available:
+        fault = _explain_invalid_requirements(provisioner, requirements, types, compatible)
+        cause, retry_at = (
+            (fault, "") if fault else _explain_unavailable(requirements, compatible, excluded)
+        )
+        cause = f"{provisioner.terms.requirements}: {cause}"
     overhead, exclusive = compute_overhead(daemons, requirements, provisioner.spec.taints)
     return MachineTemplate(
         provisioner=provisioner.name,
@@ -340,9 +345,10 @@ def _build_template(
         exclusive_resources=exclusive,
         defaults=provisioner.defaulted_keys,
         excluded_types=_excluded_by_defaults(provisioner, requirements, types, available),
-        problem=""
-        if available
-        else fault or _explain_unavailable(provisioner, requirements, compatible, excluded),
+        terms=provisioner.terms,
+        problem=cause and f"{provisioner.display_ref}: {cause}",
+        cause=cause,
+        retry_at=retry_at,
         is_config_valid=not fault,
         resolved=pool.by_name,
     )
@@ -375,25 +381,20 @@ def _explain_invalid_requirements(
     compatible: tuple[InstanceType, ...],
 ) -> str:
     """Return what is wrong with the requirements, or "" if some offering satisfies them."""
-    subject = f"provisioner/{provisioner.name}: spec.requirements"
     for requirement in requirements:
         if requirement.is_unsatisfiable:
-            return (
-                f"{subject}: {requirement}, because they contradict each other; change one of them"
-            )
+            return f"{requirement}, because they contradict each other; change one of them"
     if cause := diagnosis.explain_requirements(requirements, types, provisioner.defaulted_keys, 1):
-        return f"{subject}: {cause}"
-    return "" if compatible else f"{subject}: no instance type satisfies them; relax them"
+        return cause
+    return "" if compatible else "no instance type satisfies them; relax them"
 
 
 def _explain_unavailable(
-    provisioner: Provisioner,
     requirements: Requirements,
     compatible: tuple[InstanceType, ...],
     excluded: _ExcludedOfferings,
-) -> str:
-    """Explain whether the offerings are avoided after failed launches, or have no capacity."""
-    subject = f"provisioner/{provisioner.name}: spec.requirements"
+) -> tuple[str, str]:
+    """Return why no offering is available, and when the first is tried again."""
     avoided = [
         name
         for instance_type in compatible
@@ -404,10 +405,10 @@ def _explain_unavailable(
     if avoided:
         until = min(excluded.avoided[name] for name in avoided)
         return (
-            f"{subject}: matching offerings {_format_names(avoided)} are avoided because machines "
+            f"matching offerings {_format_names(avoided)} are avoided because machines "
             f"failed to start there; the first is tried again at {until}: investigate the "
             "failures, or relax the requirements"
-        )
+        ), until
     type_names = {instance_type.name for instance_type in compatible}
     end_times = [
         end_time
@@ -416,10 +417,10 @@ def _explain_unavailable(
     ]
     retry_note = f"; the first is tried again at {min(end_times)}" if end_times else ""
     return (
-        f"{subject}: insufficient capacity for "
+        f"insufficient capacity for "
         f"{_format_names([instance_type.name for instance_type in compatible])} in the allowed "
         f"zones and capacity types{retry_note}; wait, or relax the requirements"
-    )
+    ), min(end_times, default="")
 
 
 def _format_names(items: Sequence[str]) -> str:

@@ -15,6 +15,7 @@ from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter import kubelet, node_template
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.machine import TemplateRef
+from unmoor.model.karpenter.terms import PoolTerms, get_terms
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.model.validation import ErrorList, FieldError
 
@@ -117,6 +118,21 @@ class Provisioner(Object):
         return self.metadata.annotations.get(names.CONVERTED_FROM, "")
 
     @property
+    def terms(self) -> PoolTerms:
+        """The names of its kind and fields for messages."""
+        return get_terms(self.converted_from)
+
+    @property
+    def display_name(self) -> str:
+        """``provisioner default`` or ``NodePool default``."""
+        return f"{self.terms.noun} {self.name}"
+
+    @property
+    def display_ref(self) -> str:
+        """``provisioner/default`` or ``nodepool/default``."""
+        return self.terms.format_ref(self.name)
+
+    @property
     def node_labels(self) -> dict[str, str]:
         """The labels of every node that it launches, its own name included."""
         pairs = self.metadata.annotations.get(names.NODE_LABELS, "").split(",")
@@ -194,15 +210,15 @@ INSTANCE_TYPE_KEYS = {
 
 def validate(provisioner: Provisioner) -> tuple[FieldError, ...]:
     """Return all validation errors, () if the Provisioner is valid (T370)."""
-    errs, spec = ErrorList(f"provisioner/{provisioner.name}"), provisioner.spec
-    _check_deprovisioning(errs, spec)
+    errs, spec, terms = ErrorList(provisioner.display_ref), provisioner.spec, provisioner.terms
+    _check_deprovisioning(errs, spec, terms)
     _check_provider(errs, provisioner)
     errs.check_labels("spec.labels", spec.labels)
     errs.check_taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
-    errs.check_requirements("spec.requirements", spec.requirements, operators=requirement.OPERATORS)
+    errs.check_requirements(terms.requirements, spec.requirements, operators=requirement.OPERATORS)
     if spec.kubelet_configuration is not None:
         kubelet.check(errs, "spec.kubeletConfiguration", spec.kubelet_configuration)
-    errs.check_amounts("spec.limits.resources", provisioner.limits)
+    errs.check_amounts(terms.limits, provisioner.limits)
     errs.check_range("spec.weight", spec.weight, MIN_WEIGHT, MAX_WEIGHT)
     return errs.errors
 
@@ -210,15 +226,11 @@ def validate(provisioner: Provisioner) -> tuple[FieldError, ...]:
 _TTL_REMEDY = f"use at most {MAX_TTL_S}, or remove it to disable the TTL"
 
 
-def _check_deprovisioning(errs: ErrorList, spec: ProvisionerSpec) -> None:
+def _check_deprovisioning(errs: ErrorList, spec: ProvisionerSpec, terms: PoolTerms) -> None:
     remedy = "use zero or more, or remove it to disable the TTL"
     expired, empty = spec.ttl_seconds_until_expired, spec.ttl_seconds_after_empty
-    errs.check_min("spec.ttlSecondsUntilExpired", expired, 0, remedy)
-    errs.check_min("spec.ttlSecondsAfterEmpty", empty, 0, remedy)
-    for path, ttl_s in (
-        ("spec.ttlSecondsUntilExpired", expired),
-        ("spec.ttlSecondsAfterEmpty", empty),
-    ):
+    for path, ttl_s in ((f"spec.{terms.expiry}", expired), (f"spec.{terms.empty_ttl}", empty)):
+        errs.check_min(path, ttl_s, 0, remedy)
         if ttl_s is not None and ttl_s > MAX_TTL_S:
             errs.add(path, ttl_s, "longer than 292 years", _TTL_REMEDY)
     is_consolidated = spec.consolidation is not None and spec.consolidation.enabled

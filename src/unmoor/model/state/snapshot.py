@@ -27,6 +27,7 @@ from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
 from unmoor.model.kinds import KIND_BY_TYPE, KINDS, Resource
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
@@ -190,6 +191,11 @@ class View:
         """One provisioner by name."""
         obj: Provisioner | None = self._objects["Provisioner"].get(("", name))
         return obj
+
+    def pool_terms(self, name: str) -> PoolTerms:
+        """Return the terms that messages use for the provisioner with this name."""
+        provisioner = self.provisioner(name)
+        return provisioner.terms if provisioner else DEFAULT_TERMS
 
     def disruption(self, name: str) -> Disruption | None:
         """One disruption by name."""

@@ -64,7 +64,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     """Return whether the node is eligible. Savings are evaluated later."""
     node, provisioner = candidate.node, candidate.provisioner
     if not provisioner.is_consolidation_enabled:
-        message = f"provisioner {provisioner.name} does not set consolidation.enabled"
+        message = f"{provisioner.display_name} {provisioner.terms.no_consolidation}"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
         message = (

@@ -32,7 +32,7 @@ def validate_annotations(provisioner: Provisioner) -> tuple[FieldError, ...]:
         *_check_pause(provisioner),
         *_check_misspelled(provisioner),
     )
-    subject = f"provisioner/{provisioner.name}"
+    subject = provisioner.display_ref
     return errors + tuple(
         FieldError(subject, f"metadata.annotations[{key}]", truncate_text(value), problem, remedy)
         for key, value, problem, remedy in problems

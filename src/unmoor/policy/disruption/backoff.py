@@ -52,9 +52,9 @@ def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRej
         ends = [command.status.finished_at for command in failed[MIN_LAUNCH_FAILURES - 1 :]]
         retry_at = get_retry_time((end for end in ends if end is not None), timing, ctx.moment)
         if retry_at is not None:
-            last = failed[-1]
+            last, noun = failed[-1], ctx.view.pool_terms(provisioner).noun
             message = (
-                f"replacements from provisioner {provisioner} failed in {len(failed)} consecutive "
+                f"replacements from {noun} {provisioner} failed in {len(failed)} consecutive "
                 f"commands, most recently {last.name}: {last.status.message}; trying again at "
                 f"{rfc3339(retry_at)}"
             )

@@ -49,9 +49,10 @@ def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: fl
         ratio = compute_balance_score(pool_saving, weight.disruption, total)
         if ratio * factor < 1 - EPSILON:
             return (
-                f"it would save {pool_saving / (total.price or 1):.1%} of the cost of provisioner "
-                f"{name} and disrupt {weight.disruption / (total.disruption or 1):.1%} of its "
-                f"pods, which is below the ratio that unmoor.balanced ({factor:g}) requires"
+                f"it would save {pool_saving / (total.price or 1):.1%} of the cost of "
+                f"{ctx.view.pool_terms(name).noun} {name} and disrupt "
+                f"{weight.disruption / (total.disruption or 1):.1%} of its pods, which is below "
+                f"the ratio that unmoor.balanced ({factor:g}) requires"
             )
     return ""
 

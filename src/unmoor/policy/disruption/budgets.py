@@ -240,7 +240,5 @@ def _check_schedule(schedule: str) -> str:
 def _build_error(
     provisioner: Provisioner, path: str, value: str, problem: str, remedy: str
 ) -> FieldError:
-    field = f"metadata.annotations[{names.BUDGETS}]{path}"
-    return FieldError(
-        f"provisioner/{provisioner.name}", field, truncate_text(value), problem, remedy
-    )
+    field = provisioner.terms.budgets + path
+    return FieldError(provisioner.display_ref, field, truncate_text(value), problem, remedy)

@@ -19,6 +19,7 @@ from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.terms import get_terms
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
@@ -92,7 +93,8 @@ def _evaluate(
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is None:
         # Without a provisioner the method cannot evaluate the node, so this is always published.
-        message = f'its provisioner "{node.provisioner_name}" does not exist'
+        noun = get_terms(machine.converted_from).noun
+        message = f'its {noun} "{node.provisioner_name}" does not exist'
         missing = build_blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
         return _blocked_result(*_check_node_metadata(node, machine, method), missing)
     candidate = Candidate(node, machine, provisioner, cache.get_counted_pods(node.name))
@@ -146,12 +148,12 @@ def _check_eligibility(
         message = f"node {node.name} is not initialized"
         return _ineligible_verdict(node, machine, method, Reason.NOT_INITIALIZED, message)
     if not node.provisioner_name:
-        message = f'node {node.name} has no label "{names.PROVISIONER_NAME}"'
+        message = f'node {node.name} has no label "{get_terms(machine.converted_from).name_label}"'
         return _ineligible_verdict(node, machine, method, Reason.LABEL_MISSING, message)
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is not None and provisioner.is_deleting:
         # Cascading deletion removes its nodes, so no method selects them (T07).
-        message = f"provisioner {provisioner.name} is being deleted, together with its nodes"
+        message = f"{provisioner.display_name} is being deleted, together with its nodes"
         return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
     return None
 
@@ -179,7 +181,10 @@ def _check_node_state(
         evidence = {"setting": pause.SETTING} if pause.get_cluster_pause(view, moment) else {}
         yield block(Reason.PAUSED, paused, **evidence)
     if errors := cache.get_errors(candidate.provisioner):
-        yield block(Reason.PROVISIONER_INVALID, f"its provisioner is invalid: {errors[0]}")
+        yield block(
+            Reason.PROVISIONER_INVALID,
+            f"its {candidate.provisioner.terms.noun} is invalid: {errors[0]}",
+        )
     if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
         yield block(Reason.SHUTTING_DOWN, "it is shutting down")
     elif until := _get_reboot_deadline(view, node, moment):

@@ -18,6 +18,7 @@ from unmoor.model import names
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.discovery import find_empty_selectors, template_selectors
 from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
@@ -85,6 +86,10 @@ def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
     }
 
 
+def _get_provisioners(scan: CandidateScan) -> dict[str, Provisioner]:
+    return {candidate.provisioner.name: candidate.provisioner for candidate in scan.candidates}
+
+
 def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     """The gate may have been disabled since the condition was set (T042)."""
     if ctx.view.settings.drift_enabled is not False:
@@ -98,13 +103,13 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
     if max_ratio >= 1:
         return scan
     blocked = {}
-    for name in sorted({candidate.provisioner.name for candidate in scan.candidates}):
+    for name, provisioner in _get_provisioners(scan).items():
         machines = ctx.view.machines_launched_by(name)
         drifted = sum(machine.has(MACHINE_DRIFTED) for machine in machines)
         if drifted > max_ratio * len(machines):
             blocked[name] = (
-                f"{drifted} of the {len(machines)} machines of provisioner {name} have drifted, "
-                f"more than unmoor.maxDriftedRatio ({max_ratio:g}) allows"
+                f"{drifted} of the {len(machines)} machines of {provisioner.display_name} have "
+                f"drifted, more than unmoor.maxDriftedRatio ({max_ratio:g}) allows"
             )
     return _reject_candidates(
         scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
@@ -114,9 +119,7 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
 def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
     """Block candidates whose replacement could not be launched."""
     blocked = {}
-    for name, provisioner in {
-        candidate.provisioner.name: candidate.provisioner for candidate in scan.candidates
-    }.items():
+    for name, provisioner in _get_provisioners(scan).items():
         template = get_node_template(ctx.view, provisioner)
         if template is None:
             continue

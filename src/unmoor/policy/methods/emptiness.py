@@ -31,7 +31,8 @@ def propose(ctx: DisruptionContext) -> Proposal:
     scan, chosen = budget_accounting.select_within_budgets(
         ctx, scan, scan.candidates, budgets.EMPTY
     )
-    return build_proposal(scan, chosen, "empty for longer than ttlSecondsAfterEmpty")
+    fields = sorted({candidate.provisioner.terms.empty_ttl for candidate in chosen})
+    return build_proposal(scan, chosen, f"empty for longer than {' or '.join(fields)}")
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
@@ -40,9 +41,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     ttl_s = provisioner.ttl_after_empty_s
     if ttl_s is None:
         # R6: unset means never.
-        message = (
-            f"provisioner {provisioner.name} does not set ttlSecondsAfterEmpty, or consolidates"
-        )
+        message = f"{provisioner.display_name} {provisioner.terms.no_emptiness}"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)
     since = candidate.machine.since(MACHINE_EMPTY)
     if since is None:

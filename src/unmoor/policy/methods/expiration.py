@@ -31,7 +31,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     scan = rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
     reasons = {
         candidate.node.uid: (
-            "older than ttlSecondsUntilExpired "
+            f"older than {candidate.provisioner.terms.expiry} "
             f"({format_duration(_get_candidate_ttl_s(candidate) or 0)})"
         )
         for candidate in scan.candidates
@@ -43,7 +43,9 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     """Return whether the node has expired."""
     node, ttl_s = candidate.node, _get_candidate_ttl_s(candidate)
     if ttl_s is None:
-        message = f"provisioner {candidate.provisioner.name} does not set ttlSecondsUntilExpired"
+        message = (
+            f"{candidate.provisioner.display_name} {candidate.provisioner.terms.no_expiration}"
+        )
         return reject_candidate(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
     expired_s = rolling_replacement.get_condition_age_s(candidate, MACHINE_EXPIRED, moment)
     if expired_s is None:

@@ -279,7 +279,10 @@ def find_over_limits(
         view, tuple(offerings.get_types_by_name(view).values()), without=node_names
     ).templates:
         remaining = RemainingLimits(
-            provisioner=template.provisioner, amounts=template.remaining, limits=template.limits
+            provisioner=template.provisioner,
+            amounts=template.remaining,
+            limits=template.limits,
+            terms=template.terms,
         )
         if failures := remaining.check(_get_max_capacity(view, template, replacements)):
             messages |= {

@@ -79,9 +79,9 @@ def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if view.settings.observe == METHODS:
-        return "the setting unmoor.observe includes all methods"
+        return f"the setting {observe_mode.SETTING} includes all methods"
     if provisioner is not None and observe_mode.has_observe_annotation(provisioner):
-        return f'provisioner {provisioner.name} has the annotation "{names.OBSERVE}"'
+        return f'{provisioner.display_name} has the annotation "{names.OBSERVE}"'
     if read_taint_record(node) is not None and not get_out_of_service_taints(node):
         return (
             "the taint was removed manually; remove the annotation "
