@@ -163,7 +163,7 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     is_config_valid: bool = False
     hold: ProvisionerHold | None = None
     cause: str = ""
-    """The problem without the provisioner's name and without ``remedy``; "" for a validation error."""
+    """The problem without the provisioner's name and ``remedy``; "" for a validation error."""
     remedy: str = ""
     """Set when the problem is in the node class."""
     retry_at: str = ""

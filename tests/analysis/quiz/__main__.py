@@ -76,7 +76,7 @@ def main() -> int:
     quiz = tomllib.loads((HERE / "questions.toml").read_text())
     keys = tomllib.loads((HERE / "keys.toml").read_text())
     BUILD.mkdir(parents=True, exist_ok=True)
-    right, image, is_blind = 0, quiz["image"], sys.argv[1:] == ["--sheets"]
+    correct, image, is_blind = 0, quiz["image"], sys.argv[1:] == ["--sheets"]
     for cluster, node in quiz["node"].items():
         click.echo(cluster)
         dump, text = BUILD / f"{cluster}.json", (HERE / f"clusters/{cluster}.yaml").read_text()
@@ -91,17 +91,17 @@ def main() -> int:
         for name, answer in answers(dump, node, image).items():
             key = keys[cluster][name]
             if answer == key["answer"]:
-                right += 1
-                click.echo(f"  right  {questions[name]} {answer}")
+                correct += 1
+                click.echo(f"  PASS  {questions[name]} {answer}")
             else:
-                click.echo(f"  WRONG  {questions[name]} {answer}")
-                click.echo(f"         The key: {key['answer']}. {key['because']}")
-    click.echo(f"Sheets without the keys: {BUILD}/*.txt")
+                click.echo(f"  FAIL  {questions[name]} {answer}")
+                click.echo(f"        Expected: {key['answer']}. {key['because']}")
+    click.echo(f"Question sheets: {BUILD}/*.txt")
     if is_blind:
         return 0
     total = sum(map(len, keys.values()))
-    click.echo(f"{right} of {total} right")
-    return int(right != total)
+    click.echo(f"{correct} of {total} correct")
+    return int(correct != total)
 
 
 if __name__ == "__main__":

@@ -111,13 +111,13 @@ def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
         node = view.node(ref.name)
         if exclusion := command.status.excluded.get(ref.name):
             yield GateCheck(
-                "left out",
+                "excluded",
                 GateResult.REFUSE,
                 f"{ref.name}: {exclusion.message}",
                 str(exclusion.reason),
             )
         else:
-            state = "gone" if node is None or node.uid != ref.uid else "still present"
+            state = "deleted" if node is None or node.uid != ref.uid else "still present"
             yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
     for replacement in command.spec.replacements:
         machine, state = view.machine(replacement.name), "does not exist"

@@ -56,7 +56,7 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         deadline=deadline,
     )
     yield GateCheck(
-        "pods left",
+        "remaining pods",
         GateResult.REFUSE if plan.waiting else GateResult.PASS,
         join_limited("/".join(pod.key) for pod in plan.waiting) or "none",
         until=deadline.at if plan.waiting else None,
@@ -65,14 +65,16 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     if priority_owner := eviction_order.apply_eviction_order(
         view, node, plan, ctx.moment, left_s
     ).waiting_for:
-        yield GateCheck("order", GateResult.REFUSE, describe_eviction_priority(priority_owner))
+        yield GateCheck(
+            "eviction order", GateResult.REFUSE, describe_eviction_priority(priority_owner)
+        )
     for pod in plan.waiting:
         if pod.is_deleting:
             yield GateCheck("terminating", GateResult.INFO, "/".join(pod.key), until=pod.stops_by)
         elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
             yield gate
     for unreadable in view.unreadable_pods_on(node.name):
-        yield GateCheck("readable pods", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
+        yield GateCheck("pod decoding", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
     yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)
     if not plan.waiting and (volumes := volume_detach.pending_volumes(view, node)):
         yield GateCheck("volumes", GateResult.REFUSE, f"still attached: {join_limited(volumes)}")

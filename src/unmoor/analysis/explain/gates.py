@@ -28,12 +28,12 @@ class GateSpec(NamedTuple):
     reasons: tuple[Reason, ...]
 
 
-TRIGGER, PDBS, NODE_BUDGET = "trigger", "pod budgets", "node budget"
-PLACEMENT, SAVING = "placement", "saving"
+TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
+PLACEMENT, SAVING = "placement", "savings"
 
 ELIGIBILITY = (
     GateSpec("managed", "it belongs to a {terms.noun}", (Reason.NOT_MANAGED, Reason.NO_MACHINE)),
-    GateSpec("in service", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
+    GateSpec("deletion", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
     GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
 )
 """The first failure among these ends the evaluation of a node."""
@@ -49,17 +49,17 @@ PROTECTION = (
     GateSpec("shutdown", "it is not shutting down", (Reason.SHUTTING_DOWN,)),
     GateSpec("nomination", "no pending pod is nominated to it", (Reason.NOMINATED,)),
     GateSpec(
-        "cool-down",
+        "cooldown",
         "no recent command excluded it",
         (Reason.MANUALLY_UNCORDONED, Reason.WRITE_REFUSED),
     ),
-    GateSpec("readable pods", "all of its pods can be decoded", (Reason.UNREADABLE_POD,)),
+    GateSpec("pod decoding", "all of its pods can be decoded", (Reason.UNREADABLE_POD,)),
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
 )
 """All of these are evaluated, so that no failure hides another."""
 PER_METHOD = (
-    GateSpec("mode", "observe mode is off", (Reason.OBSERVED,)),
+    GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
     GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.AT_LIMIT)),
     GateSpec(
         PLACEMENT,
@@ -78,7 +78,7 @@ PER_METHOD = (
         ),
     ),
     GateSpec(
-        "back-off",
+        "backoff",
         "no recent attempt failed",
         (Reason.VALIDATION_BACKOFF, Reason.REPLACEMENT_FAILED),
     ),
@@ -163,7 +163,7 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
     """Return the gates that block every method: a running command and circuit breakers."""
     running = [
         GateCheck(
-            "one at a time",
+            "concurrency",
             GateResult.REFUSE,
             f"disruption {disruption.name} is {disruption.phase} and must finish first",
             str(Reason.COMMAND_RUNNING),
@@ -172,10 +172,10 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
         )
         for disruption in ctx.view.sorted(DISRUPTIONS)
         if disruption.is_running
-    ] or [GateCheck("one at a time", GateResult.PASS, "no other disruption is running")]
+    ] or [GateCheck("concurrency", GateResult.PASS, "no other disruption is running")]
     breakers = [
         GateCheck(
-            "health",
+            "circuit breakers",
             GateResult.REFUSE,
             breaker.message,
             str(Reason.CIRCUIT_BREAKER_OPEN),
@@ -186,7 +186,7 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
             *map(circuit_breakers.OpenBreaker, circuit_breakers.check_apply_only(ctx.view)),
         )
         if breaker is not None
-    ] or [GateCheck("health", GateResult.PASS, "no circuit breaker is open")]
+    ] or [GateCheck("circuit breakers", GateResult.PASS, "no circuit breaker is open")]
     return GateSection("Cluster", (*running, *breakers))
 
 

@@ -102,7 +102,7 @@ def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:
 
 
 def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
-    name, since = "needs a node", pod.metadata.creation_timestamp
+    name, since = "unschedulable", pod.metadata.creation_timestamp
     if message := pending_pods.check_provisionable(view, pod):
         gate = GateCheck(name, GateResult.REFUSE, message, str(Reason.NOT_PROVISIONABLE))
         return _build_explanation(view, pod, "not-provisioned", [gate])

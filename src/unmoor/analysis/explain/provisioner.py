@@ -110,7 +110,7 @@ def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[
             "it is being deleted" if provisioner.is_deleting else "no instance types are known"
         )
         yield GateCheck(
-            "in service", GateResult.REFUSE, message, since=provisioner.metadata.deletion_timestamp
+            "deletion", GateResult.REFUSE, message, since=provisioner.metadata.deletion_timestamp
         )
         return
     yield GateCheck(
@@ -121,7 +121,7 @@ def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[
     )
     if hold := template.hold:
         result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
-        yield GateCheck("hold", result, hold.message)
+        yield GateCheck("launch hold", result, hold.message)
     yield build_limits_gate(template)
 
 
@@ -150,7 +150,7 @@ def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Itera
     for message in dict.fromkeys(filter(None, observed)):
         reason = Reason.OBSERVED
         yield GateCheck(
-            "mode",
+            "observe mode",
             GateResult.REFUSE,
             message,
             str(reason),

@@ -316,7 +316,7 @@ def _setting_causes(
 def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
     if provisioner.converted_from:
         return (
-            "use consolidationPolicy WhenEmptyOrUnderutilized, and a duration as consolidateAfter"
+            "set consolidationPolicy to WhenEmptyOrUnderutilized and consolidateAfter to a duration"
         )
     also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
     return f"set spec.consolidation.enabled to true{also}"

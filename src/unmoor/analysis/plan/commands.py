@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from math import ceil
 
@@ -70,18 +70,14 @@ def execute_and_describe(
         *_get_node_budget_use(projection, command, candidates),
         *_get_pdb_use(projection, evicted.values()),
     )
+    evictions = [(node, pod) for node in nodes for pod in pods_by_node[node.name]]
     risks = tuple(
         PlanRisk(kind, "/".join(pod.key), message)
-        for node in nodes
-        for pod in pods_by_node[node.name]
+        for node, pod in evictions
         for kind, message in _find_risks(projection, command, node, pod)
     )
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
-    grace_s = [
-        _get_effective_grace_s(projection, node, pod)
-        for node in nodes
-        for pod in pods_by_node[node.name]
-    ]
+    grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
     duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
     worst_case_saving = compute_saving_usd_per_h(projection, command)
     launched = projection.execute(command, duration_s)
@@ -92,23 +88,8 @@ def execute_and_describe(
         reason=command.cause or command.reason,
         nodes=tuple(pods_by_node),
         node_refs=command.nodes,
-        replacements=tuple(
-            describe_replacement(
-                projection,
-                launched[machine.name],
-                machine.instance_types,
-                machine.requirements,
-                machine.requests,
-            )
-            for machine in command.replacements
-        ),
-        moves=tuple(
-            PlanMove(
-                "/".join(key), launched[to].name if to in launched else to, evicted[key].node_name
-            )
-            for key, to in command.plan.placements.items()
-            if key in evicted  # the others are pending pods nominated to these nodes
-        ),
+        replacements=tuple(_describe_replacements(projection, command, launched)),
+        moves=tuple(_describe_moves(command, evicted, launched)),
         saving_per_hour=round_hourly(saving),
         saving_per_month=to_monthly(saving),
         saving_at_dearest_per_hour=round_hourly(worst_case_saving),
@@ -119,6 +100,25 @@ def execute_and_describe(
         start_seconds=round(start_s),
         duration_seconds=duration_s,
     )
+
+
+def _describe_replacements(
+    projection: Projection, command: Command, launched: Mapping[str, Node]
+) -> Iterator[schema.PlanReplacement]:
+    for machine in command.replacements:
+        node = launched[machine.name]
+        yield describe_replacement(
+            projection, node, machine.instance_types, machine.requirements, machine.requests
+        )
+
+
+def _describe_moves(
+    command: Command, evicted: Mapping[Key, Pod], launched: Mapping[str, Node]
+) -> Iterator[PlanMove]:
+    for key, to in command.plan.placements.items():
+        if key in evicted:  # the others are pending pods nominated to these nodes
+            destination = launched[to].name if to in launched else to
+            yield PlanMove("/".join(key), destination, evicted[key].node_name)
 
 
 def find_pending_risks(

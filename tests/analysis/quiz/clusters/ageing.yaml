@@ -1,4 +1,4 @@
-# Run by unmoor, without consolidation: nodes expire after 30 days, or go after an empty day.
+# Run by unmoor, without consolidation: nodes expire after 30 days, or are removed after a day without pods.
 controller: unmoor
 pools:
   api: &expiring

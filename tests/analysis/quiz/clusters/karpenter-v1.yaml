@@ -1,4 +1,4 @@
-# Run by Karpenter with karpenter.sh/v1 NodePools. The dump is of a Tuesday, 14:00 UTC.
+# Run by Karpenter with karpenter.sh/v1 NodePools. The dump is from a Tuesday, 14:00 UTC.
 controller: karpenter
 pools:
   office:
