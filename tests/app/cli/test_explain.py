@@ -174,7 +174,7 @@ def test_what_if_changes_explanation_and_adds_note() -> None:
     call, edit = "explain node/ip-10-0-13-200.ec2.internal", "pdb/shop/cart.spec.minAvailable=2"
     output = run(f"{call} --set {edit}")
 
-    assert "blocked (pod budgets)" in run(call)
-    assert "blocked (pod budgets)" not in output
+    assert "blocked (PDBs)" in run(call)
+    assert "blocked (PDBs)" not in output
     assert f"Note: what if {edit}" in output
     assert 'did you mean "shop/cart"?' in run(f"{call} --set pdb/shop/kart.spec.x=1", code=2)
