@@ -10,8 +10,8 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.disruption import EvictionPriority
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import RemovalRejection
 from unmoor.policy.disruption.simulation import is_reschedulable
+from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.rescheduling import order_search, surge, unschedulable_check
 from unmoor.policy.rescheduling.drain_simulation import Drain, DrainSimulation
 from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
