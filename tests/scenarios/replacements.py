@@ -33,7 +33,7 @@ async def node_is_kept_when_replacement_has_no_capacity(cluster: ScenarioCluster
     assert {left_out.reason for left_out in command.status.excluded.values()} == {
         ExclusionReason.REPLACEMENT_FAILED
     }
-    assert re.match(r"replacement \S+ failed: .*capacity", command.status.message)
+    assert re.search(r"replacement \S+ failed: .*; uncordoning the nodes", command.status.message)
     await cluster.eventually("the command is rolled back", lambda: _is_rolled_back(cluster, pool))
     assert {pod.uid for pod in await cluster.wait_for_pods(pool, "web", 2)} == before
 

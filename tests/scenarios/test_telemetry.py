@@ -197,7 +197,7 @@ EXPECTED_LOGS: list[tuple[str, str, str, dict[str, str]]] = [
     (
         "drift",
         "debug",
-        "machine qualifies for a disruption",
+        "machine is eligible for disruption",
         {"why": r"MachineDrifted is True \(ProvisionerDrifted: annotations: unset -> "},
     ),
     (
