@@ -1,4 +1,4 @@
-"""Renders a run of the demo as SVG, for the README and docs/shutdown.md.
+"""Renders a run of the demo as SVG, for docs/disruption.md and docs/shutdown.md.
 
 The images are self-contained and reproducible byte for byte.
 """
@@ -16,14 +16,11 @@ from rich.console import Console
 from rich.text import Text
 
 UNMOOR = Path(sys.executable).with_name("unmoor")
-FIRST_HEADING = "The bill falls"
-"""Earlier output shows cluster startup and other kinds of disruption."""
-SHUTDOWN_HEADING = "A node reboots"
-REPETITIVE_SECTION = ("A newer image", "What came of it")
-COMMAND_DONE = " is Succeeded"
-"""Between the two headings, commands after the first finished one are elided."""
+FIRST_HEADING = "Consolidation"
+END_HEADING = "Spot interruption"
+SHUTDOWN_HEADING = "Graceful reboot"
 TIMEOUT_S = 60
-COLUMNS = 96
+COLUMNS = 100
 MAX_BYTES = 74_000
 LINE_PREFIX = re.compile(r" *\d+:\d\d\.\d  \w+ +")
 """The timestamp and source of a timeline line; continuation lines are indented past it."""
@@ -31,10 +28,10 @@ EXTERNAL_REFERENCES = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTA
 
 
 def render_demo() -> str:
-    """Render consolidation, drift and the summary."""
+    """Render consolidation and drift."""
     output = _run_demo()
-    shown = output[output.plain.index(FIRST_HEADING) : output.plain.index(SHUTDOWN_HEADING) - 1]
-    return _render_svg(_elide_repeats(shown.split("\n")))
+    start, end = output.plain.index(FIRST_HEADING), output.plain.index(END_HEADING)
+    return _render_svg(output[start:end].split("\n"))
 
 
 def render_shutdowns() -> str:
@@ -79,20 +76,6 @@ def _render_svg(lines: Iterable[Text]) -> str:
     svg = EXTERNAL_REFERENCES.sub("", console.export_svg(title="unmoor demo", unique_id="demo"))
     assert len(svg) <= MAX_BYTES, f"the image has {len(svg)} bytes: show fewer lines"
     return svg
-
-
-def _elide_repeats(lines: Iterable[Text]) -> Iterator[Text]:
-    """Replace repeated commands with their count."""
-    first, last = REPETITIVE_SECTION
-    in_section, finished = False, 0
-    for line in lines:
-        if line.plain in REPETITIVE_SECTION:
-            in_section = line.plain == first
-            if line.plain == last:
-                yield from (Text(f"           ... and {finished - 1} more, one at a time"), Text())
-        if not (in_section and finished):
-            yield line
-        finished += in_section and COMMAND_DONE in line.plain
 
 
 def _wrap_line(console: Console, line: Text) -> Iterator[Text]:
