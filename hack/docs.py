@@ -110,7 +110,9 @@ def infer_unit(setting: Setting) -> str:
             return "JSON object"
         case _ if value.isdecimal():
             return "count"
-        case _ if setting.attribute.endswith("_percent"):
+        case "off":
+            return "number, or off"
+        case _ if setting.attribute.endswith("_percent") or setting.key.endswith("Ratio"):
             return "fraction"
         case _ if setting.attribute.endswith("_enabled"):
             return "true, false, or unset"

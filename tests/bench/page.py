@@ -16,7 +16,7 @@ from tests.bench.consolidation import BENCHMARKS
 from tests.bench.harness import ROOT, Figure
 
 PAGE = ROOT / "docs/performance.md"
-TEMPLATE = Path(__file__).with_name("page_template.md")
+TEMPLATE = Path(__file__).with_name("page.md.tmpl")
 KEY_FIGURES = {
     "sync": ("time to sync", "peak memory of the client"),
     "binpacking": (

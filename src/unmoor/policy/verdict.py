@@ -93,6 +93,7 @@ class Reason(StrEnum):
     UNDERUTILIZED = "underutilized"
     """The node can be consolidated: what that requires and saves."""
     PODS_UNSCHEDULABLE = "no-place"
+    """A pod would not fit elsewhere, or is predicted to stay Pending: the pod and the cause."""
     NEEDS_MACHINES = "needs-machines"
     NOT_CHEAPER = "not-cheaper"
     PRICE_UNKNOWN = "price-unknown"
