@@ -34,7 +34,7 @@ def test_bus_5_the_drop_in_has_whole_seconds_and_is_readable_by_all(tmp_path: Pa
     assert [drop_ins.remove(), drop_ins.remove()] == [True, False]
 
 
-async def test_overriding_drop_in_is_reported_with_both_values(tmp_path: Path) -> None:
+async def test_reg_6_overriding_drop_in_is_reported_with_both_values(tmp_path: Path) -> None:
     drop_ins = DropIns(tmp_path)
     other = tmp_path / "usr/lib/systemd/logind.conf.d/unattended-upgrades-logind-maxdelay.conf"
     write_atomically(other, ASSIGNMENT + b"30")

@@ -45,7 +45,7 @@ async def test_each_pod_is_killed_once(config: Config, pods: list[Pod], graces: 
 
 
 @in_virtual_time
-async def test_pods_of_any_phase_are_killed_once_with_a_reason() -> None:
+async def test_mgr_1_pods_of_any_phase_are_killed_once_with_a_reason() -> None:
     async with ShutdownHarness(periods(30, 10), ANY_PHASE, limit_s=40).running() as env:
         await env.wait(1)
         assert (env.admits(), env.node.is_announced, len(env.logind.locks)) == (True, False, 1)
@@ -207,7 +207,7 @@ async def test_mgr_14_the_old_lock_is_closed_only_after_a_new_one(failures: int)
 
 
 @in_virtual_time
-async def test_lock_is_released_at_once_without_pods() -> None:
+async def test_shd_8_lock_is_released_at_once_without_pods() -> None:
     env = await ShutdownHarness(pods=[]).shut_down()
 
     assert (env.records.stored, env.times("release")) == (Record(EPOCH, EPOCH), [0])

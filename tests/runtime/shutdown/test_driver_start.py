@@ -82,7 +82,7 @@ async def test_a_failed_start_leaves_nothing_behind(method: str, prefix: str) ->
 
 
 @in_virtual_time
-async def test_first_start_is_abandoned_after_retries_and_node_keeps_running() -> None:
+async def test_rst_3_first_start_is_abandoned_after_retries_and_node_keeps_running() -> None:
     """R71: after seven attempts, not after one."""
     async with ShutdownHarness().running() as env:
         env.faults["connect"], env.node.is_announced = "error", True
@@ -124,7 +124,7 @@ async def test_rst_1_each_loss_of_the_bus_renews_subscription_and_lock() -> None
 
 
 @in_virtual_time
-async def test_reconnects_do_not_disturb_the_shutdown() -> None:
+async def test_rst_2_reconnects_do_not_disturb_the_shutdown() -> None:
     async with ShutdownHarness().running() as env:
         await env.signal(0.5)
         env.logind.drop_bus(20)

@@ -92,7 +92,7 @@ class ShutdownCluster(Cluster):
 
 
 @in_virtual_time
-async def test_terminated_pod_remains_with_its_reason() -> None:
+async def test_e2e_g1_terminated_pod_remains_with_its_reason() -> None:
     async with ShutdownCluster().start(periods(30, 0)) as cluster:
         await cluster.add_stubborn_pod("web", 5)
         await cluster.reboot(4)
