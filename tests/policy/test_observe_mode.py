@@ -45,7 +45,7 @@ def test_observe_reason_names_its_source() -> None:
     assert "--observe" in observe_mode.get_observe_reason(
         View(identity=OBSERVER), Method.DRIFT, plain
     )
-    assert "unmoor.observe names drift" in observe_mode.get_observe_reason(
+    assert "unmoor.observe includes drift" in observe_mode.get_observe_reason(
         configured, Method.DRIFT, plain
     )
     assert observe_mode.get_observe_reason(configured, Method.EMPTINESS, plain) == ""

@@ -26,12 +26,12 @@ from unmoor.policy import ownership
         ([node(annotations={names.MANAGED_BY: "another"})], False),
     ],
     ids=[
-        "machine is ours",
+        "managed machine",
         "machine decides",
-        "machine is not ours",
-        "one of two machines is not ours",
-        "no machine, our name",
-        "no machine, no name",
+        "unmanaged machine",
+        "one of two machines is unmanaged",
+        "no machine, annotated node",
+        "no machine, no annotation",
         "foreign cloud",
         "no provider id yet",
         "another cluster's name",
@@ -119,7 +119,7 @@ def test_foreign_cloud_is_reported() -> None:
     stored = view.node("a")
 
     assert stored is not None
-    assert "nothing is known about its machine" in ownership.explain_unmanaged_node(view, stored)
+    assert "its instance state is unknown" in ownership.explain_unmanaged_node(view, stored)
 
 
 def _machines_managed_by(cluster: str, *machine_names: str) -> list[Machine]:
@@ -137,7 +137,7 @@ def _machines_managed_by(cluster: str, *machine_names: str) -> list[Machine]:
         ([machine("m-a"), *_machines_managed_by("shop", "b")], ""),
         (
             [*_machines_managed_by("shop", "b", "c"), machine("m-a", is_ours=False)],
-            "2 of shop",
+            "2 for shop",
         ),
         (
             [
@@ -146,7 +146,7 @@ def _machines_managed_by(cluster: str, *machine_names: str) -> list[Machine]:
                 *_machines_managed_by("b", "b"),
                 *_machines_managed_by("shop", "x", "y"),
             ],
-            "2 of shop, 1 of b, 1 of c and 1 more name",
+            "2 for shop, 1 for b, 1 for c and 1 more cluster",
         ),
     ],
 )
@@ -155,7 +155,9 @@ def test_warns_when_machines_name_only_other_clusters(
 ) -> None:
     message = ownership.check_cluster_name(View.from_objects(*machines, identity=IDENTITY))
 
-    prefix = "no Machine is annotated unmoor.dev/managed-by: harbour; annotated for others: "
+    prefix = (
+        "no Machine is annotated unmoor.dev/managed-by: harbour; annotated for other clusters: "
+    )
     assert message == (f"{prefix}{expected}" if expected else "")
     assert (
         ownership.check_cluster_name(View.from_objects(*machines, identity=OperatorIdentity()))

@@ -13,22 +13,28 @@ from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.verdict import Reason
 
 SOON = "2024-05-01T12:01:00Z"
-INVALID_TIME = "until=tomorrow is no time, so it has no end; write 2026-12-01T18:00:00Z"
+INVALID_TIME = (
+    "until=tomorrow is not a valid time, so the pause does not expire; use a time such as "
+    "2026-12-01T18:00:00Z"
+)
 
 
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
         ("true", "paused"),
-        ("by=anna", "paused by anna"),
+        ("by=ops", "paused by ops"),
         (f"until={SOON}", f"paused until {SOON}"),
-        ("reason=the database moves, slowly", "paused: the database moves, slowly"),
-        (f"by=anna, until={SOON}, reason=a, b", f"paused by anna until {SOON}: a, b"),
-        ("we look at it", "paused: we look at it"),
-        ("by=anna, we look at it", "paused by anna: we look at it"),
+        ("reason=database migration, step 2", "paused: database migration, step 2"),
+        (f"by=ops, until={SOON}, reason=a, b", f"paused by ops until {SOON}: a, b"),
+        ("under investigation", "paused: under investigation"),
+        ("by=ops, under investigation", "paused by ops: under investigation"),
         (
             "until=tomorrow",
-            "paused (until=tomorrow is no time, so it has no end; write 2026-12-01T18:00:00Z)",
+            (
+                "paused (until=tomorrow is not a valid time, so the pause does not expire; use a "
+                "time such as 2026-12-01T18:00:00Z)"
+            ),
         ),
     ],
 )
@@ -49,7 +55,7 @@ def test_values_that_set_no_pause(text: str) -> None:
 def test_pause_blocks_disruption_until_it_expires(
     scope: str, after_s: float, *, is_disrupted: bool
 ) -> None:
-    text = f"by=anna, until={SOON}, reason=we look at it"
+    text = f"by=ops, until={SOON}, reason=under investigation"
     annotations = {names.PAUSED: text}
     pair = node("a", annotations=annotations if scope == "node" else {})
     settings = Settings(paused=text if scope == "cluster" else "")
@@ -65,7 +71,7 @@ def test_pause_blocks_disruption_until_it_expires(
     if not is_disrupted:
         [verdict] = proposal.verdicts
         assert verdict.reason is Reason.PAUSED
-        assert "paused by anna until" in verdict.message
+        assert "paused by ops until" in verdict.message
         assert "remove" in verdict.message
 
 

@@ -37,7 +37,7 @@ from unmoor.policy.pods import PodDrainClass
     ],
     ids=[
         "ordinary",
-        "naked",
+        "bare",
         "do-not-evict",
         "tolerating",
         "daemon",
@@ -64,7 +64,14 @@ def test_pod_classification(subject: Pod, drain_class: PodDrainClass) -> None:
         (pod(gone_by=at(-600), grace_s=500), -559, pods.TERMINATING),
         (pod(gone_by=at(-600), grace_s=500), -561, pods.STUCK),
     ],
-    ids=["new", "at the limit", "stuck", "by the stamp it is not", "long grace", "and beyond it"],
+    ids=[
+        "new",
+        "at the limit",
+        "stuck",
+        "recent deletion timestamp",
+        "long grace",
+        "past long grace",
+    ],
 )
 def test_pod_is_stuck_only_on_both_clocks(
     subject: Pod, seen_at: float | None, drain_class: PodDrainClass

@@ -29,11 +29,14 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from unmoor.analysis import history
-from unmoor.analysis.explain import provisioner
+from unmoor.analysis.check.runner import run_checks
+from unmoor.analysis.explain import gates, provisioner
 from unmoor.analysis.explain.disruption import explain_disruption
 from unmoor.analysis.explain.node import explain_node
 from unmoor.analysis.explain.pod import explain_pod
 from unmoor.analysis.explain.schema import Explanation, GateResult
+from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.effects import Create
@@ -143,6 +146,53 @@ def test_controller_acts_exactly_at_reported_time(reason: str) -> None:
     assert not controller_acts(*objects, after_s=after_s - 1)
     assert controller_acts(*objects, after_s=after_s)
     assert explain_node_a(*objects, after_s=after_s).outcome == "removable"
+
+
+@pytest.mark.parametrize("reason", EXPIRING_BLOCKERS)
+def test_times_do_not_depend_on_wording(reason: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def get_times() -> list[Any]:
+        because = explain_node_a(*EXPIRING_BLOCKERS[reason]).because
+        return [(gate.since, gate.until) for gate in because if gate.reason == reason]
+
+    def build_reworded(ctx: Any, node_obj: Any, name: str, verdict: Any) -> Any:
+        reworded = replace_fields(verdict, message="until 1999-01-01T00:00:00Z", cause="")
+        return build_gate(ctx, node_obj, name, reworded)
+
+    build_gate, [(since, until)] = gates.build_gate, get_times()
+    monkeypatch.setattr(gates, "build_gate", build_reworded)
+
+    assert until is not None
+    assert get_times() == [(since, until)]
+
+
+@pytest.mark.parametrize(
+    "reason", ["taken-back", "write-refused", "replacement-failed", "withdrawn", "not-worth-it"]
+)
+def test_wait_after_command_starts_when_it_finished(reason: str) -> None:
+    *_, command = objects = EXPIRING_BLOCKERS[reason]
+
+    [gate] = [gate for gate in explain_node_a(*objects).because if gate.reason == reason]
+
+    assert (gate.since, gate.evidence["disruption"]) == (command.status.finished_at, command.name)
+    assert "is blocked" not in gate.message
+
+
+def test_circuit_breaker_closes_at_reported_time() -> None:
+    condition = builders.condition("PodScheduled", "False", reason="Unschedulable")
+    owners = (builders.owner("Rollout", "web"),)
+    pending = builders.pod(
+        on="", phase="Pending", conditions=(condition,), owners=owners, created_at=NOW
+    )
+    moved = MovedOwner(kind="Rollout", namespace="shop", name="web", uid="uid-Rollout-web", ready=1)
+    command = replace_fields(SUCCEEDED_COMMAND, spec__moved=(moved,))
+
+    def get_ends(after_s: float) -> list[Any]:
+        cluster = gates.build_cluster_section(make_context(command, pending, after_s=after_s))
+        return [gate.until for gate in cluster.failures]
+
+    [until] = get_ends(0)
+    after_s = (until - NOW).total_seconds()
+    assert (get_ends(after_s - 1), get_ends(after_s)) == ([until], [])
 
 
 def test_gapless_budget_windows_never_expire() -> None:
@@ -275,3 +325,84 @@ def test_actual_saving_counts_only_removed_nodes(price: str, real: float | None)
     assert (entry.real_saving_per_hour, entry.pods_moved, entry.duration_seconds) == (real, 3, 95)
     totals = history.sum_entries([entry, history.build_entry(SUCCEEDED_COMMAND)])
     assert totals.compared_predicted_per_hour == (0 if real is None else 1.9)
+
+
+def converted_pool(kind: str = names.FROM_NODE_POOL, **spec: Any) -> Any:
+    annotations = {names.CONVERTED_FROM: kind, **spec.pop("annotations", {})}
+    return replace_fields(consolidating_pool(**spec), metadata__annotations=annotations)
+
+
+def render_reports(*objects: Any) -> str:
+    """Return the text of every report about node a and the provisioner default."""
+    ctx = make_context(*objects)
+    view, moment = ctx.view, ctx.moment
+    plan = build_plan(view, moment, PlanScope())
+    explanations = (
+        explain_node(view, moment, view.node("a")),
+        provisioner.explain_provisioner(view, moment, view.provisioner("default")),
+    )
+    findings = [(item.object, item.why, item.cost, item.fix) for item in run_checks(view, moment)]
+    reasons = [command.reason for command in plan.commands]
+    return repr((explanations, findings, reasons, [entry.stays for entry in plan.nodes]))
+
+
+NO_SUCH_TYPE = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["missing"]}]
+NODE_POOL_TERMS: dict[str, tuple[Any, ...]] = {
+    "NodePool default has no expireAfter other than Never": (converted_pool(),),
+    "NodePool default does not set consolidationPolicy WhenEmpty with": (converted_pool(),),
+    "NodePool default does not set consolidationPolicy WhenEmptyOrUnderutilized": (
+        converted_pool(consolidation={}),
+    ),
+    "older than expireAfter (1m)": (converted_pool(ttlSecondsUntilExpired=60), WEB),
+    "raise expireAfter well above": (converted_pool(ttlSecondsUntilExpired=60), WEB),
+    "empty for longer than consolidateAfter": (
+        converted_pool(consolidation={}, ttlSecondsAfterEmpty=0),
+    ),
+    "it belongs to a NodePool": (converted_pool(),),
+    "its NodePool is invalid: nodepool/default: spec.weight": (converted_pool(weight=500),),
+    "NodePool default is paused": (converted_pool(annotations={names.PAUSED: "true"}),),
+    "(0.1 USD/h) of NodePool default": (converted_pool(), WEB),
+    "raise spec.limits": (converted_pool(limits={"resources": {"cpu": "0"}}), WEB),
+    "NodePool default is limited to 0 (spec.limits)": (
+        converted_pool(limits={"resources": {"cpu": "0"}}),
+        WEB,
+    ),
+    "nodepool/default: spec.template.spec.requirements": (
+        converted_pool(requirements=NO_SUCH_TYPE),
+        WEB,
+    ),
+    "raise the budget in spec.disruption.budgets": (
+        converted_pool(annotations={names.BUDGETS: '[{"nodes": "0"}]'}),
+    ),
+    "spec.disruption.budgets[0].nodes": (
+        converted_pool(annotations={names.BUDGETS: '[{"nodes": "x"}]'}),
+    ),
+}
+
+
+@pytest.mark.parametrize("expected", NODE_POOL_TERMS)
+def test_node_pool_is_reported_in_its_own_terms(expected: str) -> None:
+    text = render_reports(NODE_A, *NODE_POOL_TERMS[expected])
+
+    assert expected in text
+    for term in ("rovisioner ", "provisioner/", "ttlSeconds", "limits.resources", names.BUDGETS):
+        assert term not in text
+
+
+def test_only_converted_provisioners_are_called_node_pools() -> None:
+    ctx = make_context(converted_pool(), consolidating_pool("old"))
+
+    new, old = (
+        repr(provisioner.explain_provisioner(ctx.view, ctx.moment, ctx.view.provisioner(name)))
+        for name in ("default", "old")
+    )
+
+    assert "NodePool default has 0 nodes" in new
+    assert "Provisioner old has 0 nodes" in old
+    assert "NodePool" not in old
+
+
+def test_user_text_is_not_rewritten_in_node_pool_terms() -> None:
+    reason = "moving provisioner default off ttlSecondsUntilExpired"
+
+    assert reason in render_reports(NODE_A, converted_pool(annotations={names.PAUSED: reason}))

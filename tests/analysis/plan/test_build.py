@@ -18,6 +18,7 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
+from unmoor.analysis.plan import blockers
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import PlanScope
 from unmoor.analysis.plan.schema import BudgetUse, PlanDocument, PlanMove
@@ -52,7 +53,7 @@ def test_commands_continue_until_no_saving_remains() -> None:
     assert replaced.moves == (PlanMove("shop/web-1", "replacement-0", "a"),)
     assert replaced.replacements[0].instance_types == ("small", "medium")
     assert (plan.before.price_per_hour, plan.after.price_per_hour) == (1.8, 0.1)
-    assert (plan.is_complete, plan.end) == (True, "nothing more pays")
+    assert (plan.is_complete, plan.end) == (True, "no further savings")
     assert [(entry.added_by, entry.removed_by) for entry in plan.nodes] == [
         (None, 1),
         (None, 0),
@@ -212,6 +213,17 @@ def annotated_provisioner(key: str, value: str) -> Any:
         ((), Settings(min_savings_ratio=0.99), "Setting unmoor.minSavingsRatio"),
         ((), Settings(paused="true"), "Setting unmoor.paused"),
         ((), Settings(max_disrupted_nodes=0), "Setting unmoor.maxDisruptedNodes"),
+        (
+            (),
+            Settings(max_disrupted_nodes_per_provisioner=0),
+            "Setting unmoor.maxDisruptedNodesPerProvisioner",
+        ),
+        ((), Settings(observe=("consolidation",)), "Setting unmoor.observe"),
+        (
+            annotated_provisioner(names.PAUSED, "reason=testing unmoor.spotToSpot"),
+            Settings(),
+            "Provisioner default",
+        ),
     ],
 )
 def test_blocker_saving_is_the_gain_from_removing_it(
@@ -226,6 +238,33 @@ def test_blocker_saving_is_the_gain_from_removing_it(
         1.5,
         True,
     )
+
+
+@pytest.mark.parametrize(
+    ("objects", "settings", "key"),
+    [
+        (OVERSIZED, Settings(min_savings_ratio=0.99), "unmoor.minSavingsRatio"),
+        (OVERSIZED, Settings(paused="true"), "unmoor.paused"),
+        (OVERSIZED, Settings(observe=("consolidation",)), "unmoor.observe"),
+        (OVERSIZED, Settings(max_disrupted_nodes=0), "unmoor.maxDisruptedNodes"),
+        ((node("a", kind=names.SPOT), pod("web-1", "a")), Settings(), "unmoor.spotToSpot"),
+    ],
+)
+def test_blocking_setting_does_not_depend_on_wording(
+    objects: Any, settings: Settings, key: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rank_blockers = blockers.rank_blockers
+
+    def rank_reworded(initial: Any, planner: Any, progress: Any) -> Any:
+        planner.verdicts = tuple(
+            replace_fields(verdict, message="unmoor.instanceTypeCooldown")
+            for verdict in planner.verdicts
+        )
+        return rank_blockers(initial, planner, progress)
+
+    monkeypatch.setattr(blockers, "rank_blockers", rank_reworded)
+
+    assert [blocker.name for blocker in make_plan(*objects, settings=settings).blockers] == [key]
 
 
 def test_blockers_rank_by_saving_and_shared_node_saves_nothing() -> None:

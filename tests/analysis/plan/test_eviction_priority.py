@@ -158,7 +158,9 @@ def test_surge_machines_stay_within_limits(tmp_path: Path, limit: str, machines:
 
 
 @pytest.mark.parametrize(
-    ("seed", "machines"), [(403, 2), (513, 2), (1080, 3)], ids=["order", "spare", "three spares"]
+    ("seed", "machines"),
+    [(403, 2), (513, 2), (1080, 3)],
+    ids=["order", "surge", "three surge machines"],
 )
 def test_rolling_replacement_leaves_no_pod_pending(
     tmp_path: Path, seed: int, machines: int

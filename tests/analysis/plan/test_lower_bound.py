@@ -97,37 +97,37 @@ IN_ZONE_2: dict[str, Any] = {"spec": {"nodeSelector": {names.ZONE: ZONE_2}}}
 TEAM_SELECTOR: dict[str, Any] = {"spec": {"nodeSelector": {"team": "a"}}}
 ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}
 CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
-    "an empty node goes": ([node("a", BIG)], {}, 0.0),
+    "empty node is removed": ([node("a", BIG)], {}, 0.0),
     "half a small machine": ([node("a", BIG), *pods_on("a")], {}, 0.05),
     "spot is never replaced": ([node("a", BIG, kind="spot"), *pods_on("a")], {}, 1.6),
-    "unless somebody wants that": (
+    "spot is replaced with spotToSpot": (
         [node("a", BIG, kind="spot"), *pods_on("a")],
         {"settings": Settings(spot_to_spot=True)},
         0.05,
     ),
-    "spot goes to who stays": (
+    "spot pods move to remaining nodes": (
         [node("a", BIG, kind="spot"), *pods_on("a"), node("b", SMALL), *pods_on("b")],
         {},
         0.1,
     ),
     # The 0.1 USD replacement has two cores, one of them for the pod of the node it replaces. Either
     # way, 14 of the other node's 16 cores remain.
-    "what is bought costs no more than what goes": (
+    "replacements cost no more than removed nodes": (
         [node("a", BIG, kind="spot"), *pods_on("a", 15), node("b", SMALL), *pods_on("b")],
         {},
         0.1 + 1.6 * 14 / 16,
     ),
-    "an annotation keeps it": (
+    "annotated node is kept": (
         [node("a", BIG, annotations=DO_NOT_CONSOLIDATE), *pods_on("a")],
         {},
         1.6,
     ),
-    "so does a provisioner": (
+    "node without consolidation is kept": (
         [consolidating_pool(consolidation={"enabled": False}), node("a", BIG), *pods_on("a")],
         {},
         1.6,
     ),
-    "what is free where nothing may go is used": (
+    "free capacity of kept nodes is used": (
         [
             node("a", BIG, annotations=DO_NOT_CONSOLIDATE),
             *pods_on("a"),
@@ -137,7 +137,7 @@ CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
         {},
         1.6,
     ),
-    "and no more than that": (
+    "free capacity of kept nodes is limited": (
         [
             node("a", BIG, annotations=DO_NOT_CONSOLIDATE),
             *pods_on("a", 3),
@@ -147,7 +147,7 @@ CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
         {},
         1.7,
     ),
-    "a cordoned node takes nobody": (
+    "cordoned node accepts no pods": (
         [
             node("a", BIG, annotations=DO_NOT_CONSOLIDATE, is_cordoned=True),
             node("b", BIG),
@@ -156,42 +156,42 @@ CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
         {},
         1.65,
     ),
-    "a pod must stay": (
+    "protected pod keeps its node": (
         [node("a", BIG), *pods_on("a", annotations={names.DO_NOT_EVICT: names.TRUE})],
         {},
         1.6,
     ),
-    "a budget that is spent may have more": (
+    "exhausted PDB may recover": (
         [node("a", BIG), *pods_on("a"), EXHAUSTED_PDB],
         {},
         0.05,
     ),
-    "a pod that may be nowhere else stays": (
+    "pod that fits nowhere else keeps its node": (
         [node("a", BIG, labels={"team": "a"}), *pods_on("a", **TEAM_SELECTOR)],
         {},
         1.6,
     ),
-    "a zone has what it has": (
+    "capacity is counted per zone": (
         [node("a", BIG, labels={names.ZONE: ZONE_2}), *pods_on("a", **IN_ZONE_2)],
         {"types": (BIG, make_type("small", 2, 8, 0.1, sold=[(ZONE_1, "on-demand")]))},
         0.1,  # of a big one
     ),
-    "a provisioner buys what it may": (
+    "only allowed types are launched": (
         [consolidating_pool(requirements=[ON_DEMAND]), node("a", BIG), *pods_on("a")],
         {"types": (BIG, SMALL, make_type("cheap", 2, 8, 0.01, sold=[(ZONE_1, "spot")]))},
         0.05,
     ),
-    "nothing is bought at no price": (
+    "types without a price are not launched": (
         [node("a", BIG), *pods_on("a")],
         {"types": (BIG, make_type("free", 2, 8, 0.0))},
         0.1,
     ),
-    "every machine has its DaemonSet": (
+    "DaemonSet overhead counts per machine": (
         [node("a", BIG), *pods_on("a"), daemon_set()],
         {"types": (BIG, SMALL)},
         0.1,
     ),
-    "a machine takes so many pods": (
+    "pod capacity limits a machine": (
         [node("a", BIG), *pods_on("a", 2, cpu="100m")],
         {
             "types": (
@@ -202,7 +202,7 @@ CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
         },
         1.6 * 2 / 100,
     ),
-    "a pod is where its cpu and its memory are": (
+    "cpu and memory of a pod are placed together": (
         [node("a", BIG), *pods_on("a", 8, **SIX_GIB)],
         {"types": (BIG, SMALL, FAT)},
         0.6,
@@ -286,7 +286,7 @@ def test_oversized_lp_is_rejected() -> None:
     ctx = make_context(node("a", BIG), *pods_on("a"), types=(BIG, SMALL))
     relaxation = build_relaxation(ctx, (BIG, SMALL))
 
-    with pytest.raises(SolverError, match="too many kinds"):
+    with pytest.raises(SolverError, match="too many pod and node groups"):
         solve_lower_bound(relaxation, max_flows=1)
 
 

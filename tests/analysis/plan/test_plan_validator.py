@@ -126,16 +126,16 @@ TAMPERED: list[tuple[str, JSON]] = [
     ("", PENDING_PEER | {"command.reserved": [{"pod": "default/db-1", "to": "replacement-0"}]}),
     ("", _scale_up_edit("db-1") | {"pending": pod("db-1", "", "10m")}),
     ("resources", _scale_up_edit("db-1") | {"pending": pod("db-1", "", "2")}),
-    ("not-waiting", _scale_up_edit("web-0")),
+    ("not-pending", _scale_up_edit("web-0")),
     ("", {"stays.spec.unschedulable": True, "web.spec.tolerations": [{"operator": "Exists"}]}),
     ("spread", SKEWED),
     ("volume-topology", {"pv.spec.nodeAffinity.required": NO_ZONE_SELECTOR}),
     ("volume-limit", {"csi.spec.drivers.0.allocatable.count": 0}),
     ("unknown-node", {"move.to": "old"}),
     ("unknown-node", {"command.nodes": ["old", "other"]}),
-    ("forgotten-pod", {"command.moves": []}),
-    ("forgotten-pod", {"command.risks": []}),
-    ("no-successor forgotten-pod", {"move.pod": "default/bare"}),
+    ("unplanned-pod", {"command.moves": []}),
+    ("unplanned-pod", {"command.risks": []}),
+    ("not-recreated unplanned-pod", {"move.pod": "default/bare"}),
     ("protected-pod", _annotate("web", names.DO_NOT_EVICT)),
     (
         "protected-pod",
@@ -149,19 +149,22 @@ TAMPERED: list[tuple[str, JSON]] = [
         "protected-node",
         {"plan.whatIf": [f"--set node/old.metadata.annotations.{names.DO_NOT_DISRUPT}=true"]},
     ),
-    ("not-ours", {"m": make_object("Machine", "m", {}, {}, annotations={names.MANAGED_BY: "c"})}),
+    (
+        "not-managed",
+        {"m": make_object("Machine", "m", {}, {}, annotations={names.MANAGED_BY: "c"})},
+    ),
     ("not-deleted", {"command.method": "termination"}),
     ("not-empty", {"command.method": "emptiness"}),
-    ("pod-budget", {"pdb.status.disruptionsAllowed": 0, "command.budgets.0.allowed": 0}),
-    ("pod-budget pod-budget-figures", {"two": pdb("web", 1), "two.metadata.name": "two"}),
-    ("pod-budget-figures", {"command.budgets": []}),
+    ("pdb", {"pdb.status.disruptionsAllowed": 0, "command.budgets.0.allowed": 0}),
+    ("pdb pdb-figures", {"two": pdb("web", 1), "two.metadata.name": "two"}),
+    ("pdb-figures", {"command.budgets": []}),
     ("node-budget", _budget()),
     ("node-budget", _budget(schedule="@daily", duration="9h")),
     ("", _budget(schedule="@daily", duration="7h")),
     ("", _budget(reasons=["Drifted"])),
     ("saving", {"command.savingPerHour": 0.673}),
     ("saving", {"command.savingPerMonth": None}),
-    ("no-gain price saving", {"new.instanceTypes": ["m5.4xlarge"]}),
+    ("no-saving price saving", {"new.instanceTypes": ["m5.4xlarge"]}),
     ("price", {"new.pricePerHour": 0.09}),
     ("price", {"plan.before.pricePerHour": 1}),
     ("price", {"plan.after.pricePerMonth": 1}),
@@ -217,7 +220,7 @@ def test_cli_fails_on_finding_and_imports_no_decision_code(
     ]
     process = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert process.returncode == 1
-    assert process.stdout.startswith("commands[0]: forgotten-pod: default/late-0\n")
+    assert process.stdout.startswith("commands[0]: unplanned-pod: default/late-0\n")
     loaded = {
         token.split(".")[1] for token in process.stderr.split() if token.startswith("unmoor.")
     }

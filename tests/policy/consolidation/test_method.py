@@ -305,8 +305,8 @@ def test_c06_spot_to_spot_needs_fifteen_cheaper_types(cheaper: int, *, is_disrup
 
     assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
     if not is_disrupted:
-        assert "where 15 cheaper types would do" in get_verdict(proposal, "a").message
-        assert "here 14 would" in get_verdict(proposal, "a").message
+        assert "requires 15 cheaper instance types" in get_verdict(proposal, "a").message
+        assert "found 14" in get_verdict(proposal, "a").message
 
 
 @pytest.mark.parametrize(("share", "is_disrupted"), [(0.5, True), (0.51, False), (0.0, True)])

@@ -191,4 +191,4 @@ def test_e23_single_replica_with_min_available_blocks_node() -> None:
     )
     message = drain.describe_pdb_block(pod("web-1", "a"), (only,))
     assert "0 disruptions allowed (1 of 1 pods healthy, 1 needed)" in message
-    assert "more ready pods or a wider budget would let it go" in message
+    assert "add ready pods or relax the PDB" in message

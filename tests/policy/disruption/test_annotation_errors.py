@@ -17,32 +17,29 @@ PREFIX = "provisioner/default: metadata.annotations"
             "unmoor.dev/observe",
             "yes",
             (
-                "[unmoor.dev/observe] is 'yes': it is taken for true; "
-                "write true, or false to have its nodes go"
+                "[unmoor.dev/observe] is 'yes': it is treated as true; "
+                "use true, or false to allow disruption"
             ),
         ),
         (
             "unmoor.dev/paused",
             "until=tomorrow",
             (
-                "[unmoor.dev/paused] is 'until=tomorrow': until=tomorrow is no time, so it has no "
-                "end; write 2026-12-01T18:00:00Z"
+                "[unmoor.dev/paused] is 'until=tomorrow': until=tomorrow is not a valid time, so "
+                "the pause does not expire; use a time such as 2026-12-01T18:00:00Z"
             ),
         ),
         (
             "unmoor.dev/pause",
             "true",
-            (
-                "[unmoor.dev/pause] is 'true': there is no such annotation; "
-                "did you mean unmoor.dev/paused?"
-            ),
+            ("[unmoor.dev/pause] is 'true': unknown annotation; did you mean unmoor.dev/paused?"),
         ),
         (
             "unmoor.dev/budgets",
             '[{"nodes": "ten"}]',
             (
-                "[unmoor.dev/budgets][0].nodes is 'ten': it is no number of nodes; "
-                'write 0 or more, or a share as in "10%"'
+                "[unmoor.dev/budgets][0].nodes is 'ten': it is not a node count or percentage; "
+                'use 0 or more, or a percentage such as "10%"'
             ),
         ),
     ],
@@ -60,8 +57,8 @@ def test_invalid_annotation_message(key: str, value: str, expected: str) -> None
         ("unmoor.dev/observe", "true"),
         ("unmoor.dev/observe", "false"),
         ("unmoor.dev/observe", ""),
-        ("unmoor.dev/paused", "we look at it"),
-        ("unmoor.dev/something-of-theirs", "x"),
+        ("unmoor.dev/paused", "under investigation"),
+        ("unmoor.dev/something-unrelated", "x"),
         ("example.com/observe", "yes"),
     ],
 )

@@ -64,7 +64,7 @@ def test_validation_backoff_doubles(
     if not is_disrupted:
         verdict = get_verdict(proposal, "a")
         assert (verdict.reason, verdict.event) == (Reason.VALIDATION_BACKOFF, "Unconsolidatable")
-        assert "its pods would need 1 new machine; it is tried again at" in verdict.message
+        assert "its pods would need 1 new machine; trying again at" in verdict.message
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,7 @@ def test_r59_provisioner_backs_off_after_failed_replacements(
     if not is_disrupted:
         verdict = get_verdict(proposal, "a")
         assert (verdict.reason, verdict.event) == (Reason.REPLACEMENT_FAILED, "Unconsolidatable")
-        assert verdict.message.startswith("machines of provisioner default did not come up for ")
+        assert verdict.message.startswith("replacements from provisioner default failed in ")
 
 
 def test_r59_launch_backoff_does_not_block_deletion() -> None:

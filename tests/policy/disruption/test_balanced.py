@@ -70,7 +70,7 @@ def test_v203_node_with_many_pods_needs_a_high_factor(
         verdict = get_verdict(proposal, "a")
         assert verdict.reason is Reason.NOT_WORTH_IT
         assert (
-            "would save 10.0% of what provisioner default costs and disturb 35.7%"
+            "would save 10.0% of the cost of provisioner default and disrupt 35.7%"
             in verdict.message
         )
 

@@ -56,7 +56,7 @@ def test_budget_limits_empty_nodes_per_command(nodes: str, allowed: int) -> None
     ]
     assert len(blocked) == 5 - allowed
     if blocked:
-        assert f"a budget allows {nodes} of 5 nodes to be going" in blocked[0].message
+        assert f"disruption budget {nodes} ({allowed} of 5 nodes)" in blocked[0].message
 
 
 @pytest.mark.parametrize(
@@ -141,17 +141,27 @@ def test_empty_and_underutilized_nodes_share_a_budget(nodes: str, allowed: int) 
     ("limits", "busy", "count", "message"),
     [
         ({}, 0, 6, ""),
-        ({"max_disrupted_nodes": 2}, 0, 2, "unmoor.maxDisruptedNodes lets 2 nodes go at once"),
-        ({"max_disrupted_nodes": 2}, 1, 1, "and 2 go"),
-        ({"max_disrupted_nodes": 1}, 1, 0, "and 1 go"),
-        ({"max_disrupted_nodes": 0}, 0, 0, "unmoor.maxDisruptedNodes lets 0 nodes go at once"),
+        (
+            {"max_disrupted_nodes": 2},
+            0,
+            2,
+            "unmoor.maxDisruptedNodes allows disrupting 2 nodes at once",
+        ),
+        ({"max_disrupted_nodes": 2}, 1, 1, "; 2 in use"),
+        ({"max_disrupted_nodes": 1}, 1, 0, "; 1 in use"),
+        (
+            {"max_disrupted_nodes": 0},
+            0,
+            0,
+            "unmoor.maxDisruptedNodes allows disrupting 0 nodes at once",
+        ),
         (
             {"max_disrupted_nodes_per_provisioner": 2},
             0,
             4,
-            "unmoor.maxDisruptedNodesPerProvisioner lets 2 nodes",
+            "unmoor.maxDisruptedNodesPerProvisioner allows disrupting 2 nodes",
         ),
-        ({"max_disrupted_nodes_per_provisioner": 2}, 1, 3, "nodes of default go at once, and 2 go"),
+        ({"max_disrupted_nodes_per_provisioner": 2}, 1, 3, "nodes of default at once; 2 in use"),
         (
             {"max_disrupted_nodes_per_provisioner": 2, "max_disrupted_nodes": 3},
             0,

@@ -157,8 +157,8 @@ def test_window_start_before_year_one_does_not_overflow() -> None:
         ("0 0 * * 6-0", "24h", "sat,sun"),
         ("0 22-6 * * *", "1h", "a list"),
         ("0 0 * nov-feb *", "1h", "a list"),
-        ("0 0 30 2 *", "1h", "five fields"),
-        ("0 0 * * 8", "1h", "five fields"),
+        ("0 0 30 2 *", "1h", "five cron fields"),
+        ("0 0 * * 8", "1h", "five cron fields"),
     ],
 )
 def test_w01_invalid_schedule_is_reported_with_remedy(schedule: str, length: str, fix: str) -> None:

@@ -42,11 +42,11 @@ STATIC_DO_NOT_EVICT = builders.mirror_pod().metadata.annotations | DO_NOT_EVICT
 
 
 def accept_all(candidate: Candidate, _moment: Moment) -> Verdict:
-    return accept_candidate(candidate, METHOD, Reason.EMPTY_FOR_TTL, "it is wanted")
+    return accept_candidate(candidate, METHOD, Reason.EMPTY_FOR_TTL, "it is eligible")
 
 
 def reject_all(candidate: Candidate, _moment: Moment) -> Verdict:
-    return reject_candidate(candidate, METHOD, Reason.NOT_CONFIGURED, "it is not wanted")
+    return reject_candidate(candidate, METHOD, Reason.NOT_CONFIGURED, "it is not eligible")
 
 
 def evaluate(*objects: Object, after_s: float = 0.0, **overrides: Any) -> CandidateResult:
@@ -68,7 +68,7 @@ def test_candidate_includes_counted_pods() -> None:
     assert result.candidate is not None
     assert [member.name for member in result.candidate.pods] == ["web-1"]
     assert result.candidate.identity.machine == "m-a"
-    assert result.verdict.message == "it is wanted"
+    assert result.verdict.message == "it is eligible"
 
 
 @pytest.mark.parametrize(
@@ -113,8 +113,8 @@ def test_blocking_reason_and_event(objects: list[Object], reason: Reason, event:
         ("kubelet", "False", 3600, "it is shutting down"),
         ("agent", "True", 3600, "it is shutting down"),
         ("agent", "Unknown", 899, "it may be rebooting"),
-        ("agent", "Unknown", 900, "it is wanted"),
-        ("nobody", "Unknown", 1, "it is wanted"),
+        ("agent", "Unknown", 900, "it is eligible"),
+        ("none", "Unknown", 1, "it is eligible"),
     ],
 )
 def test_shutting_down_node_is_blocked(by: str, ready: str, after_s: float, expected: str) -> None:
@@ -215,8 +215,8 @@ def test_pods_that_do_not_block(objects: list[Object]) -> None:
         ([pdb(allowed=9), pdb("too", allowed=9)], True, Reason.MULTIPLE_PDBS),
     ],
     ids=[
-        *("none", "others", "allowed", "spent", "spent and unready"),
-        *("unready may go", "unready goes", "two"),
+        *("none", "other selector", "allowed", "exhausted", "exhausted and unready"),
+        *("AlwaysAllow and ready", "AlwaysAllow and unready", "two"),
     ],
 )
 def test_v412_pdbs_that_block_node(
@@ -243,7 +243,7 @@ def test_pdb_is_reported_before_annotation() -> None:
 
 def test_all_blockers_are_reported() -> None:
     objects = [
-        node(annotations={names.DO_NOT_DISRUPT: "true", names.PAUSED: "by me, as I say"}),
+        node(annotations={names.DO_NOT_DISRUPT: "true", names.PAUSED: "maintenance"}),
         machine(),
         pod("coming", on="", nominated_to="a", phase="Pending"),
         pod("web-1"),

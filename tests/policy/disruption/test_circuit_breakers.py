@@ -27,7 +27,7 @@ def open_breakers(
 
 def make_nodes(ready: int, not_ready: int, **overrides: Any) -> list[Any]:
     up = [node(f"up-{number}") for number in range(ready)]
-    return up + [node(f"silent-{n}", is_ready=False, **overrides) for n in range(not_ready)]
+    return up + [node(f"unready-{n}", is_ready=False, **overrides) for n in range(not_ready)]
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_breaker_opens_when_many_nodes_are_not_ready(
 
     assert bool(messages) is is_open
     if messages:
-        assert f"{not_ready} of {ready + not_ready} nodes are not ready (silent-0" in messages[0]
+        assert f"{not_ready} of {ready + not_ready} nodes are NotReady (unready-0" in messages[0]
 
 
 @pytest.mark.parametrize("overrides", [{"deleted_at": at(0)}, {"is_joined": False}])
@@ -62,7 +62,7 @@ def test_deleted_and_uninitialized_nodes_are_ignored(overrides: dict[str, Any]) 
 def test_breaker_is_open_during_startup_delay(after_s: float, *, is_open: bool) -> None:
     since = moment().mono - after_s
 
-    expected = ("unmoor has just started, and looks on for 1m first (unmoor.startupDelay)",)
+    expected = ("disruption is on hold for 1m after controller startup (unmoor.startupDelay)",)
     messages = open_breakers(since=since, settings=Settings(startup_delay_s=60))
     assert messages == (expected if is_open else ())
 
@@ -108,7 +108,10 @@ def test_breaker_opens_after_consecutive_failures(
     assert bool(messages) is is_open
     if messages:
         last = f"consolidation-{len(failed) - 1}"
-        assert f"at last {last}: no capacity; once that is mended, kubectl delete" in messages[0]
+        assert (
+            f"most recently {last}: no capacity; fix the cause, then run kubectl delete"
+            in messages[0]
+        )
 
 
 @pytest.mark.parametrize(("max_failures", "is_open"), [(2, True), (3, False)])
@@ -183,4 +186,4 @@ def test_breaker_opens_while_moved_pod_is_unschedulable(
 
     assert bool(messages) is is_open
     if messages:
-        assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, has no place")
+        assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, is unschedulable")

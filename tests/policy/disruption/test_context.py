@@ -55,7 +55,7 @@ def test_large_cluster_diagnoses_only_first_outcomes() -> None:
 
     assert messages[:2] == [f"pod shop/web-1: {FAILURE}; pod shop/web-2: {FAILURE}"] * 2
     assert set(messages[2:]) == {
-        "pod shop/web-1 and 1 other; why is said on the nodes that are looked at first"
+        "pod shop/web-1 and 1 other; details are reported only for the first nodes of a pass"
     }
     assert lookups == 4
 

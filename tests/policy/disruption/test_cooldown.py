@@ -81,7 +81,7 @@ def test_instance_type_cooldown_expires(
     if not is_disrupted:
         verdict = get_verdict(proposal, "a")
         assert verdict.reason is Reason.NOT_WORTH_IT
-        assert "node a came in place of one of type small" in verdict.message
+        assert "node a replaced a node of type small" in verdict.message
 
 
 def test_instance_type_cooldown_does_not_block_deletion() -> None:
@@ -164,7 +164,10 @@ def test_message_names_unschedulable_pod() -> None:
     assert disrupted_nodes(proposal) == []
     verdict = get_verdict(proposal, "a")
     assert verdict.reason is Reason.NOT_WORTH_IT
-    assert "pod shop/web-7 of it found no place: nothing moves it again" in verdict.message
+    assert (
+        "its pod shop/web-7 was unschedulable; consolidation cannot move it again"
+        in verdict.message
+    )
 
 
 def test_multi_node_deletion_skips_workloads_in_cooldown() -> None:

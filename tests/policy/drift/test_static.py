@@ -67,7 +67,7 @@ def test_provisioner_changes_are_reported_per_field() -> None:
 
     assert diff_provisioner(subject, after) == (
         'labels: {"team":"shop"} -> {"team":"web"}',
-        'taints: nothing -> [["a","NoSchedule",""]]',
+        'taints: unset -> [["a","NoSchedule",""]]',
     )
 
 

@@ -82,7 +82,7 @@ def test_t048_t063_node_with_pod_is_replaced(method: Method) -> None:
     assert len(replacement_types(proposal)) == 1
     assert proposal.command is not None
     assert proposal.command.action == f"{method}/replace"
-    assert proposal.command.reason.endswith("1 pod to move, 1 machine first")
+    assert proposal.command.reason.endswith("launching 1 replacement, then evicting 1 pod")
     assert get_verdict(proposal, "a").is_refusal is False
 
 
@@ -101,7 +101,7 @@ def test_no_replacement_if_pods_fit_elsewhere(method: Method) -> None:
 
     assert proposal.command is not None
     assert proposal.command.action == f"{method}/delete"
-    assert proposal.command.reason.endswith("1 pod to move, onto other nodes")
+    assert proposal.command.reason.endswith("evicting 1 pod to existing nodes")
 
 
 # T058

@@ -44,7 +44,7 @@ NODE_CRITICAL = pod("cni", priority_class=names.SYSTEM_NODE_CRITICAL)
         ([daemon_pod(), mirror_pod(), pod("done", phase="Failed"), NODE_CRITICAL], ["cni"]),
         ([], []),
     ],
-    ids=["workloads", "terminating", "stuck", "node-critical", "ignored", "nobody"],
+    ids=["workloads", "terminating", "stuck", "node-critical", "ignored", "no pods"],
 )
 def test_r19_pods_are_evicted_in_tiers(node_pods: list[Pod], expected: list[str]) -> None:
     """E08."""
@@ -119,14 +119,14 @@ def test_deadline_from_setting_and_annotation(
         (DrainDeadline(at(-3600)), 0, -3600),
     ],
     ids=[
-        "ahead",
-        "far ahead",
-        "later",
-        "long over",
-        "short",
-        "in the past",
-        "behind",
-        "a person's",
+        "clock ahead",
+        "clock far ahead",
+        "seen earlier",
+        "long expired",
+        "short deadline",
+        "negative length",
+        "clock behind",
+        "absolute time",
     ],
 )
 def test_clock_skew_does_not_expire_deadline_early(

@@ -48,9 +48,9 @@ def test_summary_covers_evicted_pods_and_names_first_few() -> None:
         (DrainWarning.EMPTY_DIR, 1),
     ]
     assert drain_warnings.describe_warnings(groups) == (
-        "evicted all the same: 5 that nobody makes again "
+        "evicted anyway: 5 without a controller "
         "(shop/bare-0, shop/bare-1, shop/bare-2 and 2 more); "
-        "1 whose emptyDir data are lost (shop/scratch)"
+        "1 with emptyDir data that is lost (shop/scratch)"
     )
 
 

@@ -17,9 +17,9 @@ from unmoor.sim.clusters.profile import ClusterProfile
 
 def main() -> None:
     parser = ArgumentParser("python -m tests.support.analysis.plan_accuracy", description=__doc__)
-    parser.add_argument("seeds", type=int, help="how many seeds")
+    parser.add_argument("seeds", type=int, help="number of seeds")
     parser.add_argument("--first", type=int, default=0, help="the first seed")
-    parser.add_argument("--nodes", type=int, help="use `unmoor sim cluster` with so many nodes")
+    parser.add_argument("--nodes", type=int, help="use `unmoor sim cluster` with this many nodes")
     parser.add_argument("--bound", action="store_true", help="the scheduler binds as planned")
     parser.add_argument("--pending", action="store_true", help="keep the pending pods")
     parser.add_argument("--cold", action="store_true", help="the controller has not run before")

@@ -173,7 +173,7 @@ class PlanTrial:
         idle_s = 0
         while idle_s <= scope.wait_s and len(self.commands) < (scope.steps or inf):
             if self.env.clock.now().mono > LIMIT_S:
-                raise TimeoutError("the controller does not come to rest")
+                raise TimeoutError("the controller does not converge")
             before = len(self.commands)
             await self.env.clock.sleep(POLL_S)
             is_busy = any(command.is_running for command in self.commands.values())
@@ -272,4 +272,4 @@ class _PlanFollowingScheduler(SimScheduler):
                 self._taken[move_key] = uid
                 return node
         self.enqueue_at(UNSCHEDULABLE_QUEUE, now.after(POLL_S))
-        return FitError(len(cache.nodes), problem="no planned node takes it")
+        return FitError(len(cache.nodes), problem="it fits on no planned node")

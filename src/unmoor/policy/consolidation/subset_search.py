@@ -97,11 +97,7 @@ def _rank_candidates(
 
     return sorted(
         candidates,
-        key=lambda candidate: (
-            -score(candidate),
-            candidate.machine.replacement_since,
-            candidate.node.name,
-        ),
+        key=lambda candidate: (-score(candidate), candidate.tie_breaker),
     )
 
 

@@ -81,11 +81,7 @@ def sort_candidates(candidates: Iterable[Candidate], order: str, moment: Moment)
     key = ORDERS[order]
     return sorted(
         candidates,
-        key=lambda candidate: (
-            key(candidate, moment),
-            candidate.machine.replacement_since,
-            candidate.node.name,
-        ),
+        key=lambda candidate: (key(candidate, moment), candidate.tie_breaker),
     )
 
 

@@ -45,6 +45,11 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
             machine_uid=self.machine.uid,
         )
 
+    @property
+    def tie_breaker(self) -> tuple[float, str]:
+        """Orders otherwise equal candidates: recent replacements last, then by name."""
+        return self.machine.replacement_since, self.node.name
+
 
 class CandidateResult(msgspec.Struct, frozen=True, gc=False):
     """One method's result for one node. If ``candidate`` is None, the verdicts say why.

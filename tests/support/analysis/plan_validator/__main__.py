@@ -15,7 +15,7 @@ def main() -> int:
     parser = ArgumentParser("python -m tests.support.analysis.plan_validator", description=__doc__)
     parser.add_argument("dump", type=Path, help="one JSON List, also as .gz")
     parser.add_argument("plan", type=Path, help="the output of unmoor plan -o json")
-    parser.add_argument("--prices", type=Path, help="a list of types in place of the catalogue")
+    parser.add_argument("--prices", type=Path, help="instance types that replace the catalog")
     args = parser.parse_args()
     plan, types = read_json(args.plan), read_json(args.prices) if args.prices else load_catalog()
     findings = validate_plan(read_json(args.dump)["items"], plan, types)

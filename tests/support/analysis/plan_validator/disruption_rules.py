@@ -61,7 +61,7 @@ class DisruptionRules:
         pools, annotations = self._cluster.pools, dig(node.raw, "metadata.annotations")
         pool = pools.get(node.pool, {})
         if node.raw and not (self._is_managed(node) if self._managed else pool or not pools):
-            yield "not-ours", node.name
+            yield "not-managed", node.name
         keys = [DO_NOT_DISRUPT]
         keys += ["karpenter.sh/do-not-consolidate"] if method == "consolidation" else []
         keys += [] if pools else [f"{AUTOSCALER}/scale-down-disabled"]
@@ -86,7 +86,7 @@ class DisruptionRules:
         if actual != (
             reported := {entry["name"]: (entry["used"], entry["allowed"]) for entry in uses}
         ):
-            yield "pod-budget-figures", f"used and allowed are {actual}, not {reported}"
+            yield "pdb-figures", f"used and allowed are {actual}, not {reported}"
         moved = {entry["pod"] for entry in command["moves"]}
         for pod in sorted(evicted, key=lambda entry: entry.key not in moved):
             for key in self._pdbs[pod]:
@@ -95,7 +95,7 @@ class DisruptionRules:
                 counts = is_healthy or spec.get("unhealthyPodEvictionPolicy") != "AlwaysAllow"
                 is_rejected = len(self._pdbs[pod]) > 1 or (counts and not self._allowed[key])
                 if is_rejected and command["method"] != "termination":
-                    yield "pod-budget", f"{key} refuses the eviction of {pod.key}"
+                    yield "pdb", f"{key} refuses the eviction of {pod.key}"
                 if is_healthy and pod.key not in moved:
                     self._allowed[key] = max(self._allowed[key] - 1, 0)
 

@@ -68,9 +68,9 @@ def _check_bindings(
     scheduling = SchedulingRules(cluster)
     for binding in bindings:
         pod, node = cluster.pods[binding["pod"]], cluster.nodes[binding["to"]]
-        message = f"waiting pod {pod.key} to {node.name}"
+        message = f"pending pod {pod.key} to {node.name}"
         if pod.node and not dig(pod.node.raw, "metadata.deletionTimestamp"):
-            yield "not-waiting", message
+            yield "not-pending", message
         cluster.bind(pod, None)
         yield from (
             (rule, message)
@@ -110,7 +110,7 @@ def _check_command(
     saving = sum(filter(None, prices)) if all(prices) else None
     yield from _check_amount("saving", command, saving)
     if method == "consolidation" and command["replacements"] and (saving or 0) <= 0:
-        yield "no-gain", f"the replacement saves {saving}"
+        yield "no-saving", f"the replacement saves {saving}"
 
 
 def _check_launch(cluster: Cluster, new: JSON, incoming: list[Pod]) -> Violations:
@@ -126,7 +126,7 @@ def _check_launch(cluster: Cluster, new: JSON, incoming: list[Pod]) -> Violation
         if not satisfies(node.labels, requirements):
             yield "replacement", f"{new['provisioner']} does not allow {name} as {kind}"
         if not (fits(incoming, node) and all(pod.matches_node(node) for pod in incoming)):
-            yield "instance-type", f"{name} as {kind} does not take its pods"
+            yield "instance-type", f"{name} as {kind} does not fit its pods"
     first = nodes[types[0]]
     if _differs(new["pricePerHour"], first.price, 1e-6):
         yield "price", f"{name} costs {first.price}, not {new['pricePerHour']}"
@@ -147,7 +147,7 @@ def _check_moves(
         pod, node = unmoved.pop((move["pod"], move["from"]), None), cluster.nodes.get(move["to"])
         message = f"{move['pod']} from {move['from']} to {move['to']}"
         if pod is None or not pod.owner:
-            yield "no-successor", message
+            yield "not-recreated", message
         elif node is None:
             yield "unknown-node", message
         else:
@@ -159,7 +159,7 @@ def _check_moves(
     for pod in unmoved.values():
         may_be_lost = not pod.owner or command["method"] == "termination"
         if not (may_be_lost and (pod.key, "no-place" if pod.owner else "naked-pod") in risks):
-            yield "forgotten-pod", pod.key
+            yield "unplanned-pod", pod.key
 
 
 def _check_totals(cluster: Cluster, reported: JSON) -> Violations:
