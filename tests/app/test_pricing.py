@@ -50,8 +50,8 @@ def test_percentage_adjusts_catalog_prices() -> None:
 
     assert catalog.prices == f"{CATALOG} +10 %, spot assumed"
     m5 = catalog.types_by_name["m5.large"]
-    assert m5.book_of("on-demand") == f"{CATALOG} +10 %"
-    assert m5.book_of("spot") == f"{CATALOG} +10 %, spot assumed"
+    assert m5.price_book_for("on-demand") == f"{CATALOG} +10 %"
+    assert m5.price_book_for("spot") == f"{CATALOG} +10 %, spot assumed"
     assert known_prices(catalog)["a on-demand"] == pytest.approx(0.1056)
 
 
@@ -59,7 +59,7 @@ def test_file_replaces_all_prices(book: Path) -> None:
     catalog, warning = pricing.load_catalog(str(book))
 
     assert (catalog.prices, warning) == ("mine.json", "")
-    assert catalog.types_by_name["m5.large"].book_of("spot") == "mine.json"
+    assert catalog.types_by_name["m5.large"].price_book_for("spot") == "mine.json"
     assert known_prices(catalog) == {
         "a on-demand": 0.2,
         "a spot": 0.04,

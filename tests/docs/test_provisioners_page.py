@@ -208,6 +208,6 @@ def test_catalog_description_matches_page() -> None:
     }
     assert f"{min(shares)} to {max(shares)}% of on-demand" in page
     assert all(
-        instance_type.book_of(names.SPOT).endswith(", spot assumed")
+        instance_type.price_book_for(names.SPOT).endswith(", spot assumed")
         for instance_type in ec2_types()
     )

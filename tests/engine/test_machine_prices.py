@@ -190,7 +190,7 @@ def test_price_book_follows_cheapest_offering(spot: float, on_demand: float, boo
         Offering(zone=Z1, capacity_type=kind, price_usd_per_h=price) for kind, price in offered
     )
     kind_with_books = msgspec.structs.replace(
-        CHEAP, offerings=offerings, price_book="list", spot_book="list, spot estimated"
+        CHEAP, offerings=offerings, price_book="list", spot_price_book="list, spot estimated"
     )
     state, pods = make_state(template(types=[kind_with_books])), [pod("p")]
 

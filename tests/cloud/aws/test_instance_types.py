@@ -111,7 +111,7 @@ async def test_t432_prices_come_from_the_apis_and_fall_back_to_the_catalogue(aws
     assert prices(fallback, names.ON_DEMAND) == dict.fromkeys("abc", 0.096)
     assert prices(fallback, names.SPOT) == dict.fromkeys("abc", 0.03936)
     assert find_type(fallback).price_book == BUNDLED
-    assert find_type(fallback).spot_book == f"{BUNDLED}, spot assumed"
+    assert find_type(fallback).spot_price_book == f"{BUNDLED}, spot assumed"
     on_demand_line, spot_line = (entry["event"] for entry in logs)
     assert "allow pricing:GetProducts" in on_demand_line
     assert BUNDLED in on_demand_line
@@ -121,7 +121,7 @@ async def test_t432_prices_come_from_the_apis_and_fall_back_to_the_catalogue(aws
     assert prices(live, names.ON_DEMAND, "m5.metal") == dict.fromkeys("abc", 9.0)
     assert prices(live, names.SPOT) == {"a": 0.05, "b": 0.06}
     assert find_type(live).price_book == "AWS us-east-1"
-    assert find_type(live).spot_book == "AWS us-east-1, spot market"
+    assert find_type(live).spot_price_book == "AWS us-east-1, spot market"
     descriptions = aws.calls_to(SPOT_PRICE_HISTORY)[-1]["ProductDescriptions"]
     assert descriptions == ["Linux/UNIX", "Linux/UNIX (Amazon VPC)"]
 
@@ -184,7 +184,7 @@ async def test_bundled_prices_are_used_where_the_price_list_has_none_in_usd(
 
     kind = find_type(await list_once(clock, region, settings))
 
-    assert (kind.price_book, kind.spot_book) == (BUNDLED, f"{BUNDLED}, {spot_source}")
+    assert (kind.price_book, kind.spot_price_book) == (BUNDLED, f"{BUNDLED}, {spot_source}")
     assert not aws.calls_to(GET_PRODUCTS)
     assert bool(aws.calls_to(SPOT_PRICE_HISTORY)) == ("market" in spot_source)
 

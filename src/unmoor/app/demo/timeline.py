@@ -309,7 +309,7 @@ class Timeline:
         instance_type = self._types.get(machine.instance_type)
         if instance_type is None:
             return None, ""
-        book = instance_type.book_of(machine.capacity_type)
+        book = instance_type.price_book_for(machine.capacity_type)
         for offering in instance_type.offerings:
             if (offering.zone, offering.capacity_type) == (machine.zone, machine.capacity_type):
                 return offering.price_usd_per_h, book

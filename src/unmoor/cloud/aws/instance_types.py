@@ -155,7 +155,7 @@ class InstanceTypeProvider:
     def _build(self) -> tuple[InstanceType, ...]:
         region = self._client.region
         prices = pricing.RegionPrices(region, self._on_demand.rows, self._spot.rows)
-        price_book, spot_book = prices.price_book, prices.spot_book
+        price_book, spot_price_book = prices.price_book, prices.spot_price_book
         types = []
         for name, spec in sorted(self._specs.rows.items()):
             offerings = tuple(
@@ -166,7 +166,7 @@ class InstanceTypeProvider:
             if offerings:
                 types.append(
                     spec.instance_type(
-                        region, offerings, price_book=price_book, spot_book=spot_book
+                        region, offerings, price_book=price_book, spot_price_book=spot_price_book
                     )
                 )
         return tuple(types)

@@ -183,5 +183,5 @@ def with_type_details(
         capacity=dict(instance_type.capacity),
         allocatable=dict(instance_type.allocatable),
         price_usd_per_h=price_for_labels({instance_type.name: instance_type}, labels),
-        price_book=instance_type.book_of(instance.capacity_type),
+        price_book=instance_type.price_book_for(instance.capacity_type),
     )

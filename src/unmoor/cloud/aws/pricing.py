@@ -74,7 +74,7 @@ class RegionPrices(msgspec.Struct, frozen=True):
         return f"AWS {self.region}" if self.on_demand else instance_types.list_name()
 
     @property
-    def spot_book(self) -> str:
+    def spot_price_book(self) -> str:
         """Where the spot prices come from."""
         if not self.spot:
             return f"{self.price_book}, {instance_types.SPOT_NOTE}"

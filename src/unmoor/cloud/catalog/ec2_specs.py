@@ -132,7 +132,7 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
         offerings: tuple[Offering, ...],
         *,
         price_book: str,
-        spot_book: str,
+        spot_price_book: str,
     ) -> InstanceType:
         """Return the type with the capacity that it has under the default node class."""
         sheet = self.data_sheet()
@@ -145,7 +145,7 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
             offerings=offerings,
             labels=self.labels(region),
             price_book=price_book,
-            spot_book=spot_book,
+            spot_price_book=spot_price_book,
             data_sheet=sheet,
         )
 

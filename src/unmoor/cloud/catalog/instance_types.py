@@ -57,7 +57,7 @@ class BundledCatalog(msgspec.Struct, frozen=True):
         )
         book = f"catalogue {self.region} {self.as_of}"
         return spec.instance_type(
-            self.region, offerings, price_book=book, spot_book=f"{book}, {SPOT_NOTE}"
+            self.region, offerings, price_book=book, spot_price_book=f"{book}, {SPOT_NOTE}"
         )
 
 

@@ -264,7 +264,7 @@ def _find_price_book(instance_type: InstanceType, requirements: Requirements) ->
     """Return the price book of the cheapest offering; searched only if the type has several."""
     return (
         cheapest_offering(instance_type, requirements).price_book
-        if instance_type.spot_book
+        if instance_type.spot_price_book
         else instance_type.price_book
     )
 

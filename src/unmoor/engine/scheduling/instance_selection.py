@@ -42,7 +42,7 @@ class OfferingChoice(msgspec.Struct, frozen=True):
     @property
     def price_book(self) -> str:
         """The name of the price source."""
-        return self.type.book_of(self.offering.capacity_type)
+        return self.type.price_book_for(self.offering.capacity_type)
 
     @property
     def sort_key(self) -> tuple[float, Size, str, str, str]:

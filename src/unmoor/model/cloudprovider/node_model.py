@@ -228,7 +228,7 @@ def _as_windows(base: InstanceType, build: str) -> InstanceType:
         base,
         labels=base.labels | labels,
         price_book=base.price_book and f"{base.price_book}, {WINDOWS_PRICE_NOTE}",
-        spot_book=base.spot_book and f"{base.spot_book}, {WINDOWS_PRICE_NOTE}",
+        spot_price_book=base.spot_price_book and f"{base.spot_price_book}, {WINDOWS_PRICE_NOTE}",
     )
 
 

@@ -65,7 +65,7 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
             msgspec.structs.replace(
                 kind,
                 price_book=self.name,
-                spot_book=self.full_name if self.spot_note else "",
+                spot_price_book=self.full_name if self.spot_note else "",
                 offerings=tuple(
                     msgspec.structs.replace(
                         offering, price_usd_per_h=self.price_usd_per_h(kind.name, offering)

@@ -118,8 +118,8 @@ def _drop_invalid_price(priced: CloudInstance | Offering) -> None:
 class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
     """An instance type. ``capacity`` has cpu in millicores, all else in whole units.
 
-    Amounts are clamped to MAX_AMOUNT. ``price_book`` names the source of its prices, ``spot_book``
-    that of its spot prices if it differs.
+    Amounts are clamped to MAX_AMOUNT. ``price_book`` names the source of its prices,
+    ``spot_price_book`` that of its spot prices if it differs.
     """
 
     name: str
@@ -129,7 +129,7 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
     offerings: tuple[Offering, ...] = ()
     labels: dict[str, str] = {}
     price_book: str = ""
-    spot_book: str = ""
+    spot_price_book: str = ""
     data_sheet: DataSheet | None = None
     """The hardware, from which a node class derives capacity. None: the amounts above are fixed."""
 
@@ -140,9 +140,9 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
             if (clamped := resources.clamp(reported)) is not reported:
                 msgspec.structs.force_setattr(self, field, clamped)
 
-    def book_of(self, capacity_type: str) -> str:
+    def price_book_for(self, capacity_type: str) -> str:
         """Return the name of the price book for this capacity type."""
-        return (capacity_type == SPOT and self.spot_book) or self.price_book
+        return (capacity_type == SPOT and self.spot_price_book) or self.price_book
 
     def without(self, names: Container[str]) -> InstanceType:
         """Mark the named offerings as unavailable; return ``self`` if none matches.

@@ -328,17 +328,11 @@ def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timin
             return settings
 
 
-def suggest_key(unknown: str) -> str | None:
-    """Return the current key that is closest to an unknown one, also by way of its alias."""
-    match = names.closest_match(unknown, [*BY_KEY, *ALIASES])
-    return current_key(match) if match else None
-
-
 def _check_unknown_keys(data: Mapping[str, str]) -> Iterator[FieldError]:
     for key, raw in data.items():
         if key.startswith(_OWN_PREFIXES) and key not in ACCEPTED_KEYS:
-            suggestion = suggest_key(key)
-            remedy = f"did you mean {suggestion}?" if suggestion else "remove it"
+            match = names.closest_match(key, [*BY_KEY, *ALIASES])
+            remedy = f"did you mean {current_key(match)}?" if match else "remove it"
             yield FieldError("", f"data[{key}]", raw, "unknown key", remedy)
 
 

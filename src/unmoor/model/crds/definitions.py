@@ -230,8 +230,7 @@ def _disruption_spec() -> JSON:
     )
 
 
-def disruption_crd() -> JSON:
-    """Return the CRD of ``unmoor.dev/v1alpha1`` Disruption."""
+def _disruption_status() -> JSON:
     exclusion = schema.object_type(
         required=("reason",),
         reason=schema.string("Machine-readable reason.")
@@ -250,7 +249,7 @@ def disruption_crd() -> JSON:
         nodes=schema.array_type(priced, "The nodes to delete."),
         replacements=schema.array_type(priced, "The replacements, as the cloud launched them."),
     )
-    status = schema.object_type(
+    return schema.object_type(
         "Progress of the command.",
         phase=schema.string("Current phase.")
         | {"enum": [phase.value for phase in DisruptionPhase]},
@@ -271,11 +270,15 @@ def disruption_crd() -> JSON:
         startedAt=schema.time("When its nodes were first marked for disruption."),
         finishedAt=schema.time("When it finished."),
     )
+
+
+def disruption_crd() -> JSON:
+    """Return the CRD of ``unmoor.dev/v1alpha1`` Disruption."""
     return schema.definition(
         f"{names.UNMOOR_GROUP}/v1alpha1",
         "Disruption",
         schema=schema.schema(
-            "A decision to take nodes out of service.", _disruption_spec(), status
+            "A decision to take nodes out of service.", _disruption_spec(), _disruption_status()
         ),
         columns=[
             schema.column("Method", ".spec.method"),

@@ -35,7 +35,7 @@ class RegionCatalog(msgspec.Struct, frozen=True):
     @property
     def book(self) -> PriceBook:
         """The provider's own prices, under the provider's name for them."""
-        name, spot_name = self.types[0].price_book, self.types[0].spot_book
+        name, spot_name = self.types[0].price_book, self.types[0].spot_price_book
         return pricing.identity_book(name, spot_name.removeprefix(name).removeprefix(", "))
 
 
