@@ -1,17 +1,20 @@
 """Today's code offers everything that each release offered (docs/compatibility.md)."""
 
+import re
+from importlib import import_module
 from importlib.metadata import entry_points
 from pathlib import Path
 
 import pytest
 
 from tests.compatibility import interfaces, outputs, record
+from tests.compatibility.pin import PYTHON_API
 from unmoor.app.agent.process import AgentTelemetry
 from unmoor.cloud import fencing
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
 from unmoor.host.state_file import StateFile
-from unmoor.model.config import settings
+from unmoor.model.config import aliases, settings
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.policy.shutdown import config
 from unmoor.runtime.clock import SystemClock
@@ -25,6 +28,20 @@ SAMPLE_VALUES = (
 )
 """Every setting accepts one of these that is not its default."""
 each_release = pytest.mark.parametrize("release", record.RELEASES, ids=lambda path: path.name)
+NEVER_EFFECTIVE = {
+    "cadence.unsyncedWait",
+    "cadence.multiConsolidationLimit",
+    "cadence.singleConsolidationLimit",
+    "cadence.consolidationMemory",
+    "cadence.notFoundGrace",
+    "cadence.launchMemory",
+    "cadence.nodeMetrics",
+}
+"""The keys that 0.1.0 accepted without using them. No other key may lose its effect."""
+
+
+def read_section(title):
+    return PAGE.read_text().split(f"\n## {title}\n")[1].partition("\n## ")[0]
 
 
 @each_release
@@ -68,10 +85,33 @@ def test_settings_are_still_read_and_changed_defaults_are_documented(release):
         value, errors = settings.read({key: " ".join(default_parts)} if default_parts else {})
 
         assert errors == (), key
-        assert value == defaults[0] or f"`{key}`" in PAGE.read_text(), f"{key}: new default"
+        row = f"| `{aliases.current_key(key)}` | `{' '.join(default_parts)}` |"
+        assert value == defaults[0] or row in read_section("Upgrading"), f"{key}: new default"
         results = [settings.read({key: text}) for text in SAMPLE_VALUES]
         accepted = [result for result in results if not result[1]]
-        assert any(result != defaults for result in accepted), f"{key} is ignored or rejected"
+        has_effect = any(result != defaults for result in accepted)
+        assert has_effect == (key not in NEVER_EFFECTIVE), f"{key} is ignored or rejected"
+
+
+def test_the_page_lists_every_alias_and_every_ignored_key():
+    rows = re.findall(r"^\| `(\S+)` \| `(\S+)` \|$", read_section("Renamed settings"), re.MULTILINE)
+    ignored = re.findall(r"^- `(\S+)`$", read_section("Settings without effect"), re.MULTILINE)
+
+    assert sorted(rows) == sorted(aliases.ALIASES.items())
+    assert set(ignored) == set(aliases.IGNORED_KEYS) == NEVER_EFFECTIVE
+
+
+def test_every_name_in_the_python_api_table_can_be_imported():
+    rows = re.findall(r"\| `(unmoor[\w.]*)` \| (.+) \|$", read_section("Python API"), re.MULTILINE)
+    listed = {module: [] for module, _ in rows}
+    for module, names in rows:
+        listed[module] += re.findall(r"`(\w+)`", names)
+
+    assert listed.keys() == PYTHON_API.keys()
+    for module, names in listed.items():
+        imported = import_module(module)
+        assert [name for name in names if not hasattr(imported, name)] == []
+        assert not names or set(PYTHON_API[module].split()) <= set(names)
 
 
 class PowerIsOff:

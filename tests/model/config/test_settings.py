@@ -145,8 +145,8 @@ def test_invalid_value_falls_back_to_default_at_start() -> None:
     assert parsed.batch_max_duration_s == DEFAULTS.batch_max_duration_s
     assert parsed.aws.cluster_name == "prod"
     assert str(error) == (
-        "configmap/karpenter-global-settings: data[batchMaxDuration] is 'soon': it cannot be used, "
-        "so it stays 10s; write a duration, as in 1h30m or 300ms"
+        "configmap/karpenter-global-settings: data[batchMaxDuration] is 'soon': invalid value, "
+        "keeping 10s; use a duration, e.g. 1h30m or 300ms"
     )
 
 
@@ -184,7 +184,7 @@ def test_conflicting_values_are_reset_together() -> None:
 
     assert parsed.timing.lease_duration_s == 30
     assert parsed.timing.lease_retry_interval_s == 2
-    assert "contradict each other" in error.problem
+    assert "conflicting values" in error.problem
     assert (
         "timing.leaseRetryInterval <= timing.leaseRenewTimeout <= timing.leaseDuration"
         in error.remedy
