@@ -72,4 +72,6 @@ def test_every_fault_name_has_an_implementation() -> None:
     }
     assert set(RESPONSE_FAULT_NAMES) <= RESPONSE_FAULTS.keys()
     assert LINE_FAULTS.keys() == set(LINE_FAULT_NAMES)
-    assert BETWEEN_LINE_FAULTS.keys() | {"slow head", "no gzip"} == set(BETWEEN_LINE_FAULT_NAMES)
+    assert BETWEEN_LINE_FAULTS.keys() | {"slow headers", "invalid gzip"} == set(
+        BETWEEN_LINE_FAULT_NAMES
+    )

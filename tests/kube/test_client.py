@@ -264,7 +264,7 @@ async def test_unreadable_token_file_sends_no_request(tmp_path: Path) -> None:
 async def test_redirect_is_not_followed() -> None:
     redirect = respond(302, b"", headers={"Location": "http://127.0.0.1:1/"})
     async with FakeServer(redirect) as server, server.api(auth=TokenAuth(Secret("t"))) as api:
-        with pytest.raises(Unreachable, match="something before it: 302"):
+        with pytest.raises(Unreachable, match="not the API server: 302"):
             await api.get(NODES.ref("a"))
 
 

@@ -31,7 +31,7 @@ VERBS: dict[str, Callable[[KubeApi], Coroutine[Any, Any, Any]]] = {
 }
 PARTIAL_RESPONSES = {
     "nothing": b"",
-    "a head": HEAD,
+    "headers": HEAD,
     "a line": HEAD + b"%x\r\n" % 1000 + event("ADDED", node("a")),
 }
 

@@ -121,7 +121,7 @@ async def test_retry_after_from_proxy_is_honoured() -> None:
     ("code", "body", "reason", "message"),
     [
         (502, HTML, "BadGateway", "<html><body> <h1>Bad gateway</h1></body></html>"),
-        (500, b"", "InternalError", "with an empty body"),
+        (500, b"", "InternalError", "(empty body)"),
         (401, b"\x00\xff\n", "Unauthorized", "\N{REPLACEMENT CHARACTER}"),
         (403, b"{", "Forbidden", "{"),
         (403, b'{"kind":"Pod"}', "Forbidden", '{"kind":"Pod"}'),
@@ -145,7 +145,7 @@ async def test_object_state_codes_are_trusted_only_from_api_server(code: int, bo
     error = await capture_error("get", respond(code, body, content_type="text/plain"))
 
     assert isinstance(error, Unreachable)
-    assert "not the API server answered" in str(error)
+    assert "came from a proxy, not the API server" in str(error)
 
 
 async def test_plain_404_with_audit_id_is_not_found() -> None:
@@ -169,7 +169,7 @@ async def test_empty_status_falls_back_to_http_code(body: dict[str, Any]) -> Non
 
     assert isinstance(error, ApiError)
     assert (error.code, error.reason) == (409, "Conflict")
-    assert error.message == "the server did not say why"
+    assert error.message == "no message from the server"
 
 
 # Unreachable
@@ -187,7 +187,7 @@ UNREADABLE_RESPONSES: dict[str, Handler] = {
     "reset in the body": stream_body(LIST, then="cut"),
     "reset in a body of known length": stream_body(LIST, then="cut", length=1000),
     "body shorter than announced": stream_body(LIST, then="end", length=1000),
-    "no answer": hang(),
+    "no response": hang(),
     "a body that stops": stream_body(LIST, then="hang"),
     "a body that stops at once": stream_body(then="hang"),
     "silence after an error code": stream_body(LIST, then="hang", code=500),
@@ -291,5 +291,5 @@ async def test_long_status_message_is_truncated() -> None:
 @pytest.mark.parametrize("response", [b"{}", b'{"items": null}', b'{"metadata": 3}'])
 async def test_response_without_metadata_is_unreachable(response: bytes) -> None:
     async with FakeServer(respond(200, response)) as server, server.api() as api:
-        with pytest.raises(Unreachable, match="no object"):
+        with pytest.raises(Unreachable, match="not an API object"):
             await api.get(NODES.ref("a"))

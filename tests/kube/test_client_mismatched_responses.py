@@ -44,7 +44,7 @@ MISMATCHED_BODIES: dict[str, Any] = {
     "another object": node("b"),
     "of another kind": node("a") | {"kind": "Pod"},
     "of a namespace": {"metadata": {"name": "a", "namespace": "shop"}},
-    "odd metadata": {"metadata": [1]},
+    "malformed metadata": {"metadata": [1]},
     "a list": list_body(node("a")) | {"kind": "NodeList"},
     "a failure": status(404, "NotFound"),
 }
@@ -81,11 +81,11 @@ async def test_success_status_is_accepted_for_eviction_and_binding(subresource: 
 @pytest.mark.parametrize(
     ("body", "message"),
     [
-        (list_body(node("a")) | {"kind": "PodList"}, "a list of Node was asked for, and a PodList"),
-        (list_body() | {"kind": "MachineList"}, "a list of Node was asked for, and a MachineList"),
-        (list_body(node("odd", spec=7)) | {"kind": "PodList"}, "and a PodList came"),
-        (list_body(version=""), "as of which version"),
-        ({"items": []}, "as of which version"),
+        (list_body(node("a")) | {"kind": "PodList"}, "expected a Node list, got PodList"),
+        (list_body() | {"kind": "MachineList"}, "expected a Node list, got MachineList"),
+        (list_body(node("odd", spec=7)) | {"kind": "PodList"}, "got PodList"),
+        (list_body(version=""), "has no resourceVersion"),
+        ({"items": []}, "has no resourceVersion"),
     ],
 )
 async def test_mismatched_or_unversioned_list_is_rejected(body: Any, message: str) -> None:
@@ -106,7 +106,7 @@ async def test_watch_of_other_kind_is_rejected(*, first: bool) -> None:
     extra = {"spec": 7} if first else {}
     pod = event("ADDED", node("a") | {"kind": "Pod"} | extra)
     async with FakeServer(stream_body(pod)) as server, server.api() as api:
-        with pytest.raises(Unreachable, match="a watch of Node was asked for, and a Pod came"):
+        with pytest.raises(Unreachable, match="expected Node watch events, got Pod"):
             await anext(api.watch(NODES, since="1"))
 
 

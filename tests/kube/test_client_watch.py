@@ -121,9 +121,9 @@ async def test_events_before_stream_error_are_delivered(case: str) -> None:
             await anext(events)
 
 
-@pytest.mark.parametrize("case", ["reset", "no answer"])
+@pytest.mark.parametrize("case", ["reset", "no response"])
 async def test_watch_that_fails_to_start_is_unreachable(case: str) -> None:
-    handler = {"reset": reset_connection(), "no answer": hang()}[case]
+    handler = {"reset": reset_connection(), "no response": hang()}[case]
     async with FakeServer(handler, handler) as server, server.api(settings=SHORT_TIMEOUTS) as api:
         with pytest.raises(Unreachable):
             await collect_events(api)

@@ -45,10 +45,10 @@ def test_skew_is_reported_each_time_it_starts() -> None:
         detector.observe(after(ahead_s), after(ahead_s), DATE)
 
     ahead, behind = messages
-    assert ahead.startswith("our clock is at least 5 s ahead of that of the API server: what hangs")
-    assert "comes too soon" in ahead
-    assert behind.startswith("our clock is at least 20 s behind that of the API server")
-    assert "comes too late" in behind
+    assert ahead.startswith("local clock is at least 5 s ahead of the API server:")
+    assert "will fire early" in ahead
+    assert behind.startswith("local clock is at least 20 s behind the API server")
+    assert "will fire late" in behind
 
 
 @pytest.mark.parametrize("date", ["", "yesterday", "Mon, 99 Jan 2026 12:00:00 GMT", "0", "\x00"])
@@ -72,7 +72,7 @@ async def test_client_checks_date_of_error_responses() -> None:
                     await api.get(NODES.ref("a"))
 
     assert [text.partition(":")[0] for text in messages] == [
-        "our clock is at least 60 s behind that of the API server"
+        "local clock is at least 60 s behind the API server"
     ]
 
 

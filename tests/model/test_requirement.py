@@ -87,9 +87,9 @@ def test_allowed_values(subject: Requirement, expected: list[str | None]) -> Non
 @pytest.mark.parametrize(
     ("operator", "values", "message"),
     [
-        ("in", ["a"], "'in' on key is no operator"),
-        ("", ["a"], "'' on key is no operator"),
-        ("In", [], r"key In \[\]: name at least one value"),
+        ("in", ["a"], "invalid operator 'in' on key"),
+        ("", ["a"], "invalid operator '' on key"),
+        ("In", [], r"key In \[\]: specify at least one value"),
         ("Gt", [], "key Gt .*exactly one integer"),
         ("Gt", ["1", "2"], "exactly one integer"),
         ("Lt", ["many"], "exactly one integer"),
@@ -110,8 +110,8 @@ def test_invalid_requirement_is_rejected(operator: str, values: list[str], messa
         (req("DoesNotExist"), "key DoesNotExist"),
         (req("Gt", "1").intersection(req("Lt", "9")), "key > 1 and < 9"),
         (req("Gt", "1").intersection(req("NotIn", "5")), "key > 1 and NotIn [5]"),
-        (req("In", "a").intersection(req("In", "b")), "key allows nothing"),
-        (requirement.unconstrained("key"), "key may be anything"),
+        (req("In", "a").intersection(req("In", "b")), "key allows no value"),
+        (requirement.unconstrained("key"), "key is unconstrained"),
     ],
 )
 def test_the_text_is_sorted_and_stable(subject: Requirement, text: str) -> None:
@@ -219,21 +219,21 @@ def test_t382_compatibility_with_undefined_labels(
 def test_conflict_message_has_required_offered_and_suggestion() -> None:
     zone = ZONES.first_incompatibility(Requirements.all_of([req("In", "c", key=names.ZONE)]))
     assert str(zone) == (
-        "wanted topology.kubernetes.io/zone In [c], but topology.kubernetes.io/zone In [a, b]"
+        "requires topology.kubernetes.io/zone In [c], but topology.kubernetes.io/zone In [a, b]"
     )
 
     typo = ZONES.first_incompatibility(
         Requirements.all_of([req("In", "a", key="topology.kubernetesio/zone")])
     )
     assert str(typo) == (
-        "wanted topology.kubernetesio/zone In [a], but the label topology.kubernetesio/zone "
+        "requires topology.kubernetesio/zone In [a], but the label topology.kubernetesio/zone "
         "has no known values (did you mean topology.kubernetes.io/zone?)"
     )
 
     own = ZONES.first_incompatibility(Requirements.all_of([req("In", "blue", key="crew")]))
     assert str(own) == (
-        "wanted crew In [blue], but the label crew has no known values "
-        "(a provisioner whose spec.labels or spec.requirements have it would do)"
+        "requires crew In [blue], but the label crew has no known values "
+        "(define it in a Provisioner's spec.labels or spec.requirements)"
     )
 
 

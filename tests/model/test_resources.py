@@ -66,7 +66,7 @@ def test_arithmetic_keeps_resources_of_either_operand() -> None:
         "unknown",
         "zero fits",
         "overcommitted",
-        "also for nothing",
+        "also for zero",
     ],
 )
 def test_shortfall(request_: dict[str, int], free: dict[str, int], short: dict[str, int]) -> None:

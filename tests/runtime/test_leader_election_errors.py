@@ -25,7 +25,9 @@ def test_lease_errors_are_reported() -> None:
         assert election.candidates[0].problems == []
         election.candidates[0].api.is_partitioned = True
         await advance_time(TIMES.retry_s)
-        assert election.candidates[0].problems == ["lease/karpenter/unmoor is not held: cut off"]
+        assert election.candidates[0].problems == [
+            "failed to acquire or renew lease/karpenter/unmoor: connection reset"
+        ]
 
     run_election(scenario, 1)
 
@@ -33,11 +35,11 @@ def test_lease_errors_are_reported() -> None:
 def test_forbidden_error_names_the_missing_permissions() -> None:
     async def scenario(election: Election) -> None:
         await advance_time(1.0)
-        election.candidates[0].api.inject("patch", api_error(403, "Forbidden", "not for you"))
+        election.candidates[0].api.inject("patch", api_error(403, "Forbidden", "access denied"))
         await advance_time(TIMES.retry_s)
         (problem,) = election.candidates[0].problems
-        assert "not for you" in problem
-        assert 'Let this service account "get", "create" and "patch" leases' in problem
+        assert "access denied" in problem
+        assert 'Grant this service account "get", "create" and "patch" on leases' in problem
         assert "in namespace karpenter" in problem
 
     run_election(scenario, 1)

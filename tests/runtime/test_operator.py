@@ -166,7 +166,9 @@ def test_leadership_changes_are_reported() -> None:
         env.api.inject("get", *lost)
         await advance_time(14.0)
         assert env.leadership == [False, True, False]
-        assert set(env.lease_problems) == {"lease/karpenter/unmoor is not held: no route"}
+        assert set(env.lease_problems) == {
+            "failed to acquire or renew lease/karpenter/unmoor: no route"
+        }
         assert env.reports == []  # lease errors are not watch errors
         await advance_time(30.0)
 
@@ -274,7 +276,7 @@ def test_undecodable_or_deleted_config_map_keeps_settings() -> None:
         await advance_time(1.0)
         assert env.settings.batch_max_duration_s == 20.0
         assert env.reports[-1].startswith(
-            "configmaps: configmap/karpenter-global-settings: it is gone, and what it said stays"
+            "configmaps: configmap/karpenter-global-settings: deleted; the last settings stay"
         )
 
     run_operator(scenario)

@@ -75,7 +75,7 @@ async def env() -> Any:
 
 
 def make_event(
-    message: str = "no room",
+    message: str = "insufficient cpu",
     *,
     on: Ref = NODE,
     is_warning: bool = False,
@@ -105,7 +105,7 @@ async def test_an_event_as_kubectl_describe_shows_it(env: RecorderHarness) -> No
         "involvedObject": {"kind": "Node", "apiVersion": "v1", "name": "a", "uid": "u-a"},
         "type": "Warning",
         "reason": "Unconsolidatable",
-        "message": "no room",
+        "message": "insufficient cpu",
         "count": 1,
         "firstTimestamp": "2026-01-01T00:00:00Z",
         "lastTimestamp": "2026-01-01T00:00:00Z",
@@ -207,24 +207,24 @@ async def test_similar_events_are_combined_without_starving_other_reasons(
 async def test_earlier_message_is_not_combined(env: RecorderHarness) -> None:
     recorder = env.recorder()
     for number in range(12):
-        recorder.publish(make_event(f"words {number}", on=NODES.ref("b")), START)
-    recorder.publish(make_event("words 0", on=NODES.ref("b")), START + 5 * MINUTE)
+        recorder.publish(make_event(f"message {number}", on=NODES.ref("b")), START)
+    recorder.publish(make_event("message 0", on=NODES.ref("b")), START + 5 * MINUTE)
     await recorder.flush()
 
     counts = {event["message"]: event["count"] for event in env.store.events.values()}
-    assert counts["words 0"] == 2
+    assert counts["message 0"] == 2
     assert sum(message.startswith("(combined") for message in counts) == 1
 
 
 async def test_aggregation_resets_after_the_window(env: RecorderHarness) -> None:
     recorder = env.recorder()
     for number in range(10):
-        recorder.publish(make_event(f"words {number}"), START)
+        recorder.publish(make_event(f"message {number}"), START)
     recorder.publish(make_event("much later"), START + 11 * MINUTE)
     await recorder.flush()
 
     messages = [event["message"] for event in env.store.events.values()]
-    assert messages[-2:] == ["(combined from similar events): words 9", "much later"]
+    assert messages[-2:] == ["(combined from similar events): message 9", "much later"]
 
 
 async def test_count_continues_after_restart(env: RecorderHarness) -> None:

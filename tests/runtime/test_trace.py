@@ -35,7 +35,7 @@ from unmoor.runtime.trace import (
 NODE = object_ref(node("a"))
 POD = object_ref(pod("web-1"))
 MACHINE = MACHINES.ref("m", uid="u")
-CORDON = Patch(ref=NODE, body={"spec": {"unschedulable": True}}, cause="it goes")
+CORDON = Patch(ref=NODE, body={"spec": {"unschedulable": True}}, cause="draining")
 
 
 def verdict(message: str) -> Verdict:
@@ -90,9 +90,9 @@ def test_repeated_failure_is_not_stored() -> None:
     tried: list[tuple[AnyEffect, Problem | None]] = [
         (CORDON, None),
         (CORDON, None),
-        (CORDON, Problem(ProblemKind.FORBIDDEN, "a webhook says no")),
-        (CORDON, Problem(ProblemKind.FORBIDDEN, "a webhook says no")),
-        (CORDON, Problem(ProblemKind.FORBIDDEN, "another says no")),
+        (CORDON, Problem(ProblemKind.FORBIDDEN, "denied by a webhook")),
+        (CORDON, Problem(ProblemKind.FORBIDDEN, "denied by a webhook")),
+        (CORDON, Problem(ProblemKind.FORBIDDEN, "denied by another webhook")),
         (observe, None),
         (observe, None),
     ]
@@ -171,8 +171,8 @@ def test_format_trace_output() -> None:
 
     assert output.splitlines() == [
         "12:00:00.000 termination a",
-        "    says  2 pods are left",
-        '    does  patch node/a {"spec":{"unschedulable":true}} (it goes) -> conflict: modified',
+        "    verdict 2 pods are left",
+        '    effect  patch node/a {"spec":{"unschedulable":true}} (draining) -> conflict: modified',
         "12:00:01.500 termination a",
         "    CRASH ZeroDivisionError",
     ]

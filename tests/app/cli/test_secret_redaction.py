@@ -28,14 +28,14 @@ from unmoor.model.core.meta import JSON, Ref
 SECRET = "hunter2"
 TIMEOUT_S = 60.0
 FAULTS = (
-    "400 that quotes",
+    "400 echoing the request",
     "401",
     "410",
     "302",
     "502 page",
     "login page",
-    "no answer: closed",
-    "no answer: reset",
+    "no response: closed",
+    "no response: reset",
     "empty object",
 )
 """Faults that apply to any request and need no timeout."""

@@ -236,7 +236,7 @@ async def test_unavailable_spot_offerings_are_not_tried_again(aws, account, clou
 
 
 async def test_t428_successful_launch_reports_unavailable_offerings(aws, cloud):
-    aws.fleets.sell_out("m5.large")
+    aws.fleets.exhaust_capacity("m5.large")
 
     instance = await cloud.create(launch_request(types=["m5.large", "m5.xlarge"]))
 
@@ -255,8 +255,8 @@ async def test_t428_successful_launch_reports_unavailable_offerings(aws, cloud):
     ],
 )
 async def test_capacity_errors_that_need_action_name_it(aws, cloud, code, remedy):
-    aws.fleets.sell_out(zone="us-east-1a")
-    aws.fleets.sell_out(code=code)
+    aws.fleets.exhaust_capacity(zone="us-east-1a")
+    aws.fleets.exhaust_capacity(code=code)
 
     with pytest.raises(CloudError, match=remedy) as raised:
         await cloud.create(launch_request(types=["m5.large"], capacity_types=[names.SPOT]))

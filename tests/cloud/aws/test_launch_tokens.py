@@ -47,7 +47,7 @@ async def test_retry_resends_the_same_fleet_although_the_image_changed(aws, acco
 @pytest.mark.parametrize("spot_unavailable", [False, True])
 async def test_restart_gets_the_instance_before_ec2_shows_it(aws, account, spot_unavailable):
     if spot_unavailable:
-        aws.fleets.sell_out(capacity_type=names.SPOT)
+        aws.fleets.exhaust_capacity(capacity_type=names.SPOT)
     async with account.connect() as cloud:
         await launch_and_lose_response(aws, cloud)
     aws.fleets.capacity_errors.clear()
@@ -74,7 +74,7 @@ async def test_restart_with_other_parameters_waits_for_the_tagged_instance(aws, 
 
 
 async def test_token_is_abandoned_only_after_the_consistency_window(aws, account):
-    aws.fleets.sell_out()
+    aws.fleets.exhaust_capacity()
     async with account.connect() as cloud:
         with pytest.raises(CloudError):
             await cloud.create(REQUEST)
@@ -117,7 +117,7 @@ async def test_error_after_a_restart_keeps_the_token(aws, account, action, code)
 
 
 async def test_throttling_among_fleet_errors_is_not_insufficient_capacity(aws, account):
-    aws.fleets.sell_out(code="RequestLimitExceeded")
+    aws.fleets.exhaust_capacity(code="RequestLimitExceeded")
 
     async with account.connect() as cloud:
         with pytest.raises(CloudError) as raised:

@@ -95,7 +95,7 @@ def test_a_price_file_overrides_the_account_where_it_has_a_price(tmp_path, liste
     plan = report("plan", "--prices", str(path), "--keep-rest")
 
     assert plan["before"]["pricePerHour"] == price
-    assert plan["prices"] == "own.json, the rest AWS eu-west-1, spot market"
+    assert plan["prices"] == "own.json, otherwise AWS eu-west-1, spot market"
 
 
 def test_a_list_of_types_that_would_hide_the_cloud_is_a_usage_error(aws, tmp_path):

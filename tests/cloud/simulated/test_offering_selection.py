@@ -66,7 +66,7 @@ def choose_name(
     ("launch_request", "expected"),
     [
         pytest.param(request(), ("small", "b", "spot"), id="the cheapest"),
-        pytest.param(request(cpu=4000), ("large", "a", "spot"), id="that is large enough"),
+        pytest.param(request(cpu=4000), ("large", "a", "spot"), id="the cheapest that fits"),
         pytest.param(
             request((names.CAPACITY_TYPE, "In", ("on-demand",)), (names.ARCH, "In", ("amd64",))),
             ("small", "a", "on-demand"),
@@ -76,7 +76,7 @@ def choose_name(
         pytest.param(
             request((names.ARCH, "In", ("arm64",)), (names.ZONE, "In", ("b",))),
             ("arm", "b", "spot"),
-            id="an unknown price, when nothing else suits",
+            id="an unknown price, if nothing else fits",
         ),
         pytest.param(
             request((names.ARCH, "In", ("arm64",))),
@@ -84,17 +84,17 @@ def choose_name(
             id="an unknown price is not free",
         ),
         pytest.param(
-            request(("team", "In", ("shop",))), ("small", "b", "spot"), id="labels it will get"
+            request(("team", "In", ("shop",))), ("small", "b", "spot"), id="labels of the instance"
         ),
         pytest.param(
             with_avoided(request(), ("small", "b", "spot")),
             ("arm", "a", "on-demand"),
-            id="what is avoided comes last",
+            id="an avoided offering comes last",
         ),
         pytest.param(
             with_avoided(request(cpu=4000), ("large", "a", "spot"), ("large", "a", "on-demand")),
             ("large", "a", "spot"),
-            id="and is taken when there is nothing else",
+            id="an avoided offering is the last resort",
         ),
     ],
 )
@@ -120,8 +120,8 @@ GPU = msgspec.structs.replace(
 @pytest.mark.parametrize(
     ("unavailable", "expected"),
     [
-        pytest.param([], "large", id="a GPU is not for who did not ask"),
-        pytest.param([UnavailablePattern("large")], "gpu", id="unless nothing else is to be had"),
+        pytest.param([], "large", id="no GPU unless requested"),
+        pytest.param([UnavailablePattern("large")], "gpu", id="a GPU is the last resort"),
     ],
 )
 def test_exotic_types_are_last_resort(unavailable: list[UnavailablePattern], expected: str) -> None:

@@ -119,7 +119,11 @@ async def test_api_errors_map_to_cloud_errors(api_error: ApiError, kind: str) ->
 
 @pytest.mark.parametrize(
     "api_error",
-    [Unreachable("cut off"), ApiError(500, "InternalError", ""), ApiError(504, "Timeout", "")],
+    [
+        Unreachable("connection reset"),
+        ApiError(500, "InternalError", ""),
+        ApiError(504, "Timeout", ""),
+    ],
 )
 @in_virtual_time
 async def test_server_error_makes_launch_outcome_unknown(api_error: PortError) -> None:

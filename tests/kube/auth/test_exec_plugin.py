@@ -300,7 +300,7 @@ async def test_plugin_is_killed_on_timeout(tmp_path: Path) -> None:
     fetch = exec_plugin.new_fetcher(config.auth, {}, lambda: False, timeout_s=0.05)
     fifo = os.open(alive, os.O_RDONLY | os.O_NONBLOCK)
     try:
-        with pytest.raises(AuthError, match=r"no answer within 0\.05 s; run it by hand"):
+        with pytest.raises(AuthError, match=r"timed out after 0\.05 s; run it manually"):
             await fetch()
 
         os.set_blocking(fifo, True)

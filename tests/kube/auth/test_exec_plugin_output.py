@@ -63,20 +63,20 @@ async def test_plugin_certificate_is_rotated(clock: ManualClock, tmp_path: Path)
 
 PAIR = CA.issue("ann")
 INVALID_OUTPUTS: dict[str, tuple[tuple[int, str], str]] = {
-    "not JSON": ((0, SECRET_MARKER), "its answer is not JSON"),
-    "nothing": ((0, ""), "its answer is not JSON"),
+    "not JSON": ((0, SECRET_MARKER), "output is not JSON"),
+    "nothing": ((0, ""), "output is not JSON"),
     "a list": ((0, json.dumps([SECRET_MARKER])), "not an ExecCredential"),
     "a number for a token": (credential_output(token=7), r"not an ExecCredential: .*status.token"),
     "another kind": (credential_output(kind="Pod", token=SECRET_MARKER), "of kind 'Pod'"),
     "another version": (
         credential_output(V1BETA1, token=SECRET_MARKER),
-        f"asked in '{V1}', it answers in '{V1BETA1}'",
+        f"expected apiVersion '{V1}', got '{V1BETA1}'",
     ),
     "no status": ((0, json.dumps({"kind": "ExecCredential", "apiVersion": V1})), "neither"),
     "an empty status": (credential_output(), "neither a token nor a certificate"),
-    "a token over lines": (
+    "a token with a newline": (
         credential_output(token=f"a\n{SECRET_MARKER}"),
-        "spaces or odd characters",
+        "spaces or invalid characters",
     ),
     "no key": (
         credential_output(clientCertificateData=PAIR.certificate),
@@ -86,24 +86,24 @@ INVALID_OUTPUTS: dict[str, tuple[tuple[int, str], str]] = {
         credential_output(clientKeyData=PAIR.key),
         "only one of certificate and key",
     ),
-    "no pair": (
+    "mismatched key": (
         credential_output(clientCertificateData=PAIR.certificate, clientKeyData=CA.issue("x").key),
-        "do not make a pair",
+        "not a matching PEM pair",
     ),
-    "no PEM": (
+    "not PEM": (
         credential_output(clientCertificateData="x", clientKeyData=SECRET_MARKER),
-        "do not make a pair",
+        "not a matching PEM pair",
     ),
     "a time without zone": (
         credential_output(token=SECRET_MARKER, expirationTimestamp="2026-01-01T00:00:00"),
         "no time zone",
     ),
-    "no time": (
+    "invalid timestamp": (
         credential_output(token=SECRET_MARKER, expirationTimestamp="soon"),
         "expirationTimestamp",
     ),
-    "failure": ((3, json.dumps({"token": SECRET_MARKER})), "it failed with exit code 3"),
-    "no end": ((0, SECRET_MARKER * (MAX_OUTPUT_BYTES // 7 + 2)), "prints without end"),
+    "failure": ((3, json.dumps({"token": SECRET_MARKER})), "failed with exit code 3"),
+    "endless output": ((0, SECRET_MARKER * (MAX_OUTPUT_BYTES // 7 + 2)), "output is too large"),
 }
 
 
@@ -146,4 +146,4 @@ async def test_plugin_stderr_is_passed_through(
         await get(api)
 
     out, err = capfd.readouterr()
-    assert (out, err) == ("", "the plugin has a word to say\n")
+    assert (out, err) == ("", "diagnostic from the plugin\n")

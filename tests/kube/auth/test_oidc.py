@@ -246,26 +246,32 @@ def issuer_response(code: int, body: Any) -> web.Response:
 
 
 INVALID_RESPONSES: dict[str, tuple[web.Response, str]] = {
-    "not JSON": (issuer_response(200, SECRET_MARKER), "does not answer as an issuer"),
-    "a list": (issuer_response(200, [SECRET_MARKER]), "does not answer as an issuer"),
+    "not JSON": (issuer_response(200, SECRET_MARKER), "returned an invalid token response"),
+    "a list": (issuer_response(200, [SECRET_MARKER]), "returned an invalid token response"),
     "no id token": (
         issuer_response(200, {"access_token": SECRET_MARKER}),
-        "renewed no id token.*scope openid",
+        "returned no valid ID token.*scope openid",
     ),
-    "no JWT": (issuer_response(200, {"id_token": SECRET_MARKER}), "renewed no id token"),
-    "spaces": (issuer_response(200, {"id_token": f"a b {SECRET_MARKER}"}), "renewed no id token"),
+    "no JWT": (issuer_response(200, {"id_token": SECRET_MARKER}), "returned no valid ID token"),
+    "spaces": (
+        issuer_response(200, {"id_token": f"a b {SECRET_MARKER}"}),
+        "returned no valid ID token",
+    ),
     "refused": (
         issuer_response(
             400, {"error": "invalid_grant", "error_description": f"{SECRET_MARKER} is not known"}
         ),
-        r"answers 400 \(invalid_grant\); log in again",
+        r"returned 400 \(invalid_grant\); log in again",
     ),
-    "refused oddly": (
+    "rejected with a malformed error": (
         issuer_response(401, {"error": f"no {SECRET_MARKER}"}),
-        "answers 401; log in again",
+        "returned 401; log in again",
     ),
-    "broken": (issuer_response(500, f"<html>{SECRET_MARKER}"), "answers 500; "),
-    "moved": (web.Response(status=307, headers={"Location": "http://127.0.0.1:1/"}), "answers 307"),
+    "broken": (issuer_response(500, f"<html>{SECRET_MARKER}"), "returned 500; "),
+    "moved": (
+        web.Response(status=307, headers={"Location": "http://127.0.0.1:1/"}),
+        "returned 307",
+    ),
 }
 
 
@@ -292,7 +298,7 @@ async def test_issuer_error_has_no_secret(
     ("metadata", "problem"),
     [
         ({"token_endpoint": "http://127.0.0.1:1/token"}, "token_endpoint that is not https"),
-        ({"token_endpoint": None}, "names no token_endpoint"),
+        ({"token_endpoint": None}, "has no token_endpoint"),
     ],
 )
 async def test_missing_or_plain_http_token_endpoint_is_rejected(

@@ -123,19 +123,22 @@ def encrypted(key: str) -> str:
 @pytest.mark.parametrize(
     ("fields", "problem"),
     [
-        ({"ca_data": "nonsense"}, "certificate-authority: it holds no certificate"),
-        ({"ca_data": "-----BEGIN CERTIFICATE-----\nMIIB\n"}, "certificate-authority: it holds"),
+        ({"ca_data": "nonsense"}, "certificate-authority: contains no valid certificate"),
+        (
+            {"ca_data": "-----BEGIN CERTIFICATE-----\nMIIB\n"},
+            "certificate-authority: contains no valid certificate",
+        ),
         (
             {"certificate": CLIENT.certificate, "key": Secret(SERVER.key)},
-            "client-certificate: certificate and key do not make a pair",
+            "client-certificate: certificate and key do not match",
         ),
         (
             {"certificate": "x", "key": Secret(CLIENT.key)},
-            "client-certificate: certificate and key do not make a pair",
+            "client-certificate: certificate and key do not match",
         ),
         (
             {"certificate": CLIENT.certificate, "key": Secret(encrypted(CLIENT.key))},
-            "client-key: it is protected by a passphrase",
+            "client-key: passphrase-protected keys are not supported",
         ),
     ],
 )

@@ -40,23 +40,28 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "plugin of an old version": (
         plugin(apiVersion="client.authentication.k8s.io/v1alpha1"),
         "exec.apiVersion",
-        "'client.authentication.k8s.io/v1alpha1': no such version",
+        "'client.authentication.k8s.io/v1alpha1': unsupported version",
         V1,
     ),
     "plugin without command": (plugin(command=""), "exec.command", "not set", "name"),
-    "plugin that is not there": (
+    "missing plugin": (
         plugin(command="no-such-plugin"),
         "exec.command",
-        "'no-such-plugin': there is no such program",
+        "'no-such-plugin': executable not found",
         "PATH",
     ),
     "plugin with a hint": (
         plugin(command="./no-such-plugin", installHint="brew install it,\n  then log in"),
         "exec.command",
-        "'./no-such-plugin': there is no such program",
+        "'./no-such-plugin': executable not found",
         "brew install it, then log in",
     ),
-    "plugin that is no program": (plugin(command="./token"), "exec.command", "executed", "install"),
+    "plugin that is not executable": (
+        plugin(command="./token"),
+        "exec.command",
+        "not executable",
+        "install",
+    ),
     "plugin without a mode": (
         plugin(interactiveMode=None),
         "exec.interactiveMode",
@@ -66,13 +71,13 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "plugin of an unknown mode": (
         plugin(interactiveMode="Sometimes"),
         "exec.interactiveMode",
-        "'Sometimes': it is unknown",
+        "'Sometimes': unknown mode",
         "Never, IfAvailable, Always",
     ),
     "plugin with a nameless variable": (
         plugin(env=[{"name": "A"}, {"value": SECRET_MARKER}]),
         "exec.env[1].name",
-        "no variable",
+        "invalid environment variable",
         "name",
     ),
     "plugin with a variable that is a number": (
@@ -87,13 +92,13 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
         "31337: Expected `str | null`, got `int`",
         "quotes",
     ),
-    "plugin with arguments that are a text": (
+    "plugin with arguments that are a string": (
         plugin(args=SECRET_MARKER),
         "exec.args",
         "Expected `array | null`",
         "quotes",
     ),
-    "plugin that is a text": (
+    "plugin that is a string": (
         kubeconfig({"exec": SECRET_MARKER}),
         "exec",
         "Expected `object | null`, got `str`",
@@ -107,17 +112,22 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
             }
         ),
         "exec",
-        "contradicts auth-provider",
+        "conflicts with auth-provider",
         "keep exec",
     ),
-    "gcp": (oidc("gcp"), "auth-provider.name", "'gcp': this provider left", "gke-gcloud-auth"),
-    "azure": (oidc("azure"), "auth-provider.name", "'azure': this provider left", "kubelogin"),
+    "gcp": (oidc("gcp"), "auth-provider.name", "'gcp': provider was removed", "gke-gcloud-auth"),
+    "azure": (oidc("azure"), "auth-provider.name", "'azure': provider was removed", "kubelogin"),
     "another provider": (oidc("acme"), "auth-provider.name", "'acme': unknown", "exec plugin"),
-    "no issuer": (oidc(idp_issuer_url=""), f"{CONFIG}idp-issuer-url", "not set", "knows it"),
-    "issuer in the clear": (
+    "no issuer": (
+        oidc(idp_issuer_url=""),
+        f"{CONFIG}idp-issuer-url",
+        "not set",
+        "issuer's administrator",
+    ),
+    "issuer without TLS": (
         oidc(idp_issuer_url="http://issuer"),
         f"{CONFIG}idp-issuer-url",
-        "'http://issuer': it is not an https URL",
+        "'http://issuer': not an https URL",
         "https://",
     ),
     "issuer with a user": (
@@ -136,31 +146,31 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "no tokens": (
         oidc(id_token="", refresh_token=""),
         f"{CONFIG}refresh-token",
-        "neither it nor id-token",
+        "neither refresh-token nor id-token",
         "log in",
     ),
-    "id token that is none": (
+    "id token that is not a JWT": (
         oidc(id_token=SECRET_MARKER),
         f"{CONFIG}id-token",
         "not a JWT",
         "log in",
     ),
-    "id token without an end": (
+    "id token without an exp claim": (
         oidc(id_token=f"e30.e30.{SECRET_MARKER}"),
         f"{CONFIG}id-token",
-        "not a JWT that expires",
+        "not a JWT with an exp claim",
         "log in",
     ),
-    "authority of the issuer missing": (
+    "issuer CA missing": (
         oidc(idp_certificate_authority="none.crt"),
         f"{CONFIG}idp-certificate-authority",
         "none.crt: No such file",
         "check the path",
     ),
-    "authority of the issuer not base64": (
+    "issuer CA not base64": (
         oidc(idp_certificate_authority_data="%%"),
         f"{CONFIG}idp-certificate-authority-data",
-        "not PEM in base64",
+        "not base64-encoded PEM",
         "base64 -w0",
     ),
     "provider with a number": (
@@ -169,32 +179,32 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
         "Expected `str | null`",
         "quotes",
     ),
-    "uid without a user": (kubeconfig({"as-uid": "7"}), "as-uid", "needs a user", "set as"),
+    "uid without a user": (kubeconfig({"as-uid": "7"}), "as-uid", "requires a user", "set as"),
     "groups without a user": (
         kubeconfig({"as-groups": ["x"]}),
         "as-groups",
-        "needs a user",
+        "requires a user",
         "set as",
     ),
     "extra without a user": (
         kubeconfig({"as-user-extra": {"scopes": ["x"]}}),
         "as-user-extra",
-        "needs a user",
+        "requires a user",
         "set as",
     ),
-    "user over two lines": (
+    "user with a newline": (
         kubeconfig({"as": "ann\nroot"}),
         "as",
-        r"'ann\nroot': it cannot stand in a header",
+        r"'ann\nroot': not a valid header value",
         "plain",
     ),
-    "group over two lines": (
+    "group with a newline": (
         kubeconfig({"as": "ann", "as-groups": ["a", "b\r\nX: y"]}),
         "as-groups",
-        r"'b\r\nX: y': it cannot",
+        r"'b\r\nX: y': not a valid header value",
         "plain",
     ),
-    "groups as a text": (
+    "groups as a string": (
         kubeconfig({"as": "ann", "as-groups": "admins"}),
         "as-groups",
         "'admins': Expected `array | null`, got `str`",
@@ -222,7 +232,7 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "proxy of another scheme": (
         with_proxy(f"ftp://u:{SECRET_MARKER}@proxy"),
         "proxy-url",
-        "not the URL of a proxy",
+        "not a valid proxy URL",
         "http://",
     ),
     "proxy with a bad port": (
@@ -234,14 +244,14 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "proxy with a path": (
         with_proxy("http://proxy/x"),
         "proxy-url",
-        "'http://proxy/x': it has a path",
+        "'http://proxy/x': must not have a path",
         "http://",
     ),
     "proxy that is a number": (with_proxy(7), "proxy-url", "Expected `str | null`", "quotes"),
     "server name with a port": (
         kubeconfig(cluster={"tls-server-name": "api:6443"}),
         "tls-server-name",
-        "'api:6443': it is not the name of a host",
+        "'api:6443': not a valid host name",
         "without a port",
     ),
     "server name that is a number": (
@@ -250,7 +260,7 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
         "7: Expected `str | null`",
         "quotes",
     ),
-    "extensions that are a text": (
+    "extensions that are a string": (
         kubeconfig(cluster={"extensions": SECRET_MARKER}),
         "extensions",
         "Expected `array | null`",

@@ -19,7 +19,12 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
         "'ftp://api'",
         "https://",
     ),
-    "no host": (kubeconfig(cluster={"server": "https://"}), "server", "not a URL", "https://"),
+    "no host": (
+        kubeconfig(cluster={"server": "https://"}),
+        "server",
+        "not a valid API server URL",
+        "https://",
+    ),
     "bad port": (kubeconfig(cluster={"server": "https://a:x"}), "server", "not a URL", "https://"),
     "query": (
         kubeconfig(cluster={"server": f"https://a?b={SECRET_MARKER}"}),
@@ -30,19 +35,24 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "user in URL": (
         kubeconfig(cluster={"server": f"https://u:{SECRET_MARKER}@api"}),
         "server",
-        "user name in it",
+        "contains credentials",
         "move",
     ),
     "user without a scheme": (
         kubeconfig(cluster={"server": f"u:{SECRET_MARKER}@api"}),
         "server",
-        "user name in it",
+        "contains credentials",
         "move",
     ),
     "token is a number": (kubeconfig({"token": 12345}), "token", "Expected `str", "quotes"),
     "token is a list": (kubeconfig({"token": [SECRET_MARKER]}), "token", "Expected `str", "quotes"),
     "token with spaces": (kubeconfig({"token": f"a {SECRET_MARKER}"}), "token", "spaces", "copy"),
-    "token over lines": (kubeconfig({"token": f"a\n{SECRET_MARKER}"}), "token", "odd", "copy"),
+    "token with a newline": (
+        kubeconfig({"token": f"a\n{SECRET_MARKER}"}),
+        "token",
+        "invalid characters",
+        "copy",
+    ),
     "no token file": (
         kubeconfig({"tokenFile": "none"}),
         "tokenFile",
@@ -50,16 +60,16 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
         "check the path",
     ),
     "empty token file": (kubeconfig({"tokenFile": "config.empty"}), "tokenFile", "empty", "write"),
-    "authority missing": (
+    "CA missing": (
         kubeconfig(cluster={"certificate-authority": "none.crt"}),
         "certificate-authority",
         "none.crt: No such file",
         "check the path",
     ),
-    "authority not base64": (
+    "CA not base64": (
         kubeconfig(cluster={"certificate-authority-data": "%%%"}),
         "certificate-authority-data",
-        "not PEM in base64",
+        "not base64-encoded PEM",
         "base64 -w0",
     ),
     "key not base64": (
@@ -67,37 +77,42 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
             {"client-certificate-data": inline(PEM), "client-key-data": f"{SECRET_MARKER}!"}
         ),
         "client-key-data",
-        "not PEM in base64",
+        "not base64-encoded PEM",
         "base64 -w0",
     ),
     "key missing": (
         kubeconfig({"client-certificate": "client.crt"}),
         "client-key",
-        "it is missing",
-        "needs its key",
+        "not set",
+        "set both client-certificate and client-key",
     ),
     "certificate missing": (
         kubeconfig({"client-key-data": inline(SECRET_MARKER)}),
         "client-certificate",
-        "it is missing",
-        "needs its key",
+        "not set",
+        "set both client-certificate and client-key",
     ),
-    "trust and no trust": (
+    "insecure with a CA": (
         kubeconfig(
             cluster={"insecure-skip-tls-verify": True, "certificate-authority-data": inline(PEM)}
         ),
         "insecure-skip-tls-verify",
-        "contradicts certificate-authority",
+        "conflicts with certificate-authority",
         "remove one",
     ),
-    "insecure is a text": (
+    "insecure is a string": (
         kubeconfig(cluster={"insecure-skip-tls-verify": "yes"}),
         "insecure-skip-tls-verify",
         "Expected `bool",
         "",
     ),
-    "no such user": (kubeconfig(context={"user": "bob"}), "user", "no user 'bob'", "alice"),
-    "no such cluster": (kubeconfig(context={"cluster": "c9"}), "cluster", "no cluster 'c9'", "c1"),
+    "no such user": (kubeconfig(context={"user": "bob"}), "user", "user 'bob' not found", "alice"),
+    "no such cluster": (
+        kubeconfig(context={"cluster": "c9"}),
+        "cluster",
+        "cluster 'c9' not found",
+        "c1",
+    ),
     "no cluster": (kubeconfig(context={"cluster": ""}), "cluster", "not set", "c1"),
     "no current context": (
         kubeconfig(current=""),
@@ -108,13 +123,13 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "current context unknown": (
         kubeconfig(current="dev"),
         "current-context",
-        "no context 'dev'",
+        "context 'dev' not found",
         "prod",
     ),
-    "a name twice": (
+    "duplicate name": (
         kubeconfig(users=[{"name": "alice", "user": {"token": SECRET_MARKER}}] * 2),
         "users",
-        "'alice' is there twice",
+        "duplicate name 'alice'",
         "rename",
     ),
     "users is a mapping": (
@@ -126,15 +141,20 @@ INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     "a user without a name": (
         kubeconfig(users=[{"user": {}}]),
         "users[0].name",
-        "not a text",
+        "not a string",
         "name",
     ),
     "not YAML": (f"a: [\ntoken: *{SECRET_MARKER}", "line 2, column 8", "not YAML", "correct"),
     "a tag": (f"token: !{SECRET_MARKER} x", "line 1, column 8", "not YAML", "correct"),
     "a control character": (f"token: \x01{SECRET_MARKER}", "kubeconfig", "not YAML", "correct"),
-    "not a mapping": (f"- {SECRET_MARKER}", "kind", "no kubeconfig", "kind: Config"),
-    "another kind": ({"kind": "Pod", "x": SECRET_MARKER}, "kind", "no kubeconfig", "kind: Config"),
-    "empty": ("", "current-context", "not set", "there are none"),
+    "not a mapping": (f"- {SECRET_MARKER}", "kind", "not a kubeconfig", "kind: Config"),
+    "another kind": (
+        {"kind": "Pod", "x": SECRET_MARKER},
+        "kind",
+        "not a kubeconfig",
+        "kind: Config",
+    ),
+    "empty": ("", "current-context", "not set", "(none defined)"),
 }
 
 
@@ -162,7 +182,7 @@ def test_user_error_names_context_and_user(file: Path, case: str) -> None:
 
 
 def test_unknown_context_is_rejected(file: Path) -> None:
-    with pytest.raises(ConfigError, match=r"context: there is no context 'dev'; .*: prod"):
+    with pytest.raises(ConfigError, match=r"context: context 'dev' not found; .*: prod"):
         load_file(write(file, kubeconfig()), "dev")
 
 
@@ -207,7 +227,7 @@ def test_secrets_are_masked(file: Path, user: dict[str, str]) -> None:
 
 def test_error_is_truncated_and_masks_url_userinfo() -> None:
     url = f"https://ann:{SECRET_MARKER}@host"
-    message = str(ConfigError(f"{url} {'w' * 5_000}", "server", f"{url} {'p' * 5_000}", "mend it"))
+    message = str(ConfigError(f"{url} {'w' * 5_000}", "server", f"{url} {'p' * 5_000}", "fix it"))
 
     assert len(message) < 1_200
     assert "https://***@host" in message

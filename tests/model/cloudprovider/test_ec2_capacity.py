@@ -47,12 +47,12 @@ def kubelet(**fields: object) -> KubeletConfiguration:
 @pytest.mark.parametrize(
     ("sheet", "settings", "mib"),
     [
-        pytest.param(PLAIN, AWSSettings(), VISIBLE_MIB, id="a share is kept, rounded up"),
+        pytest.param(PLAIN, AWSSettings(), VISIBLE_MIB, id="overhead is subtracted, rounded up"),
         pytest.param(memory(8000), AWSSettings(), 7400, id="7.5 % of 8000 is exactly 600"),
-        pytest.param(PLAIN, NO_OVERHEAD, 16384, id="no share"),
+        pytest.param(PLAIN, NO_OVERHEAD, 16384, id="no overhead"),
         pytest.param(ARM, NO_OVERHEAD, 16320, id="arm64 keeps 64 MiB"),
-        pytest.param(ARM, AWSSettings(), 16320 - 1224, id="the share is of the rest"),
-        pytest.param(PLAIN, AWSSettings(vm_memory_overhead_percent=2.0), 0, id="more than all"),
+        pytest.param(ARM, AWSSettings(), 16320 - 1224, id="overhead applies to the remainder"),
+        pytest.param(PLAIN, AWSSettings(vm_memory_overhead_percent=2.0), 0, id="exceeds capacity"),
         pytest.param(PLAIN, AWSSettings(vm_memory_overhead_percent=-1.0), 16384, id="below 0"),
         pytest.param(PLAIN, AWSSettings(vm_memory_overhead_percent=float("nan")), 16384, id="nan"),
     ],
@@ -66,21 +66,27 @@ def test_memory(sheet: DataSheet, settings: AWSSettings, mib: int) -> None:
     [
         pytest.param(PLAIN, DEFAULTS, AWSSettings(), "AL2", 58, id="an address each, and 2"),
         pytest.param(PLAIN, DEFAULTS, reserved(1), "AL2", 44, id="one interface is reserved"),
-        pytest.param(PLAIN, DEFAULTS, reserved(4), "AL2", 0, id="all are"),
-        pytest.param(PLAIN, DEFAULTS, reserved(9), "AL2", 0, id="more than there are"),
-        pytest.param(PLAIN, DEFAULTS, reserved(-1), "AL2", 58, id="less than none"),
+        pytest.param(PLAIN, DEFAULTS, reserved(4), "AL2", 0, id="all interfaces are reserved"),
+        pytest.param(PLAIN, DEFAULTS, reserved(9), "AL2", 0, id="more reserved than exist"),
+        pytest.param(PLAIN, DEFAULTS, reserved(-1), "AL2", 58, id="negative reserved interfaces"),
         pytest.param(PLAIN, DEFAULTS, DENSITY_OFF, "AL2", 110, id="density off"),
-        pytest.param(PLAIN, DEFAULTS, AWSSettings(), "Windows2022", 110, id="Windows has none"),
-        pytest.param(PLAIN, DEFAULTS, AWSSettings(), "Bottlerocket", 58, id="Bottlerocket has"),
+        pytest.param(
+            PLAIN, DEFAULTS, AWSSettings(), "Windows2022", 110, id="Windows has no ENI limit"
+        ),
+        pytest.param(
+            PLAIN, DEFAULTS, AWSSettings(), "Bottlerocket", 58, id="Bottlerocket has an ENI limit"
+        ),
         pytest.param(PLAIN, DEFAULTS, AWSSettings(), "NoSuch", 58, id="unknown family"),
         pytest.param(PLAIN, kubelet(maxPods=20), AWSSettings(), "AL2", 20, id="maxPods"),
         pytest.param(PLAIN, kubelet(maxPods=250), AWSSettings(), "AL2", 250, id="beyond addresses"),
-        pytest.param(PLAIN, kubelet(maxPods=0), AWSSettings(), "AL2", 0, id="maxPods 0 is none"),
-        pytest.param(PLAIN, kubelet(maxPods=-1), AWSSettings(), "AL2", 58, id="maxPods -1 is bad"),
+        pytest.param(PLAIN, kubelet(maxPods=0), AWSSettings(), "AL2", 0, id="maxPods 0 is unset"),
+        pytest.param(
+            PLAIN, kubelet(maxPods=-1), AWSSettings(), "AL2", 58, id="maxPods -1 is invalid"
+        ),
         pytest.param(PLAIN, kubelet(podsPerCore=3), AWSSettings(), "AL2", 12, id="podsPerCore"),
         pytest.param(PLAIN, kubelet(podsPerCore=30), AWSSettings(), "AL2", 58, id="only a bound"),
-        pytest.param(PLAIN, kubelet(podsPerCore=0), AWSSettings(), "AL2", 58, id="0 is no bound"),
-        pytest.param(PLAIN, kubelet(podsPerCore=-3), AWSSettings(), "AL2", 58, id="-3 is bad"),
+        pytest.param(PLAIN, kubelet(podsPerCore=0), AWSSettings(), "AL2", 58, id="0 is unlimited"),
+        pytest.param(PLAIN, kubelet(podsPerCore=-3), AWSSettings(), "AL2", 58, id="-3 is invalid"),
         pytest.param(
             PLAIN, kubelet(maxPods=20, podsPerCore=3), AWSSettings(), "AL2", 12, id="both: less"
         ),
@@ -132,9 +138,11 @@ def test_cpu_is_reserved_per_core(count: int, milli: int) -> None:
         pytest.param(
             kubelet(systemReserved={"memory": "-1Gi"}), "AL2", 255 + 638 + 100, id="negative"
         ),
-        pytest.param(kubelet(kubeReserved={"pid": "1000"}), "AL2", 993, id="no pids on offer"),
         pytest.param(
-            kubelet(kubeReserved={"memory": "1Ei"}), "AL2", VISIBLE_MIB, id="more than all"
+            kubelet(kubeReserved={"pid": "1000"}), "AL2", 993, id="pids are not a node resource"
+        ),
+        pytest.param(
+            kubelet(kubeReserved={"memory": "1Ei"}), "AL2", VISIBLE_MIB, id="exceeds capacity"
         ),
     ],
 )
@@ -161,15 +169,15 @@ def test_allocatable_memory(
         pytest.param({"hard": "5%"}, "AL2", 794558464, id="of capacity, 794558464.0 bytes"),
         pytest.param({"hard": "0.3%"}, "AL2", 47673508, id="47673507.84, rounded up"),
         pytest.param({"hard": "100%"}, "AL2", 0, id="100 % is off"),
-        pytest.param({"hard": "0%"}, "AL2", 0, id="0 % keeps nothing"),
+        pytest.param({"hard": "0%"}, "AL2", 0, id="0 % reserves nothing"),
         pytest.param({"hard": "100%", "soft": "300Mi"}, "AL2", 300 * MIB, id="off, and soft"),
         pytest.param({"hard": "101%"}, "AL2", 100 * MIB, id="above 100 %"),
         pytest.param({"hard": "-5%"}, "AL2", 100 * MIB, id="below 0 %"),
-        pytest.param({"hard": "5m%"}, "AL2", 100 * MIB, id="no percentage"),
-        pytest.param({"hard": "%"}, "AL2", 100 * MIB, id="no number"),
-        pytest.param({"hard": ""}, "AL2", 100 * MIB, id="nothing"),
+        pytest.param({"hard": "5m%"}, "AL2", 100 * MIB, id="invalid percentage"),
+        pytest.param({"hard": "%"}, "AL2", 100 * MIB, id="not a number"),
+        pytest.param({"hard": ""}, "AL2", 100 * MIB, id="empty"),
         pytest.param({"hard": "-1Gi"}, "AL2", 100 * MIB, id="a negative quantity"),
-        pytest.param({"hard": "some"}, "AL2", 100 * MIB, id="no quantity"),
+        pytest.param({"hard": "some"}, "AL2", 100 * MIB, id="invalid quantity"),
         pytest.param({"hard": "some", "soft": "300Mi"}, "AL2", 300 * MIB, id="one is readable"),
     ],
 )

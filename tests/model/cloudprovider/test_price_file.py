@@ -49,8 +49,8 @@ EXPECTED = {
         pytest.param("prices.json", JSON.encode(), id="json"),
         pytest.param("prices.csv", CSV.encode(), id="csv"),
         pytest.param("prices.CSV", CSV.replace("\n", "\r\n").encode(), id="csv, with CR"),
-        pytest.param("prices.json", b"\xef\xbb\xbf" + JSON.encode(), id="json, with a mark"),
-        pytest.param("prices.csv", b"\xef\xbb\xbf" + CSV.encode(), id="csv, with a mark"),
+        pytest.param("prices.json", b"\xef\xbb\xbf" + JSON.encode(), id="json, with a BOM"),
+        pytest.param("prices.csv", b"\xef\xbb\xbf" + CSV.encode(), id="csv, with a BOM"),
     ],
 )
 def test_json_and_csv_are_parsed(file: str, data: bytes) -> None:
@@ -80,72 +80,87 @@ FORMAT_HINT = price_file.JSON_FORMAT_HINT
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        pytest.param(json_with_price("-1"), f"{LOCATION} is '-1.0': it is negative", id="negative"),
+        pytest.param(
+            json_with_price("-1"), f"{LOCATION} is '-1.0': must not be negative", id="negative"
+        ),
         pytest.param(
             json_with_price("0"),
-            f"{LOCATION} is '0.0': nothing is free to run; write its",
+            f"{LOCATION} is '0.0': zero or near-zero price; specify its",
             id="zero",
         ),
-        pytest.param(json_with_price("-0.0"), "nothing is free", id="zero with a sign"),
+        pytest.param(json_with_price("-0.0"), "zero or near-zero price", id="negative zero"),
+        pytest.param(json_with_price("1e-9"), "at least 0.000001, or omit it", id="near zero"),
+        pytest.param(json_with_price("NaN"), f"{LOCATION} is 'nan': not a finite number", id="nan"),
         pytest.param(
-            json_with_price("1e-9"), "at least 0.000001, or leave it out", id="next to zero"
-        ),
-        pytest.param(json_with_price("NaN"), f"{LOCATION} is 'nan': it is no price", id="nan"),
-        pytest.param(
-            json_with_price("-Infinity"), f"{LOCATION} is '-inf': it is no price", id="infinite"
+            json_with_price("-Infinity"),
+            f"{LOCATION} is '-inf': not a finite number",
+            id="infinite",
         ),
         pytest.param(
-            json_with_price("1e999"), "it is no price; leave it out", id="too large for a float"
+            json_with_price("1e999"),
+            "not a finite number; omit the entry",
+            id="too large for a float",
         ),
-        pytest.param(json_with_price("9" * 5000), "is 'inf': it is no price", id="endless digits"),
         pytest.param(
-            json_with_price("1e6"), "it is above 100,000 USD per hour; write USD per", id="dear"
+            json_with_price("9" * 5000), "is 'inf': not a finite number", id="5000 digits"
         ),
-        pytest.param(json_with_price('"0.1"'), f"{LOCATION} is '0.1': it is no number", id="text"),
         pytest.param(
-            json_with_price("true"), f"{LOCATION} is 'True': it is no number", id="a truth"
+            json_with_price("1e6"),
+            "exceeds 100,000 USD per hour; specify USD per",
+            id="too expensive",
         ),
-        pytest.param(json_with_price("null"), f"{LOCATION} is 'None': it is no number", id="null"),
-        pytest.param(json_with_price("[1]"), f"{LOCATION} is '...': it is no number", id="a list"),
+        pytest.param(json_with_price('"0.1"'), f"{LOCATION} is '0.1': not a number", id="string"),
+        pytest.param(json_with_price("true"), f"{LOCATION} is 'True': not a number", id="boolean"),
+        pytest.param(json_with_price("null"), f"{LOCATION} is 'None': not a number", id="null"),
+        pytest.param(json_with_price("[1]"), f"{LOCATION} is '...': not a number", id="a list"),
+        pytest.param(json_with_price("{}"), f"{LOCATION} is '...': not a number", id="an object"),
+        pytest.param("{}", "p.json: the file: contains no prices", id="empty"),
+        pytest.param('{"m5.large": {}}', "contains no prices", id="a type without prices"),
+        pytest.param("[]", f"top level is '...': not a JSON object; {FORMAT_HINT}", id="a list"),
+        pytest.param("3", "top level is '3.0': not a JSON object", id="a number"),
         pytest.param(
-            json_with_price("{}"), f"{LOCATION} is '...': it is no number", id="an object"
+            '{"m5.large": 0.1}', "m5.large is '0.1': not a JSON object", id="no zone level"
         ),
-        pytest.param("{}", "p.json: the file: it holds no price", id="empty"),
-        pytest.param('{"m5.large": {}}', "it holds no price", id="a type without prices"),
-        pytest.param("[]", f"the whole is '...': it is no JSON object; {FORMAT_HINT}", id="a list"),
-        pytest.param("3", "the whole is '3.0': it is no JSON object", id="a number"),
-        pytest.param('{"m5.large": 0.1}', "m5.large is '0.1': it is no JSON object", id="flat"),
-        pytest.param('{"m5.large": {"a": 1}}', "m5.large/a is '1.0': it is no", id="flatter"),
-        pytest.param('{"m5.large": ', "line 1, column 14: this is no JSON", id="cut off"),
-        pytest.param("", "line 1, column 1: this is no JSON", id="nothing"),
-        pytest.param("[" * 100_000, "it is nested too deeply", id="deep"),
+        pytest.param(
+            '{"m5.large": {"a": 1}}',
+            "m5.large/a is '1.0': not a JSON object",
+            id="no capacity type level",
+        ),
+        pytest.param('{"m5.large": ', "line 1, column 14: invalid JSON", id="truncated"),
+        pytest.param("", "line 1, column 1: invalid JSON", id="empty file"),
+        pytest.param("[" * 100_000, "nested too deeply", id="deep"),
         pytest.param(
             '{"m5.large": {"a": {"spot": 1}}, "m5.large": {"a": {"on-demand": 1}}}',
-            "p.json: m5.large: it stands there twice; remove one of them",
+            "p.json: m5.large: duplicate key; remove one of them",
             id="a type twice",
         ),
         pytest.param(
-            '{"m5.large": {"a": {"spot": 1}, "a": {}}}', "m5.large/a: it stands", id="a zone twice"
+            '{"m5.large": {"a": {"spot": 1}, "a": {}}}',
+            "m5.large/a: duplicate key",
+            id="a zone twice",
         ),
         pytest.param(
-            '{"m5.large": {"a": {"spot": 1, "spot": 1}}}', "m5.large/a/spot: it", id="twice"
+            '{"m5.large": {"a": {"spot": 1, "spot": 1}}}',
+            "m5.large/a/spot: duplicate key",
+            id="twice",
         ),
-        pytest.param('{"": {"a": {"spot": 1}}}', "/a/spot, type: it is empty", id="no type"),
+        pytest.param('{"": {"a": {"spot": 1}}}', "/a/spot, type: must not be empty", id="no type"),
         pytest.param(
-            '{"m5 large": {"a": {"spot": 1}}}', "type is 'm5 large': a label value", id="no label"
+            '{"m5 large": {"a": {"spot": 1}}}',
+            "type is 'm5 large': a label value",
+            id="invalid label value",
         ),
         pytest.param(
             '{"m5.large": {"": {"spot": 1}}}',
-            'm5.large//spot, zone: it is empty; write the zone as a node\'s label has it, or "*"',
+            "m5.large//spot, zone: must not be empty; use the zone as it appears in node labels, "
+            'or "*"',
             id="no zone",
         ),
-        pytest.param(
-            '{"*": {"a": {"spot": 1}}}', "*/a/spot, type is '*'", id="no price for every type"
-        ),
+        pytest.param('{"*": {"a": {"spot": 1}}}', "*/a/spot, type is '*'", id="wildcard type"),
         pytest.param(
             '{"m5.large": {"a": {"Spot": 1}}}',
-            "m5.large/a/Spot, capacity type is 'Spot': it is no capacity type; use on-demand or",
-            id="no capacity type",
+            "m5.large/a/Spot, capacity type is 'Spot': unknown capacity type; use on-demand or",
+            id="unknown capacity type",
         ),
     ],
 )
@@ -164,45 +179,53 @@ HEADER = "type,zone,capacity type,USD per hour\n"
     ("text", "message"),
     [
         pytest.param(
-            HEADER + "m5.large,a,spot,-1", "p.csv: row 2 is '-1.0': it is neg", id="negative"
-        ),
-        pytest.param(HEADER + "m5.large,a,spot,0", "row 2 is '0.0': nothing is free", id="zero"),
-        pytest.param(HEADER + "m5.large,a,spot,nan", "row 2 is 'nan': it is no number", id="nan"),
-        pytest.param(HEADER + "m5.large,a,spot,inf", "is 'inf': it is no number", id="infinite"),
-        pytest.param(HEADER + "m5.large,a,spot,1e999", "is 'inf': it is no price", id="too large"),
-        pytest.param(HEADER + "m5.large,a,spot,$1", "is '$1': it is no number", id="a currency"),
-        pytest.param(HEADER + "m5.large,a,spot,1_0", "is '1_0': it is no number", id="grouped"),
-        pytest.param(
-            HEADER + "m5.large,a,spot,\u0661", "is '\u0661': it is no number", id="digits"
-        ),
-        pytest.param(HEADER + "m5.large,a,spot,", "row 2: it is no number", id="no price"),
-        pytest.param(
-            HEADER + "m5.large,a,spot", "row 2 is 'm5.large,a,spot': it has 3", id="short"
+            HEADER + "m5.large,a,spot,-1",
+            "p.csv: row 2 is '-1.0': must not be negative",
+            id="negative",
         ),
         pytest.param(
-            HEADER + "m5.large,a,spot,0,1", "it has 5 cells, not 4; separate cells by", id="long"
+            HEADER + "m5.large,a,spot,0", "row 2 is '0.0': zero or near-zero price", id="zero"
+        ),
+        pytest.param(HEADER + "m5.large,a,spot,nan", "row 2 is 'nan': not a number", id="nan"),
+        pytest.param(HEADER + "m5.large,a,spot,inf", "is 'inf': not a number", id="infinite"),
+        pytest.param(
+            HEADER + "m5.large,a,spot,1e999", "is 'inf': not a finite number", id="too large"
+        ),
+        pytest.param(HEADER + "m5.large,a,spot,$1", "is '$1': not a number", id="a currency"),
+        pytest.param(HEADER + "m5.large,a,spot,1_0", "is '1_0': not a number", id="grouped"),
+        pytest.param(HEADER + "m5.large,a,spot,\u0661", "is '\u0661': not a number", id="digits"),
+        pytest.param(HEADER + "m5.large,a,spot,", "row 2: not a number", id="no price"),
+        pytest.param(
+            HEADER + "m5.large,a,spot", "row 2 is 'm5.large,a,spot': has 3 cells", id="short"
+        ),
+        pytest.param(
+            HEADER + "m5.large,a,spot,0,1",
+            "has 5 cells, expected 4; separate cells with",
+            id="long",
         ),
         pytest.param(
             HEADER + "\nm5.large,a,spot,1\nm5.large,a,spot,1",
-            "row 4 is 'm5.large a spot': this price stands in row 3 already; remove one",
+            "row 4 is 'm5.large a spot': duplicates the price in row 3; remove one",
             id="twice",
         ),
-        pytest.param(HEADER + "m5.large,,spot,1", "row 2, zone: it is empty", id="no zone"),
+        pytest.param(HEADER + "m5.large,,spot,1", "row 2, zone: must not be empty", id="no zone"),
         pytest.param(
             HEADER + "m5.large,a,od,1", "row 2, capacity type is 'od'", id="capacity type"
         ),
-        pytest.param(HEADER, "p.csv: the file: it holds no price", id="only the first line"),
-        pytest.param("", "it holds no price; name at least one", id="nothing"),
-        pytest.param("m5.large,a,spot,1", "row 1 is 'm5.large,a,spot,1': these are not", id="head"),
-        pytest.param("type,zone,type,zone", "these are not the four columns", id="columns twice"),
+        pytest.param(HEADER, "p.csv: the file: contains no prices", id="header only"),
+        pytest.param("", "contains no prices; add at least one", id="empty file"),
+        pytest.param(
+            "m5.large,a,spot,1", "row 1 is 'm5.large,a,spot,1': invalid header", id="no header"
+        ),
+        pytest.param("type,zone,type,zone", "invalid header", id="columns twice"),
         pytest.param(
             "type;zone;capacity type;USD per hour",
-            "begin with the line type,zone,capacity type,USD per hour",
+            "start with the line type,zone,capacity type,USD per hour",
             id="other separators",
         ),
-        pytest.param(HEADER + '"m5.large,a,spot,1', "row 2: this is no CSV", id="open quotes"),
-        pytest.param(HEADER + "x" * 200_000, "row 2: this is no CSV", id="a huge cell"),
-        pytest.param(HEADER + "\0,a,spot,1", "row 2, type is", id="a zero byte"),
+        pytest.param(HEADER + '"m5.large,a,spot,1', "row 2: invalid CSV", id="open quotes"),
+        pytest.param(HEADER + "x" * 200_000, "row 2: invalid CSV", id="a huge cell"),
+        pytest.param(HEADER + "\0,a,spot,1", "row 2, type is", id="NUL byte"),
     ],
 )
 def test_bad_csv(text: str, message: str) -> None:
@@ -216,9 +239,9 @@ def test_bad_csv(text: str, message: str) -> None:
 @pytest.mark.parametrize(
     ("file", "data", "message"),
     [
-        pytest.param("p.json", b"{\xff}", "p.json: byte 1: this is no UTF-8", id="encoding"),
-        pytest.param("prices", b"{}", "prices: the file: its name does not say what", id="name"),
-        pytest.param("p.json", b" " * (MAX_BYTES + 1), "it has more than 16,777,216", id="size"),
+        pytest.param("p.json", b"{\xff}", "p.json: byte 1: invalid UTF-8", id="encoding"),
+        pytest.param("prices", b"{}", "prices: the file: unknown file extension", id="name"),
+        pytest.param("p.json", b" " * (MAX_BYTES + 1), "larger than 16,777,216", id="size"),
     ],
 )
 def test_bad_files(file: str, data: bytes, message: str) -> None:
@@ -232,7 +255,7 @@ def test_too_many_prices() -> None:
     rows = (f"t{index},*,spot,1" for index in range(price_file.MAX_PRICES + 1))
     text = HEADER + "\n".join(rows)
 
-    with pytest.raises(PriceError, match="row 100002: it has more than 100,000 prices; leave out"):
+    with pytest.raises(PriceError, match="row 100002: more than 100,000 prices; remove unused"):
         price_file.read("p.csv", text.encode())
 
 

@@ -40,23 +40,23 @@ def applied_prices(book: PriceBook, *types: InstanceType) -> list[float | None]:
 @pytest.mark.parametrize(
     ("book", "expected"),
     [
-        pytest.param(pricing.identity_book("own"), [0.1, 0.1, 0.04, 0.8, None], id="their own"),
+        pytest.param(pricing.identity_book("own"), [0.1, 0.1, 0.04, 0.8, None], id="no overrides"),
         pytest.param(
             PriceBook(name="file", listed=LISTED),
             [0.5, 0.6, None, None, 0.3],
-            id="what is not listed is unknown",
+            id="unlisted prices are unknown",
         ),
         pytest.param(
             PriceBook(name="file", listed=LISTED, fallback_factor=0.5),
             [0.5, 0.6, 0.02, 0.4, 0.3],
-            id="what is not listed has its own",
+            id="unlisted prices fall back",
         ),
         pytest.param(
             pricing.adjusted_book("own", "+100%"),
             [0.2, 0.2, 0.08, 1.6, None],
             id="unknown stays unknown",
         ),
-        pytest.param(PriceBook(name="empty"), [None] * 5, id="knows nothing"),
+        pytest.param(PriceBook(name="empty"), [None] * 5, id="no known prices"),
     ],
 )
 def test_book_sets_offering_prices(book: PriceBook, expected: list[float | None]) -> None:
@@ -94,13 +94,13 @@ def test_percentage_adjusts_prices(text: str, factor: float, name: str) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("10%", "'10%' is no percentage; write it with a sign, as in +10% or -25%"),
-        ("+%", "'+%' is no percentage"),
-        ("+nan%", "'+nan%' is no percentage"),
-        ("+1e3%", "'+1e3%' is no percentage"),
-        ("-100%", "'-100%' leaves no price that can be compared; use -99% to +1000%"),
-        ("+1000.1%", "'+1000.1%' leaves no price"),
-        ("+" + "9" * 300 + "%", "(302 characters)' is no percentage"),
+        ("10%", "'10%' is not a valid percentage; include a sign, e.g. +10% or -25%"),
+        ("+%", "'+%' is not a valid percentage"),
+        ("+nan%", "'+nan%' is not a valid percentage"),
+        ("+1e3%", "'+1e3%' is not a valid percentage"),
+        ("-100%", "'-100%' is out of range; use -99% to +1000%"),
+        ("+1000.1%", "'+1000.1%' is out of range"),
+        ("+" + "9" * 300 + "%", "(302 characters)' is not a valid percentage"),
     ],
 )
 def test_invalid_percentage_is_rejected(text: str, message: str) -> None:

@@ -54,8 +54,8 @@ def test_selector_matching(subject: LabelSelector, *, expected: bool) -> None:
 @pytest.mark.parametrize(
     ("subject", "message"),
     [
-        (expression("app", "in", "web"), "'in' on 'app' is no operator"),
-        (expression("app", "Gt", "1"), "'Gt' on 'app' is no operator"),
+        (expression("app", "in", "web"), "invalid operator 'in' on 'app'"),
+        (expression("app", "Gt", "1"), "invalid operator 'Gt' on 'app'"),
         (expression("app", "In"), "operator In on 'app' has no values"),
         (expression("app", "NotIn"), "operator NotIn on 'app' has no values"),
         (expression("app", "Exists", "x"), "operator Exists on 'app' has values"),
@@ -190,5 +190,5 @@ def test_field_values_may_be_empty_or_escaped() -> None:
 
 @pytest.mark.parametrize("text", ["a", "=b", "a=b=c", "a>b"])
 def test_invalid_field_selector_is_rejected(text: str) -> None:
-    with pytest.raises(label_selector.SelectorError, match="is no field selector"):
+    with pytest.raises(label_selector.SelectorError, match="invalid field selector"):
         label_selector.parse_fields(text)

@@ -67,7 +67,7 @@ SAME: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
         {"blockDeviceMappings": [{"deviceName": "a", "ebs": {"volumeSize": "1Ti"}}]},
         {"blockDeviceMappings": [{"deviceName": "a", "ebs": {"volumeSize": "1024Gi"}}]},
     ),
-    "monitoring that is off": ({"detailedMonitoring": None}, {"detailedMonitoring": False}),
+    "monitoring disabled": ({"detailedMonitoring": None}, {"detailedMonitoring": False}),
     "the defaults of metadata": (
         {"metadataOptions": None},
         {
@@ -80,7 +80,7 @@ SAME: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
         },
     ),
     "tags in another order": ({}, {"tags": {"b": "2", "a": "1"}}),
-    "an empty text": ({"userData": None}, {"userData": ""}),
+    "an empty string": ({"userData": None}, {"userData": ""}),
 }
 
 

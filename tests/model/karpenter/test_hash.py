@@ -13,10 +13,10 @@ STATIC: dict[str, dict[str, Any]] = {
     "annotations": {"annotations": {"one": "1"}},
     "an annotation's value": {"annotations": {"one": "2", "two": "2"}},
     "labels": {"labels": {**FULL["labels"], "tier": "back"}},
-    "a label under its older name": {
+    "a label under its deprecated name": {
         "labels": {"team": "shop", "tier": "front", "beta.kubernetes.io/arch": "amd64"}
     },
-    "a label whose older name says otherwise": {
+    "a label that conflicts with its deprecated name": {
         "labels": {**FULL["labels"], "beta.kubernetes.io/arch": "amd64"}
     },
     "a taint's value": {"taints": [{"key": "a", "effect": "NoSchedule"}, FULL["taints"][1]]},
@@ -25,25 +25,25 @@ STATIC: dict[str, dict[str, Any]] = {
     },
     "one taint less": {"taints": FULL["taints"][:1]},
     "startup taints": {"startupTaints": FULL["startupTaints"][:1]},
-    "taints that start it instead": {
+    "taints moved to startupTaints": {
         "taints": FULL["startupTaints"],
         "startupTaints": FULL["taints"],
     },
     "no kubelet configuration": {"kubeletConfiguration": None},
     "the kubelet's DNS": {"kubeletConfiguration": {**KUBELET, "clusterDNS": ["10.0.0.10"]}},
     "the kubelet's pods": {"kubeletConfiguration": {**KUBELET, "maxPods": 21}},
-    "no pods at all": {"kubeletConfiguration": {**KUBELET, "maxPods": 0}},
-    "a switch that is off": {"kubeletConfiguration": {**KUBELET, "cpuCFSQuota": False}},
+    "maxPods 0": {"kubeletConfiguration": {**KUBELET, "maxPods": 0}},
+    "a flag set to false": {"kubeletConfiguration": {**KUBELET, "cpuCFSQuota": False}},
     "a threshold": {
         "kubeletConfiguration": {**KUBELET, "evictionHard": {"memory.available": "6%"}}
     },
-    "a threshold that is an amount": {
+    "a threshold as a quantity": {
         "kubeletConfiguration": {
             **KUBELET,
             "evictionHard": {**KUBELET["evictionHard"], "nodefs.available": "2Gi"},
         }
     },
-    "a soft threshold's patience": {
+    "a soft threshold's grace period": {
         "kubeletConfiguration": {
             **KUBELET,
             "evictionSoftGracePeriod": {"memory.available": "2m"},
@@ -52,7 +52,7 @@ STATIC: dict[str, dict[str, Any]] = {
     "a reserved amount (R12)": {
         "kubeletConfiguration": {**KUBELET, "kubeReserved": {"cpu": "100m", "memory": "2Gi"}}
     },
-    "who reserves": {
+    "kubeReserved versus systemReserved": {
         "kubeletConfiguration": {
             **KUBELET,
             "kubeReserved": {},
@@ -75,7 +75,7 @@ EQUIVALENT: dict[str, dict[str, Any]] = {
     "labels in another order": {
         "labels": {"kubernetes.io/arch": "arm64", "tier": "front", "team": "shop"}
     },
-    "an older name of a label": {
+    "a deprecated label name": {
         "labels": {"team": "shop", "tier": "front", "beta.kubernetes.io/arch": "arm64"}
     },
     "both names of a label": {
@@ -91,10 +91,10 @@ EQUIVALENT: dict[str, dict[str, Any]] = {
     "DNS servers in another order": {
         "kubeletConfiguration": {**KUBELET, "clusterDNS": KUBELET["clusterDNS"][::-1]}
     },
-    "amounts in other words": {
+    "amounts in other units": {
         "kubeletConfiguration": {**KUBELET, "kubeReserved": {"memory": "1024Mi", "cpu": "0.1"}}
     },
-    "thresholds in other words": {
+    "thresholds in other notation": {
         "kubeletConfiguration": {
             **KUBELET,
             "evictionHard": {"nodefs.available": "1024Mi", "memory.available": "5.0%"},
@@ -102,7 +102,7 @@ EQUIVALENT: dict[str, dict[str, Any]] = {
             "evictionSoftGracePeriod": {"memory.available": "90s"},
         }
     },
-    "something empty": {
+    "empty fields": {
         "kubeletConfiguration": {**KUBELET, "systemReserved": {}, "containerRuntime": ""}
     },
     "when a taint was added": {

@@ -72,25 +72,25 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"amiSelector": {"aws-ids": "ami-1", "aws::name": "b"}},
         "spec.amiSelector[aws-ids]",
     ),
-    "an id that is invalid": (
+    "invalid id": (
         {"subnetSelector": {"aws-ids": "subnet-1,sg-2"}},
         "spec.subnetSelector[aws-ids]",
     ),
-    "a custom image that nobody selects": ({"amiFamily": "Custom"}, "spec.amiSelector"),
-    "a family that is invalid": ({"amiFamily": "AL2022"}, "spec.amiFamily"),
-    "an endpoint state that is invalid": (
+    "Custom family without amiSelector": ({"amiFamily": "Custom"}, "spec.amiSelector"),
+    "invalid family": ({"amiFamily": "AL2022"}, "spec.amiFamily"),
+    "invalid endpoint state": (
         {"metadataOptions": {"httpEndpoint": "on"}},
         "spec.metadataOptions.httpEndpoint",
     ),
-    "a protocol state that is invalid": (
+    "invalid protocol state": (
         {"metadataOptions": {"httpProtocolIPv6": "on"}},
         "spec.metadataOptions.httpProtocolIPv6",
     ),
-    "a token state that is invalid": (
+    "invalid token state": (
         {"metadataOptions": {"httpTokens": "enabled"}},
         "spec.metadataOptions.httpTokens",
     ),
-    "no hop": (
+    "0 hops": (
         {"metadataOptions": {"httpPutResponseHopLimit": 0}},
         "spec.metadataOptions.httpPutResponseHopLimit",
     ),
@@ -112,11 +112,11 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         "spec.blockDeviceMappings[0].ebs.volumeSize",
     ),
     "a volume too large": (mapping(volumeSize="65T"), "spec.blockDeviceMappings[0].ebs.volumeSize"),
-    "a size that is invalid": (
+    "invalid size": (
         mapping(volumeSize="20GB"),
         "spec.blockDeviceMappings[0].ebs.volumeSize",
     ),
-    "a volume type that is invalid": (
+    "invalid volume type": (
         mapping(volumeSize="20Gi", volumeType="gp4"),
         "spec.blockDeviceMappings[0].ebs.volumeType",
     ),
@@ -129,7 +129,7 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"tags": {"karpenter.sh/provisioner-name": "x"}},
         "spec.tags[karpenter.sh/provisioner-name]",
     ),
-    "the manager's tag": (
+    "the managed-by tag": (
         {"tags": {"karpenter.sh/managed-by": "x"}},
         "spec.tags[karpenter.sh/managed-by]",
     ),

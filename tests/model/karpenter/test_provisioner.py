@@ -56,7 +56,7 @@ def test_all_errors_are_reported_with_remedies() -> None:
         "spec.weight",
     ]
     assert str(errors[-1]) == (
-        "provisioner/default: spec.weight is '200': it is above 100; use 1 to 100"
+        "provisioner/default: spec.weight is '200': must be at most 100; use 1 to 100"
     )
     assert all(error.remedy for error in errors)
 

@@ -31,17 +31,17 @@ def test_identity_and_node_are_extracted() -> None:
 @pytest.mark.parametrize(
     ("spec", "problem"),
     [
-        ({"priority": "high"}, 'got `str` - at `$.spec.priority`, where "high" stands'),
+        ({"priority": "high"}, 'got `str` - at `$.spec.priority` (value: "high")'),
         (
             {"tolerations": [{"key": "a"}, {"key": 5}]},
-            "got `int` - at `$.spec.tolerations[1].key`, where 5 stands",
+            "got `int` - at `$.spec.tolerations[1].key` (value: 5)",
         ),
         (
             {"nodeSelector": {"zone": "a", "disk": 5}},
-            'got `int` - at `$.spec.nodeSelector[...]`, where {"disk": 5} stands',
+            'got `int` - at `$.spec.nodeSelector[...]` (value: {"disk": 5})',
         ),
-        ({"containers": [{"name": {"x": "y" * 500}}]}, "... (509 characters) stands"),
-        (7, "got `int` - at `$.spec`, where 7 stands"),
+        ({"containers": [{"name": {"x": "y" * 500}}]}, "... (509 characters))"),
+        (7, "got `int` - at `$.spec` (value: 7)"),
     ],
     ids=["field", "item", "map", "long", "whole"],
 )

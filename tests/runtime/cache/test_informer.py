@@ -308,7 +308,7 @@ def test_undecodable_object_does_not_hide_others() -> None:
 
     finished = run_informer(scenario, before=before)
 
-    assert finished.reports == ["nodes: node/odd cannot be read: odd"] * 2
+    assert finished.reports == ["nodes: failed to decode node/odd: odd"] * 2
     assert len(finished.times("watch")) == 1
 
 

@@ -70,7 +70,9 @@ def test_pages_of_different_versions_are_rejected() -> None:
     finished = run_informer(idle, before=before)
 
     assert finished.is_in_sync()
-    message = "nodes: the list of nodes has pages of version 1100 and of 1101"
+    message = (
+        "nodes: the list of nodes returned pages with different resource versions: 1100 and 1101"
+    )
     assert finished.reports == [message, message]
 
 
@@ -95,7 +97,9 @@ def test_repeated_continue_token_is_rejected() -> None:
     finished = run_informer(idle, before=before)
 
     assert finished.is_in_sync()
-    assert set(finished.reports) == {"nodes: the list of nodes has the same page again and again"}
+    assert set(finished.reports) == {
+        "nodes: the list of nodes returned the same continue token twice"
+    }
 
 
 def test_informer_yields_while_applying_a_long_list() -> None:

@@ -236,7 +236,7 @@ def test_deletion_clears_the_decode_error() -> None:
 @pytest.mark.parametrize(
     ("version", "uid", "remains"),
     [(7, "", False), (4, "", True), (7, "predecessor", True)],
-    ids=["it", "an old word", "another of the name"],
+    ids=["current", "stale", "other UID"],
 )
 def test_undecodable_deletion_checks_uid_and_version(
     version: int, uid: str, *, remains: bool

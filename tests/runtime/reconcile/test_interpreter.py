@@ -136,7 +136,7 @@ NOT_SERVED = {
     "a resource that is not served": _not_found_error(_status()),
     "another kind of the same name": _not_found_error(_status(kind="namespaces", name="a")),
     "another name": _not_found_error(_status(kind="nodes", name="b")),
-    "odd details": _not_found_error(
+    "malformed details": _not_found_error(
         b'{"kind":"Status","reason":"NotFound","code":404,"details":[]}'
     ),
 }

@@ -62,7 +62,7 @@ def test_cloud_result_is_stored(effect: AnyEffect, kind: QueryKind | None, subje
     [
         Unreachable("timeout"),
         CloudError("not-found", "no such instance"),
-        CloudError("insufficient-capacity", "sold out"),
+        CloudError("insufficient-capacity", "insufficient capacity"),
         CloudError("rate-limited", "slowly", retry_after_s=2.0),
         CloudError("invalid", "what?"),
         CloudError("failed", "no"),
@@ -120,7 +120,7 @@ def test_object_query_reads_live(*, exists: bool) -> None:
 def test_eviction_cannot_be_queried_with_observe() -> None:
     [outcome] = InterpreterHarness().execute(Observe(kind=QueryKind.EVICTION, subject="u"))
 
-    assert "answered by its own effect" in outcome.crash
+    assert "recorded by its own effect" in outcome.crash
 
 
 def test_events_are_passed_to_the_recorder() -> None:

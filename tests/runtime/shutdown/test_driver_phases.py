@@ -324,7 +324,7 @@ async def test_a_late_pod_holds_the_lock_in_any_stage(at: float, killed: object)
 
 
 @pytest.mark.parametrize(
-    ("how", "kills"), [("tolerates", 0), ("names the node", 0), ("scheduled", MAX_LATE_PODS)]
+    ("how", "kills"), [("tolerates", 0), ("sets nodeName", 0), ("scheduled", MAX_LATE_PODS)]
 )
 @in_virtual_time
 async def test_late_replacement_pod_kills_are_capped(how: str, kills: int) -> None:
@@ -332,7 +332,7 @@ async def test_late_replacement_pod_kills_are_capped(how: str, kills: int) -> No
     first = builders.replace_fields(
         builders.pod(),
         spec__tolerations=(Toleration(operator="Exists"),) if how == "tolerates" else (),
-        status__conditions=() if how == "names the node" else (scheduled,),
+        status__conditions=() if how == "sets nodeName" else (scheduled,),
     )
     async with ShutdownHarness(pods=[first]).running() as env:
         await env.signal(0.5)

@@ -45,7 +45,7 @@ class Fleets:
             "ec2:TerminateInstances": self._terminate_instances,
         }
 
-    def sell_out(self, instance_type="*", zone="*", capacity_type="*", code=""):
+    def exhaust_capacity(self, instance_type="*", zone="*", capacity_type="*", code=""):
         pattern = (instance_type, zone, capacity_type)
         self.capacity_errors[pattern] = code or "InsufficientInstanceCapacity"
 

@@ -160,7 +160,7 @@ async def connect_with_faults(
                 (result,) = await asyncio.gather(informer_task, return_exceptions=True)
             assert isinstance(result, asyncio.CancelledError), result
             connector = api._session.connector if api._session is not None else None
-            assert connector is None or not connector._acquired, "a request has not let go"
+            assert connector is None or not connector._acquired, "a request is still open"
 
 
 @contextlib.asynccontextmanager

@@ -35,9 +35,9 @@ CONNECTION_FAULT_NAMES = (
 """TCP-level faults."""
 
 REQUEST_FAULT_NAMES = (
-    "no answer: closed",
-    "no answer: reset",
-    "400 that quotes",
+    "no response: closed",
+    "no response: reset",
+    "400 echoing the request",
     "502 page",
     "503 page",
     "504 page",
@@ -46,36 +46,36 @@ REQUEST_FAULT_NAMES = (
     "302",
     "login page",
     "empty object",
-    "no answer",
+    "no response",
     "503 that hangs",
-    "429 until later",
+    "429 with a long Retry-After",
 )
 """The request does not reach the server. Faults that end in a timeout are last."""
 
 RESPONSE_FAULT_NAMES = (
-    "lost: silence",
-    "says too much",
+    "lost: timeout",
+    "Content-Length too large",
     "never ends",
     "bad chunk",
-    "slow head",
+    "slow headers",
     "slow body",
     "lost: closed",
     "lost: reset",
     "lost: 502 page",
-    "cut short",
-    "cut short: reset",
-    "says too little",
+    "truncated",
+    "truncated: reset",
+    "Content-Length too small",
     "no last chunk",
-    "no gzip",
+    "invalid gzip",
     "garbage",
-    "zipped",
+    "gzipped",
     "100 first",
     "HTTP/1.0",
     "twice",
-    "somebody else's",
-    "yesterday's",
-    "closes behind",
-    "speaks unasked",
+    "response to another request",
+    "stale response",
+    "closes after the response",
+    "unsolicited response",
 )
 """The request reaches the server. Faults that end in a timeout are first."""
 
@@ -84,9 +84,9 @@ WRITE_FAULT_NAMES = (*REQUEST_FAULT_NAMES, *RESPONSE_FAULT_NAMES)
 
 LINE_FAULT_NAMES = (
     "slow line",
-    "ends in a line",
-    "cut in a line",
-    "reset in a line",
+    "EOF mid-line",
+    "closed mid-line",
+    "reset mid-line",
     "garbled line",
     "line twice",
     "late line",
@@ -95,14 +95,14 @@ LINE_FAULT_NAMES = (
 
 BETWEEN_LINE_FAULT_NAMES = (
     "silence",
-    "slow head",
+    "slow headers",
     "bad chunk",
-    "line without end",
-    "no gzip",
+    "endless line",
+    "invalid gzip",
     "ends",
     "cut",
     "reset",
-    "page in the middle",
+    "HTML mid-stream",
     "expired",
     "server error",
 )

@@ -105,9 +105,9 @@ class Gateway:
         """Return a stale or unrelated response if the fault calls for one."""
         request_line = f"{call.head.method} {call.path}"
         outgoing = response
-        if fault is not None and fault.name == "yesterday's":
+        if fault is not None and fault.name == "stale response":
             outgoing = self._last_responses.get(request_line, response)
-        if fault is not None and fault.name == "somebody else's":
+        if fault is not None and fault.name == "response to another request":
             others = [
                 previous
                 for other, previous in self._last_responses.items()
@@ -178,7 +178,7 @@ class Gateway:
             writer.write(head.encode() + call.body)
             response = await read_head(reader)
             if response is None:
-                raise ConnectionError("the server said nothing")
+                raise ConnectionError("the server sent no data")
             yield response, iter_chunks(response)
         finally:
             if is_read:
@@ -198,9 +198,9 @@ class Gateway:
 async def _send_watch_head(call: ProxiedRequest, head: Head, fault: Fault | None) -> None:
     fault_name = fault.name if fault is not None else ""
     head = head.with_headers(content_length=None, connection=None, transfer_encoding="chunked")
-    if fault_name == "no gzip":
+    if fault_name == "invalid gzip":
         head = head.with_headers(content_encoding="gzip")
-    if fault_name == "slow head":
+    if fault_name == "slow headers":
         await call.trickle(head.encode())
     else:
         await call.send(head.encode())

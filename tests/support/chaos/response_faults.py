@@ -90,16 +90,16 @@ RequestFault = Callable[[ProxiedRequest], Awaitable[bool]]
 _JSON = "application/json"
 
 REQUEST_FAULTS: dict[str, RequestFault] = {
-    "no answer": hang,
-    "no answer: closed": close_before_forwarding,
-    "no answer: reset": reset_before_forwarding,
-    "400 that quotes": echo_request,
+    "no response": hang,
+    "no response: closed": close_before_forwarding,
+    "no response: reset": reset_before_forwarding,
+    "400 echoing the request": echo_request,
     "502 page": respond_with(502, "Bad Gateway", HTML, "text/html"),
     "503 page": respond_with(503, "Service Unavailable", HTML, "text/html"),
     "504 page": respond_with(504, "Gateway Timeout", HTML, "text/html"),
     "503 that hangs": hang_in_error_page,
     "429": respond_with(429, "Too Many Requests", status_body(429, "TooManyRequests"), _JSON),
-    "429 until later": respond_with(
+    "429 with a long Retry-After": respond_with(
         429, "Too Many Requests", status_body(429, "TooManyRequests"), _JSON, retry_after="1"
     ),
     "401": respond_with(401, "Unauthorized", status_body(401, "Unauthorized"), _JSON),
@@ -232,28 +232,28 @@ async def send_unsolicited_408(call: ProxiedRequest, response: UpstreamResponse)
 
 
 RESPONSE_FAULTS: dict[str, Callable[[ProxiedRequest, UpstreamResponse], Awaitable[bool]]] = {
-    "lost: silence": drop_response,
+    "lost: timeout": drop_response,
     "lost: closed": close_connection,
     "lost: reset": reset_connection,
     "lost: 502 page": replace_with_502,
-    "cut short": truncate,
-    "cut short: reset": truncate_and_reset,
-    "says too much": overstate_length,
-    "says too little": understate_length,
+    "truncated": truncate,
+    "truncated: reset": truncate_and_reset,
+    "Content-Length too large": overstate_length,
+    "Content-Length too small": understate_length,
     "never ends": endless_body,
     "no last chunk": omit_last_chunk,
     "bad chunk": bad_chunk,
-    "no gzip": false_gzip_header,
+    "invalid gzip": false_gzip_header,
     "garbage": corrupt_body,
-    "slow head": slow_head,
+    "slow headers": slow_head,
     "slow body": slow_body,
-    "zipped": gzip_body,
+    "gzipped": gzip_body,
     "100 first": send_100_continue,
     "HTTP/1.0": send_http_1_0,
     "twice": send_twice,
-    "somebody else's": pass_through,  # the gateway substitutes the response
-    "yesterday's": pass_through,
-    "closes behind": close_after_response,
-    "speaks unasked": send_unsolicited_408,
+    "response to another request": pass_through,  # the gateway substitutes the response
+    "stale response": pass_through,
+    "closes after the response": close_after_response,
+    "unsolicited response": send_unsolicited_408,
     "": pass_through,
 }

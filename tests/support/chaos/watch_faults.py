@@ -58,9 +58,9 @@ async def repeat_line_later(call: ProxiedRequest, line: bytes) -> bool:
 
 
 LINE_FAULTS: dict[str, Callable[[ProxiedRequest, bytes], Awaitable[bool]]] = {
-    "ends in a line": end_mid_line,
-    "cut in a line": close_mid_line,
-    "reset in a line": reset_mid_line,
+    "EOF mid-line": end_mid_line,
+    "closed mid-line": close_mid_line,
+    "reset mid-line": reset_mid_line,
     "garbled line": corrupt_line,
     "slow line": trickle_line,
     "line twice": duplicate_line,
@@ -125,8 +125,8 @@ BETWEEN_LINE_FAULTS: dict[str, Callable[[ProxiedRequest], Awaitable[bool]]] = {
     "cut": close_connection,
     "reset": reset,
     "silence": hang,
-    "page in the middle": inject_html,
-    "line without end": endless_line,
+    "HTML mid-stream": inject_html,
+    "endless line": endless_line,
     "bad chunk": bad_chunk,
     "expired": expired,
     "server error": server_error,

@@ -25,7 +25,7 @@ with open(here + "/asked", "a+") as asked:
 with open(here + "/answers") as answers:
     answers = json.load(answers)
 code, text = answers[min(turn, len(answers) - 1)]
-print("the plugin has a word to say", file=sys.stderr)
+print("diagnostic from the plugin", file=sys.stderr)
 print(text)
 sys.exit(code)
 """

@@ -19,19 +19,19 @@ def require(key: str, operator: str, *values: str) -> dict[str, Any]:
 
 
 ACCEPTED: dict[str, dict[str, Any]] = {
-    "nothing but a template": {},
+    "only a template": {},
     "ttl missing": {"ttlSecondsUntilExpired": None, "ttlSecondsAfterEmpty": None},
     "ttl zero": {"ttlSecondsUntilExpired": 0, "ttlSecondsAfterEmpty": 0},
     "ttl": {"ttlSecondsUntilExpired": 30, "ttlSecondsAfterEmpty": 30},
     "consolidation": {"consolidation": {"enabled": True}},
-    "consolidation off beside a ttl": {
+    "consolidation off with a ttl": {
         "consolidation": {"enabled": False},
         "ttlSecondsAfterEmpty": 30,
     },
-    "consolidation unset beside a ttl": {"consolidation": {}, "ttlSecondsAfterEmpty": 30},
+    "consolidation unset with a ttl": {"consolidation": {}, "ttlSecondsAfterEmpty": 30},
     "labels": {"labels": {"team": "shop", "example.com/x": ""}},
     "a well-known label": {"labels": {names.ZONE: "a"}},
-    "a label in an excepted domain": {
+    "a label in an exempt domain": {
         "labels": {
             "kops.k8s.io/x": "a",
             "node-restriction.kubernetes.io/x": "a",
@@ -69,13 +69,13 @@ ACCEPTED: dict[str, dict[str, Any]] = {
             if key != names.PROVISIONER_NAME
         ]
     },
-    "older names of labels": {
+    "deprecated label names": {
         "requirements": [require(key, "Exists") for key in sorted(names.LABEL_ALIASES)]
     },
     "no limits": {"limits": {}},
     "empty limits": {"limits": {"resources": {}}},
     "limits": {"limits": {"resources": {"cpu": 1000, "memory": "1000Gi", "x.com/y": "0"}}},
-    "a limit of nothing": {"limits": {"resources": {"cpu": 0}}},
+    "zero limit": {"limits": {"resources": {"cpu": 0}}},
     "weights": {"weight": 1},
     "largest weight": {"weight": 100},
     "an inline provider": {
@@ -85,13 +85,13 @@ ACCEPTED: dict[str, dict[str, Any]] = {
 }
 
 REJECTED: dict[str, tuple[dict[str, Any], str]] = {
-    "expiry below zero": ({"ttlSecondsUntilExpired": -1}, "spec.ttlSecondsUntilExpired"),
-    "emptiness without end": (
+    "negative expiry TTL": ({"ttlSecondsUntilExpired": -1}, "spec.ttlSecondsUntilExpired"),
+    "emptiness TTL too large": (
         {"ttlSecondsAfterEmpty": provisioner.MAX_TTL_S + 1},
         "spec.ttlSecondsAfterEmpty",
     ),
-    "emptiness below zero": ({"ttlSecondsAfterEmpty": -1}, "spec.ttlSecondsAfterEmpty"),
-    "consolidation beside a ttl": (
+    "negative emptiness TTL": ({"ttlSecondsAfterEmpty": -1}, "spec.ttlSecondsAfterEmpty"),
+    "consolidation with a ttl": (
         {"consolidation": {"enabled": True}, "ttlSecondsAfterEmpty": 30},
         "spec.ttlSecondsAfterEmpty, spec.consolidation.enabled",
     ),
@@ -102,17 +102,17 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"provider": {"amiFamily": "AL7"}, "providerRef": None},
         "spec.provider.amiFamily",
     ),
-    "an inline provider that is invalid": (
+    "invalid inline provider": (
         {"provider": {"tags": ["a"]}, "providerRef": None},
         "spec.provider",
     ),
-    "the system's label": (
+    "a reserved label": (
         {"labels": {names.PROVISIONER_NAME: "x"}},
         f"spec.labels[{names.PROVISIONER_NAME}]",
     ),
-    "a label key that is invalid": ({"labels": {"a b": "x"}}, "spec.labels[a b]"),
+    "invalid label key": ({"labels": {"a b": "x"}}, "spec.labels[a b]"),
     "an empty label key": ({"labels": {"": "x"}}, "spec.labels[]"),
-    "a label value that is invalid": ({"labels": {"a": "/"}}, "spec.labels[a]"),
+    "invalid label value": ({"labels": {"a": "/"}}, "spec.labels[a]"),
     "a label in a restricted domain": (
         {"labels": {"kubernetes.io/x": "a"}},
         "spec.labels[kubernetes.io/x]",
@@ -121,21 +121,21 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"labels": {"a.k8s.io/x": "a"}},
         "spec.labels[a.k8s.io/x]",
     ),
-    "the host's name": ({"labels": {names.HOSTNAME: "a"}}, f"spec.labels[{names.HOSTNAME}]"),
+    "the hostname label": ({"labels": {names.HOSTNAME: "a"}}, f"spec.labels[{names.HOSTNAME}]"),
     "a taint without key": ({"taints": [taint("")]}, "spec.taints[0].key"),
-    "a taint key that is invalid": ({"taints": [taint("a b")]}, "spec.taints[0].key"),
-    "a taint value that is invalid": ({"taints": [taint(value="?")]}, "spec.taints[0].value"),
+    "invalid taint key": ({"taints": [taint("a b")]}, "spec.taints[0].key"),
+    "invalid taint value": ({"taints": [taint(value="?")]}, "spec.taints[0].value"),
     "a taint value with a domain (R33)": (
         {"taints": [taint(value="example.com/x")]},
         "spec.taints[0].value",
     ),
-    "a taint effect that is invalid": ({"taints": [taint(effect="No")]}, "spec.taints[0].effect"),
+    "invalid taint effect": ({"taints": [taint(effect="No")]}, "spec.taints[0].effect"),
     "a taint twice": ({"taints": [taint(), taint(value="x")]}, "spec.taints[1]"),
     "a taint in both lists": (
         {"taints": [taint()], "startupTaints": [taint()]},
         "spec.startupTaints[0]",
     ),
-    "a startup taint that is invalid": (
+    "invalid startup taint": (
         {"startupTaints": [taint("???")]},
         "spec.startupTaints[0].key",
     ),
@@ -143,7 +143,7 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [require(names.PROVISIONER_NAME, "In", "x")]},
         "spec.requirements[0].key",
     ),
-    "an operator that is invalid": (
+    "invalid operator": (
         {"requirements": [require("a", "Near", "x")]},
         "spec.requirements[0].operator",
     ),
@@ -155,7 +155,7 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [{"key": "a"}]},
         "spec.requirements[0].operator",
     ),
-    "a requirement key that is invalid": (
+    "invalid requirement key": (
         {"requirements": [require("a b", "Exists")]},
         "spec.requirements[0].key",
     ),
@@ -167,33 +167,33 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [require("karpenter.sh/x", "Exists")]},
         "spec.requirements[0].key",
     ),
-    "a requirement value that is invalid": (
+    "invalid requirement value": (
         {"requirements": [require("a", "In", "?")]},
         "spec.requirements[0].values",
     ),
-    "in nothing": ({"requirements": [require("a", "In")]}, "spec.requirements[0].values"),
-    "greater than nothing": ({"requirements": [require("a", "Gt")]}, "spec.requirements[0].values"),
-    "greater than two": (
+    "In without values": ({"requirements": [require("a", "In")]}, "spec.requirements[0].values"),
+    "Gt without values": ({"requirements": [require("a", "Gt")]}, "spec.requirements[0].values"),
+    "Gt with two values": (
         {"requirements": [require("a", "Gt", "1", "2")]},
         "spec.requirements[0].values",
     ),
-    "greater than a word": (
+    "Gt with a non-integer": (
         {"requirements": [require("a", "Gt", "x")]},
         "spec.requirements[0].values",
     ),
-    "greater than what 64 bits hold": (
+    "Gt beyond 64 bits": (
         {"requirements": [require("a", "Gt", "9223372036854775808")]},
         "spec.requirements[0].values",
     ),
-    "less than the most digits that a value may have": (
+    "Lt with the longest label value": (
         {"requirements": [require("a", "Lt", "9" * 63)]},
         "spec.requirements[0].values",
     ),
-    "less than below zero": (
+    "Lt with a negative value": (
         {"requirements": [require("a", "Lt", "-1")]},
         "spec.requirements[0].values",
     ),
-    "a limit that is invalid": (
+    "invalid limit": (
         {"limits": {"resources": {"memory": "1GB"}}},
         "spec.limits.resources.memory",
     ),
@@ -202,7 +202,7 @@ REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"limits": {"resources": {"cpu": "-50"}}},
         "spec.limits.resources.cpu",
     ),
-    "a silly limit (N19)": (
+    "an oversized limit (N19)": (
         {"limits": {"resources": {"cpu": "1e30"}}},
         "spec.limits.resources.cpu",
     ),
@@ -226,26 +226,26 @@ KUBELET_ACCEPTED: dict[str, dict[str, Any]] = {
             "pid.available": "100",
         }
     },
-    "soft eviction with its grace": {
+    "soft eviction with a grace period": {
         "evictionSoft": {"memory.available": "5%"},
         "evictionSoftGracePeriod": {"memory.available": "1m30s"},
     },
-    "image collection": {"imageGCHighThresholdPercent": 60, "imageGCLowThresholdPercent": 50},
-    "image collection, equal": {
+    "image GC": {"imageGCHighThresholdPercent": 60, "imageGCLowThresholdPercent": 50},
+    "image GC, equal": {
         "imageGCHighThresholdPercent": 60,
         "imageGCLowThresholdPercent": 60,
     },
-    "image collection, one": {"imageGCLowThresholdPercent": 100},
-    "image collection of all": {
+    "image GC, one": {"imageGCLowThresholdPercent": 100},
+    "image GC at the bounds": {
         "imageGCHighThresholdPercent": 100,
         "imageGCLowThresholdPercent": 0,
     },
-    "grace of pods": {"evictionMaxPodGracePeriod": 0},
+    "pod grace period": {"evictionMaxPodGracePeriod": 0},
     "density": {"maxPods": 0, "podsPerCore": 0, "clusterDNS": ["10.0.0.10"], "cpuCFSQuota": False},
 }
 
 KUBELET_REJECTED: dict[str, tuple[dict[str, Any], str]] = {
-    "a reserved resource that is invalid": (
+    "invalid reserved resource": (
         {"kubeReserved": {"gpu": "1"}},
         "kubeReserved.gpu",
     ),
@@ -253,22 +253,22 @@ KUBELET_REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"systemReserved": {"cpu": "-1"}},
         "systemReserved.cpu",
     ),
-    "a reservation for the system of what is invalid": (
+    "invalid systemReserved resource": (
         {"systemReserved": {"gpu": "1"}},
         "systemReserved.gpu",
     ),
-    "a soft threshold that is invalid": (
+    "invalid soft threshold": (
         {
             "evictionSoft": {"memory.available": "much"},
             "evictionSoftGracePeriod": {"memory.available": "1m"},
         },
         "evictionSoft.memory.available",
     ),
-    "a reservation that is no quantity": (
+    "invalid reserved quantity": (
         {"kubeReserved": {"cpu": "much"}},
         "kubeReserved.cpu",
     ),
-    "a signal that is invalid": (
+    "invalid signal": (
         {"evictionHard": {"memory": "5%"}},
         "evictionHard.memory",
     ),
@@ -276,19 +276,19 @@ KUBELET_REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"evictionHard": {"memory.available": "-3%"}},
         "evictionHard.memory.available",
     ),
-    "a percentage of nothing": (
+    "a percent sign alone": (
         {"evictionHard": {"memory.available": "%"}},
         "evictionHard.memory.available",
     ),
-    "more than all": (
+    "percentage above 100": (
         {"evictionHard": {"memory.available": "100.1%"}},
         "evictionHard.memory.available",
     ),
-    "a percentage that is no number": (
+    "non-numeric percentage": (
         {"evictionHard": {"memory.available": "5Gi%"}},
         "evictionHard.memory.available",
     ),
-    "a threshold that is invalid": (
+    "invalid threshold": (
         {"evictionHard": {"memory.available": "110GB"}},
         "evictionHard.memory.available",
     ),
@@ -304,34 +304,34 @@ KUBELET_REJECTED: dict[str, tuple[dict[str, Any], str]] = {
         {"evictionSoftGracePeriod": {"memory.available": "1m"}},
         "evictionSoftGracePeriod.memory.available",
     ),
-    "a grace that is no duration": (
+    "invalid grace period": (
         {
             "evictionSoft": {"memory.available": "5%"},
             "evictionSoftGracePeriod": {"memory.available": "soon"},
         },
         "evictionSoftGracePeriod.memory.available",
     ),
-    "a grace for a signal that is invalid": (
+    "grace period for an invalid signal": (
         {"evictionSoft": {"memory": "5%"}, "evictionSoftGracePeriod": {"memory": "-1m"}},
         "evictionSoftGracePeriod.memory",
     ),
-    "image collection, reversed": (
+    "image GC, reversed": (
         {"imageGCHighThresholdPercent": 50, "imageGCLowThresholdPercent": 60},
         "imageGCHighThresholdPercent",
     ),
-    "image collection above 100": (
+    "image GC above 100": (
         {"imageGCHighThresholdPercent": 101},
         "imageGCHighThresholdPercent",
     ),
-    "image collection below 0": (
+    "image GC below 0": (
         {"imageGCLowThresholdPercent": -1},
         "imageGCLowThresholdPercent",
     ),
-    "image collection from above 100": (
+    "image GC low threshold above 100": (
         {"imageGCLowThresholdPercent": 101},
         "imageGCLowThresholdPercent",
     ),
-    "a negative grace of pods": (
+    "negative pod grace period": (
         {"evictionMaxPodGracePeriod": -1},
         "evictionMaxPodGracePeriod",
     ),
@@ -342,8 +342,8 @@ KUBELET_REJECTED: dict[str, tuple[dict[str, Any], str]] = {
 CODE_ONLY = frozenset(
     {
         "an inline provider with an error",
-        "an inline provider that is invalid",
-        "a silly limit (N19)",
+        "invalid inline provider",
+        "an oversized limit (N19)",
     }
 )
 """Cases that neither a schema nor a CEL rule can reject."""

@@ -29,10 +29,10 @@ class Connection(ScriptedApi):
     async def _forward(self, verb: str, call: Callable[[], Awaitable[JSON]]) -> JSON:
         fault = await self._begin(verb, "")
         if self.is_partitioned:
-            raise Unreachable("cut off")
+            raise Unreachable("connection reset")
         response = await call()
         if isinstance(fault, LostResponse):
-            raise Unreachable("the answer was lost")
+            raise Unreachable("the response was lost")
         if isinstance(fault, SlowResponse):
             await advance_time(fault.delay_s)
         return response

@@ -101,8 +101,8 @@ async def test_consolidation_replaces_a_node_with_a_cheaper_one(cluster):
 
 
 async def test_insufficient_capacity_falls_back_to_another_type_and_capacity_type(cluster):
-    cluster.aws.fleets.sell_out(capacity_type=names.SPOT)
-    cluster.aws.fleets.sell_out("m5.large")
+    cluster.aws.fleets.exhaust_capacity(capacity_type=names.SPOT)
+    cluster.aws.fleets.exhaust_capacity("m5.large")
     capacity_types = requirement(names.CAPACITY_TYPE, names.SPOT, names.ON_DEMAND)
     await cluster.pool("fallback", requirements=[types("m5.large", "m5.xlarge"), capacity_types])
 
