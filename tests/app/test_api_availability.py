@@ -32,18 +32,18 @@ def test_outage_and_recovery_are_reported_once() -> None:
         for _ in range(2):
             with pytest.raises(Unreachable):
                 await api.get(NODE)
-        assert monitor.problem == "the cluster cannot be reached: GET /a: no answer in time"
+        assert monitor.problem == "the API server is unreachable: GET /a: no answer in time"
         assert monitor.last_error == str(TIMEOUT_ERROR)
         (outage,) = messages
         assert outage == (
-            "the cluster cannot be reached: GET /a: no answer in time; it is tried again until it "
-            "can. Ctrl-C ends that and leaves the node as it is"
+            "the API server is unreachable: GET /a: no answer in time; retrying. Press Ctrl-C to "
+            "stop and leave the node as it is"
         )
 
         await api.get(NODE)
         await api.get(NODE)
 
-        assert messages[1:] == ["the cluster answers again"]
+        assert messages[1:] == ["the API server is reachable again"]
         assert monitor.problem == ""
 
     virtual_time.run(scenario())
@@ -59,7 +59,7 @@ def test_api_error_counts_as_reachable() -> None:
         with pytest.raises(ApiError):
             await api.patch(NODE, {})
 
-        assert messages[1:] == ["the cluster answers again"]
+        assert messages[1:] == ["the API server is reachable again"]
 
     virtual_time.run(scenario())
 

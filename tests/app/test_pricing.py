@@ -77,7 +77,7 @@ def test_file_replaces_all_prices(book: Path) -> None:
 def test_keep_rest_falls_back_to_catalog(book: Path) -> None:
     catalog, _ = pricing.load_catalog(str(book), keep_rest=True)
 
-    assert catalog.prices == f"mine.json, the rest {CATALOG}, spot assumed"
+    assert catalog.prices == f"mine.json, otherwise {CATALOG}, spot assumed"
     assert known_prices(catalog)["a on-demand"] == 0.2
     assert known_prices(catalog)["b on-demand"] == 0.096
     [nano] = (instance_type for instance_type in ec2_types() if instance_type.name == "t3.nano")
@@ -89,7 +89,7 @@ def test_unknown_offerings_produce_warning(tmp_path: Path) -> None:
     file.write_text("type,zone,capacity type,USD per hour\nm5.lrage,*,spot,1\n")
     _, warning = pricing.load_catalog(str(file))
 
-    assert warning == f"{file} prices what is not on sale: m5.lrage * spot"
+    assert warning == f"{file}: ignored m5.lrage * spot (not in the instance catalog)"
 
 
 def test_book_name_is_sanitized(tmp_path: Path) -> None:
@@ -103,10 +103,13 @@ def test_book_name_is_sanitized(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("spec", "expected"),
     [
-        ("10%", "--prices: '10%' is no percentage; write it with a sign, as in +10% or -25%"),
-        ("no-such.json", "no-such.json: No such file or directory: check the path and its mode"),
-        ("10", "--prices: there is no file 10: write +10% for a percentage"),
-        ("-2.5", "--prices: there is no file -2.5: write -2.5% for a percentage"),
+        ("10%", "--prices: '10%' is not a valid percentage; include a sign, e.g. +10% or -25%"),
+        (
+            "no-such.json",
+            "no-such.json: No such file or directory: check the path and its permissions",
+        ),
+        ("10", "--prices: file 10 not found: write +10% for a percentage"),
+        ("-2.5", "--prices: file -2.5 not found: write -2.5% for a percentage"),
         (".", "--prices: .: Is a directory"),
         ("a\0b", "embedded null byte"),
     ],
@@ -123,7 +126,7 @@ def test_price_options_require_cloud(args: tuple[str, ...]) -> None:
     result = CliRunner().invoke(main, ["run", *args])
 
     assert result.exit_code == 2
-    assert "there is none: add --cloud simulated" in " ".join(result.output.split())
+    assert "require a cloud provider: add --cloud simulated" in " ".join(result.output.split())
 
 
 def demo(*args: str) -> Result:
@@ -131,10 +134,10 @@ def demo(*args: str) -> Result:
 
 
 def test_demo_names_price_book_and_excludes_unknown_prices(book: Path) -> None:
-    output = demo("--prices", str(book)).stdout
+    output = demo("-v", "--prices", str(book)).stdout
 
-    assert "cluster prices of machines: mine.json" in output
-    assert re.search(r"ordered general-\w+ for .* from 0\.2 USD/h \(mine\.json\)", output)
+    assert "cluster prices: mine.json" in output
+    assert re.search(r"created machine general-\w+ for .* from 0\.2 USD/h \(mine\.json\)", output)
     assert re.search(
         r"launched general-\w+: m5.large in us-east-1a, on-demand, 0\.2 USD/h \(mine\.json\)",
         output,
@@ -144,10 +147,8 @@ def test_demo_names_price_book_and_excludes_unknown_prices(book: Path) -> None:
     )
     assert "(prices: mine.json)" in " ".join(output.split())
     flat = " ".join(output.split())
-    assert re.search(
-        r"the fleet costs at least 0\.\d+ USD/h \(\d machines? without a price\)", flat
-    )
-    assert re.search(r" s cost at least 0\.\d+ USD \(\d+ machines? without a price\)", flat)
+    assert re.search(r"cost now: at least 0\.\d+ USD/h \(\d machines? without a price\)", flat)
+    assert re.search(r" s: at least 0\.\d+ USD \(\d+ machines? without a price\)", flat)
     assert "without a price: sim:///" in flat
 
 
@@ -163,7 +164,7 @@ def test_keep_rest_requires_file(args: tuple[str, ...]) -> None:
     result = demo(*args)
 
     assert result.exit_code == 2
-    assert "--keep-rest is about what a file does not name" in result.output
+    assert "--keep-rest requires a price file" in result.output
 
 
 def test_invalid_price_file_is_one_line_error(tmp_path: Path) -> None:
@@ -173,7 +174,7 @@ def test_invalid_price_file_is_one_line_error(tmp_path: Path) -> None:
 
     assert result.exit_code == 1
     assert result.stderr.startswith(
-        "unmoor: --prices: p.json: m5.large/*/spot is '0.0': nothing is free to run; write its"
+        "unmoor: --prices: p.json: m5.large/*/spot is '0.0': zero or near-zero price; specify its"
     )
     assert result.stderr.count("\n") == 1
 
@@ -199,12 +200,12 @@ async def test_empty_sim_up_prints_cost_summary(tmp_path: Path) -> None:
         stdout=asyncio.subprocess.PIPE,
     )  # fmt: skip
     assert process.stdout is not None
-    banner = await asyncio.wait_for(process.stdout.readuntil(b"Ctrl-C ends"), sim_up.TIMEOUT_S)
+    banner = await asyncio.wait_for(process.stdout.readuntil(b"Ctrl-C to stop"), sim_up.TIMEOUT_S)
     process.send_signal(signal.SIGTERM)
     summary, _ = await asyncio.wait_for(process.communicate(), sim_up.TIMEOUT_S)
 
     run_command = f"unmoor run --cloud simulated --kubeconfig {path} --prices=+10%"
     assert run_command in " ".join(banner.decode().split())
-    assert b"Prices of machines: catalogue " in banner
-    cost = b"the fleet costs 0 USD/h, and when it came up it cost 0 USD/h; it spent 0 USD"
+    assert b"Prices: catalogue " in banner
+    cost = b"cost now: 0 USD/h; at startup: 0 USD/h\nspent: 0 USD"
     assert cost in summary

@@ -41,7 +41,7 @@ async def test_node_lifecycle_requests_are_allowed(cluster: LoopbackCluster) -> 
         node = cluster.server.get(Ref("Machine", "m1"))["status"]["nodeName"]
         await cluster.wait_until("the pod runs", lambda: cluster.running_pods(node))
         await cluster.api.delete(Ref("Node", node))
-        await unmoor.wait_for_log(cluster, "eviction must wait")
+        await unmoor.wait_for_log(cluster, "eviction blocked, retrying")
         await cluster.api.delete(Ref("PodDisruptionBudget", "web", namespace="default"))
         await unmoor.wait_for_log(cluster, "released machine")
         await unmoor.stop()

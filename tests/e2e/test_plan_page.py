@@ -104,7 +104,7 @@ async def test_search_blockers_and_colors_change_the_map(browser: Browser, tmp_p
         await page.locator("#blockers button").first.click()
         await expect(tiles).to_contain_text("node-3")
         await tiles.click()
-        await expect(page.locator("#node")).to_contain_text("nothing cheaper would do")
+        await expect(page.locator("#node")).to_contain_text("can't replace with a cheaper node")
         await page.locator("#blockers button").first.click()
         await expect(tiles).to_have_count(4)
 

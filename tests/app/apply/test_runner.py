@@ -71,7 +71,7 @@ CHANGES: dict[str, Callable[[ApplyHarness], object]] = {
     "now runs pod default/new-0": lambda harness: harness.put(pod("new-0", "b", owner="CloneSet")),
     "now need 1 new machine": lambda harness: harness.cordon("a"),
     "paused": lambda harness: harness.set_setting("unmoor.paused", "true"),
-    "only observed": lambda harness: harness.set_setting("unmoor.observe", "consolidation"),
+    "in observe mode": lambda harness: harness.set_setting("unmoor.observe", "consolidation"),
     "maxDisruptedNodes": lambda harness: harness.set_setting("unmoor.maxDisruptedNodes", "1"),
     "node b was recreated": lambda harness: change_node_uids(harness, "b"),
     "another cluster": lambda harness: change_node_uids(harness, "b", "c"),
@@ -151,7 +151,7 @@ def test_later_run_resolves_replacement_node(tmp_path: Path) -> None:
 
 def test_replacement_requires_controller(tmp_path: Path) -> None:
     async def scenario(harness: ApplyHarness) -> None:
-        assert "takes a running unmoor" in (await harness.apply())[0].reasons[0]
+        assert "requires a running controller" in (await harness.apply())[0].reasons[0]
         assert not harness.writes
 
     run_scenario(tmp_path, ApplyMode.DIRECT, scenario, OVERSIZED_NODE)
@@ -175,13 +175,19 @@ def test_termination_command_is_rejected(tmp_path: Path) -> None:
 
 PROTECT_NODE = {"metadata": {"annotations": {names.SCALE_DOWN_DISABLED: "true"}}}
 INTERFERENCES: dict[str, tuple[str, Callable[[ApplyHarness], object]]] = {
-    "uncordoned b": ("cordoned node c", lambda harness: harness.cordon("b", to=False)),
-    "uncordoned node b": ("pods ready", lambda harness: harness.cordon("b", to=False)),
+    "uncordoned during the run: b": (
+        "cordoned node c",
+        lambda harness: harness.cordon("b", to=False),
+    ),
+    "node b was uncordoned": ("pods ready", lambda harness: harness.cordon("b", to=False)),
     "now protected": (
         "pods ready",
         lambda harness: harness.server.patch(kinds.NODES.ref("b"), PROTECT_NODE),
     ),
-    "a pod came": ("pods ready", lambda harness: harness.put(pod("late", "b", owner=""))),
+    "a pod was scheduled to it": (
+        "pods ready",
+        lambda harness: harness.put(pod("late", "b", owner="")),
+    ),
     "not you": ("cordoned node", lambda harness: harness.forbidden.add(("delete", "Node"))),
 }
 
@@ -272,7 +278,7 @@ def test_replacement_is_rejected_after_provisioner_requirements_change(tmp_path:
 
 def test_node_is_not_deleted_until_moved_pods_are_ready(tmp_path: Path) -> None:
     async def scenario(harness: ApplyHarness) -> None:
-        assert "not ready again" in (await harness.apply())[0].reasons[0]
+        assert "waiting for moved pods to become ready" in (await harness.apply())[0].reasons[0]
         assert harness.nodes() == "ab"
 
     failing = pod("web-0", "b")
@@ -290,7 +296,7 @@ def test_observer_is_not_a_controller_and_finalizers_are_kept(
         with pytest.raises(Failure, match="--observe"):
             await harness.target.detect_mode()
         await observer.kill()
-        with pytest.raises(Failure, match="has stopped meanwhile"):
+        with pytest.raises(Failure, match="has stopped since the preview"):
             await harness.target.check_mode(ApplyMode.CONTROLLER)
         (result,) = await harness.apply()
         assert (result.state, harness.nodes()) == ("done", "aBC")

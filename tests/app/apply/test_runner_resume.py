@@ -67,7 +67,7 @@ def test_second_run_stops_if_moved_pods_never_recover(tmp_path: Path, mode: Appl
     async def scenario(harness: ApplyHarness) -> None:
         await apply_until_write(harness, mode, 3)
         (result,) = await harness.apply()
-        assert "not ready again" in result.reasons[0]
+        assert "waiting for moved pods to become ready" in result.reasons[0]
         if mode is ApplyMode.DIRECT:
             assert harness.nodes() == "ab"
             assert f"kubectl annotate node b {names.MOVED}-" in result.reasons[-1]

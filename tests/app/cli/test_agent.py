@@ -64,7 +64,7 @@ def test_every_error_is_reported(tmp_path: Path, file: str, mode: str) -> None:
 
     assert result.exit_code == 1
     for expected in (
-        "give a KubeletConf",
+        "expected a KubeletConf",
         "'Other' is unknown",
         "requires feature",
         "priority 'x'",
@@ -78,7 +78,7 @@ def test_misspelled_key_is_reported_with_other_errors(tmp_path: Path, mode: str)
     output = " ".join(result.output.split())
 
     assert result.exit_code == 1
-    assert "give a readable directory" in output
+    assert "specify a readable directory" in output
     assert "did you mean shutdownGracePeriod?" in output
 
 

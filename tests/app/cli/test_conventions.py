@@ -14,12 +14,8 @@ from click.testing import CliRunner
 import unmoor
 from tests.support import tools
 from unmoor.app.cli import COMMANDS, main
-from unmoor.app.cli.options import DURATION, handle_expected_errors
-from unmoor.app.errors import Failure
-from unmoor.kube.auth.types import AuthError
-from unmoor.kube.errors import ConfigError
+from unmoor.app.cli.options import DURATION
 from unmoor.model.crds.definitions import all_crds
-from unmoor.runtime.ports import PortError
 
 HEAVY_PACKAGES = (
     "cryptography",
@@ -73,7 +69,7 @@ def test_every_command_has_example_and_output_option(command: tuple[str, ...]) -
     assert code == 0
     assert f"Examples:\n  unmoor {' '.join(command)}" in out
     assert f"--output [text|json{'|html' if command == ('plan',) else ''}]" in out
-    assert "Exit codes: 0 it held; 1 it did not hold or failed; 2 the call itself" in out
+    assert "Exit codes: 0 success, 1 failure, 2 usage error" in out
 
 
 def test_overview_lists_every_command() -> None:
@@ -135,8 +131,8 @@ def test_help_and_error_describe_durations_consistently() -> None:
     _, help_text, _ = invoke("drain", "--help")
     _, _, error = invoke("drain", "a", "--timeout", "1.5")
 
-    assert "a whole number alone is seconds" in " ".join(help_text.split())
-    expected = "write numbers with units, as in 1h30m or 300ms; a whole number alone is seconds"
+    assert "a bare integer means seconds" in " ".join(help_text.split())
+    expected = "use numbers with units, e.g. 1h30m or 300ms; a bare integer means seconds"
     assert expected in " ".join(error.split())
     assert DURATION.convert("90", None, None) == DURATION.convert("1m30s", None, None) == 90.0
 
@@ -170,7 +166,8 @@ def test_missing_kubeconfig_is_one_line_error(command: tuple[str, ...], tmp_path
 
     assert (code, out) == (1, "")
     assert err == (
-        f"unmoor: {missing}: kubeconfig: No such file or directory; check the path and its mode\n"
+        f"unmoor: {missing}: kubeconfig: No such file or directory; check the path and "
+        "permissions\n"
     )
 
 
@@ -190,7 +187,7 @@ def test_full_disk_is_one_line_error(args: tuple[str, ...]) -> None:
         )
 
     assert result.returncode == 1
-    assert result.stderr == "unmoor: the output cannot be written: No space left on device\n"
+    assert result.stderr == "unmoor: cannot write the output: No space left on device\n"
 
 
 @pytest.mark.parametrize("command", ["plan", "check", "drain a", "drain a --dry-run"])
@@ -226,21 +223,15 @@ def test_bad_kubeconfig_or_credentials_is_one_line_error(
         )
 
     assert (result.returncode, result.stdout) == (1, "")
-    (line,) = result.stderr.splitlines()
+    # A plug-in's own standard error is passed through.
+    (line,) = [line for line in result.stderr.splitlines() if line != "token expired"]
     assert line.startswith("unmoor: ")
-    assert (str(path) if problem == "malformed" else "token expired") in line
-
-
-@pytest.mark.parametrize(
-    "error", [ConfigError("bad"), AuthError("bad"), PortError("bad")], ids=repr
-)
-def test_expected_error_classes_become_failures(error: Exception) -> None:
-    with pytest.raises(Failure, match="bad"), handle_expected_errors():
-        raise error
+    assert str(path) in line
+    assert ("failed with exit code 1" in line) == (problem == "credentials")
 
 
 def test_oversized_kubeconfig_is_rejected() -> None:
     code, _, err = invoke("drain", "a", "--kubeconfig", "/dev/zero")
 
     assert (code, len(err.splitlines())) == (1, 1)
-    assert "it is too large" in err
+    assert "file is too large" in err

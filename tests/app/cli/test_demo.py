@@ -26,7 +26,7 @@ def test_bundled_demo_passes_and_reports_cost() -> None:
     assert [check["held"] for check in report["shutdowns"]["checks"]] == 5 * [True]
     assert len(report["nodes_removed"]) == 12
     assert report["evictions"] == 18
-    assert report["refusals"] > 0, "the budget had to hold something back"
+    assert report["refusals"] > 0, "the PDB must have blocked an eviction"
     assert 0 < report["usd_per_h_after"] < report["usd_per_h_before"]
     assert report["spent_usd"] > 0
     saved = report["saved"]
@@ -45,10 +45,10 @@ def test_timeline_is_printed_in_order() -> None:
     output = run_demo("-v").stdout
 
     milestones = [
-        "The cluster comes up",
+        "Cluster startup",
         "kubectl apply: deployment/shop/cart",
-        "finds no place",
-        "ordered general-",
+        "is unschedulable",
+        "created machine general-",
         "(shop/cart-",
         "on-demand in us-east-1a, from",
         "USD/h (catalogue us-east-1 ",
@@ -56,41 +56,42 @@ def test_timeline_is_printed_in_order() -> None:
         "spot, 0.02754 USD/h (catalogue us-east-1 2026-07-20, spot assumed)",
         "launched general-",
         "USD/h (catalogue us-east-1 2026-07-20)",
-        "is ready for pods",
+        "is initialized",
         "kubectl delete node",
-        "its budget says not yet",
-        "told the cloud to end",
-        "Nodes that fall empty",
-        "is empty; its time begins to run",
+        "blocked by a PDB; retrying",
+        "terminating instance",
+        "Empty nodes",
+        "is empty; ttlSecondsAfterEmpty starts now",
         "is Succeeded",
-        "The bill falls",
+        "Consolidation",
         "kubectl scale deployment/shop/gallery --replicas=3",
-        "is Pending: empty, saves 0.459 USD/h",
+        "is Pending: empty",
         "is Succeeded",
-        "the machines cost",
-        "1 pod fits elsewhere with one cheaper machine, saves 0.0765 USD/h; first comes c6a.large",
+        "deleted 3 nodes, saves 0.459 USD/h",
+        "cluster cost:",
+        "1 pod fits elsewhere with one cheaper machine, saves 0.0765 USD/h; replacement: c6a.large",
         "is Launching",
-        "is ready for pods",
+        "is initialized",
         "is Deleting",
         "is Succeeded",
-        "the machines cost 0.4887 USD/h now",
-        "A newer image",
-        "a newer image is published: ami-al2-2; unmoor looks for one every 60 seconds",
+        "cluster cost: 0.4887 USD/h",
+        "Image drift",
+        "publish a new image: ami-al2-2; unmoor checks for images every 60 seconds",
         *5 * ("has drifted, AMIDrift: image ami-al2 -> ami-al2-2",),
         *5 * ("AMIDrift: image ami-al2 -> ami-al2-2", "is Launching", "is ready", "is Succeeded"),
-        *("A spot interruption", "spot warning:", "ordered batch-", "is ready for pods"),
-        *("asked shop/mailer-", "told the cloud to end"),
+        *("Spot interruption", "interruption warning:", "created machine batch-", "is initialized"),
+        *("evicted shop/mailer-", "terminating instance"),
         "consolidation: 2 commands save 0.5355 USD/h and moved 1 pod",
-        "drift: 5 commands took 5 nodes out of service and moved 12 pods",
-        "held    every machine has the newer image",
-        *("A node reboots", "is shutting down", "db-0 has stopped in phase 1", "in phase 2"),
-        *("A node loses power", "has proof", "out-of-service", "db-0 is force deleted"),
+        "drift: 5 commands removed 5 nodes and moved 12 pods",
+        "PASS  every machine runs the new image",
+        *("Graceful reboot", "is shutting down", "db-0 has stopped in phase 1", "in phase 2"),
+        *("Power loss", "as stopped", "out-of-service", "db-0 is force deleted"),
         *("db-data is detached", "db-0 is ready", "removed the taint"),
-        "held    pod/shop/db-0 runs on another node",
+        "PASS  pod/shop/db-0 runs on another node",
     ]
     for milestone in milestones:
         _, match, output = output.partition(milestone)
-        assert match, f"not told, or not in its place: {milestone}"
+        assert match, f"missing or out of order: {milestone}"
 
 
 def test_default_output_fits_on_two_screens() -> None:
@@ -110,7 +111,7 @@ def test_default_output_fits_on_two_screens() -> None:
 
 
 def test_same_seed_gives_same_output() -> None:
-    first, again, other = (run_demo(str(QUICKSTART), "--seed", seed).stdout for seed in "778")
+    first, again, other = (run_demo("-v", str(QUICKSTART), "--seed", seed).stdout for seed in "778")
     assert first == again
     assert first != other
 
@@ -123,8 +124,8 @@ def test_blocking_pdb_is_reported_and_fails_demo(tmp_path: Path) -> None:
     result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
-    assert "held by disruption budget shop/cart: 0 disruptions allowed" in result.stdout
-    assert "was drained, ended and released" in result.stderr
+    assert "blocked by PDB shop/cart: 0 disruptions allowed" in result.stdout
+    assert "was drained, terminated and removed" in result.stderr
 
 
 def test_unmanaged_machines_are_not_launched(tmp_path: Path) -> None:
@@ -133,11 +134,11 @@ def test_unmanaged_machines_are_not_launched(tmp_path: Path) -> None:
         text = file.read_text().replace("    unmoor.dev/managed-by: quickstart", "    a: b")
         (tmp_path / file.name).write_text(text)
 
-    result = run_demo(str(tmp_path))
+    result = run_demo("-v", str(tmp_path))
 
     assert result.exit_code == 1
     assert "launched general-a:" not in result.stdout
-    assert "every machine has a node that is ready for pods" in result.stderr
+    assert "every Machine is initialized" in result.stderr
 
 
 POD = "apiVersion: v1\nkind: Pod\nmetadata: {name: a"
@@ -156,69 +157,75 @@ ALIAS_BOMB = "a0: &a0 [x]\n" + "".join(
         pytest.param("a: [", "is neither YAML nor JSON", id="not-yaml"),
         pytest.param("a: [", "a.yaml is neither YAML nor JSON: while parsing", id="which-file"),
         pytest.param("a: 1\nb: ]", "in line 2, column", id="which-line"),
-        pytest.param("a: 1", "is no Kubernetes object: it has no kind", id="no-kind"),
-        pytest.param("- 1", "is list, not an object", id="a-list"),
+        pytest.param("a: 1", "is not a Kubernetes object: add a kind", id="no-kind"),
+        pytest.param("- 1", "expected an object with a kind, got list", id="a-list"),
         pytest.param(
             "apiVersion: apps/v1\nkind: Deploymnt",
-            "kind 'Deploymnt' is none of apps/v1: write Deployment",
+            "unknown kind 'Deploymnt' in apps/v1: did you mean Deployment?",
             id="misspelt-kind",
         ),
-        pytest.param("apiVersion: v1\nkind: Deployment", "write apps/v1", id="group-is-missing"),
+        pytest.param("apiVersion: v1\nkind: Deployment", "expected apps/v1", id="group-is-missing"),
         pytest.param("kind: [a]", "kind ['a']", id="kind-is-a-list"),
-        pytest.param("apiVersion: v2\nkind: Pod", "apiVersion 'v2' of Pod", id="wrong-version"),
-        pytest.param("apiVersion: v1\nkind: Pod", "without metadata.name", id="no-name"),
+        pytest.param("apiVersion: v2\nkind: Pod", "apiVersion 'v2' for Pod", id="wrong-version"),
+        pytest.param("apiVersion: v1\nkind: Pod", "has no metadata.name", id="no-name"),
         pytest.param(
             f"{POD}}}\nspec: {{containers: [{{name: a}}], priorityClassName: none}}",
             "a.yaml, document 1: pod/default/a cannot be created",
-            id="refused-by-the-server",
+            id="rejected-by-the-server",
         ),
-        pytest.param("kind: List\nitems: 3", "items of a List is 3", id="list-of-nothing"),
-        pytest.param(f"{POD}, labels: {{1: a}}}}", "the key 1 is no text", id="key-is-a-number"),
-        pytest.param(f"{POD}, labels: {{a: .nan}}}}", "nan is no number", id="not-a-number"),
-        pytest.param(f"{POD}, labels: {{a: .inf}}}}", "inf cannot be said", id="infinite"),
-        pytest.param(f"{POD}, labels: !!set {{a}}}}", "cannot be said in JSON", id="set"),
-        pytest.param(f"{POD}}}\nspec: &again [*again]", "too deep or too large", id="holds-itself"),
+        pytest.param("kind: List\nitems: 3", "items of a List is 3", id="list-without-array"),
+        pytest.param(f"{POD}, labels: {{1: a}}}}", "key 1 is not a string", id="key-is-a-number"),
+        pytest.param(
+            f"{POD}, labels: {{a: .nan}}}}", "nan is not a valid JSON number", id="not-a-number"
+        ),
+        pytest.param(
+            f"{POD}, labels: {{a: .inf}}}}", "inf is not a valid JSON value", id="infinite"
+        ),
+        pytest.param(f"{POD}, labels: !!set {{a}}}}", "is not a valid JSON value", id="set"),
+        pytest.param(
+            f"{POD}}}\nspec: &again [*again]", "too deep or too large", id="recursive-alias"
+        ),
         pytest.param(f"{POD}}}\nspec: {'[' * 101}{']' * 101}", "too deep or too large", id="deep"),
-        pytest.param(ALIAS_BOMB, "too deep or too large", id="grows"),
+        pytest.param(ALIAS_BOMB, "too deep or too large", id="alias-bomb"),
         pytest.param(
             f"{POD}, labels: [a]}}\nspec: {{nodeNam: a, hostNetwork: 1e30}}",
-            "Pod a: metadata.labels is ['a']: write an object; spec.containers is missing: write "
-            "an array; spec.nodeNam is no field: write nodeName; spec.hostNetwork is '1e30': write "
-            "a boolean",
+            "Pod a: metadata.labels is ['a']: expected an object; spec.containers is required: "
+            "expected an array; unknown field spec.nodeNam: did you mean nodeName?; "
+            "spec.hostNetwork is '1e30': expected a boolean",
             id="wrong-types",
         ),
         pytest.param(
             f"{POD}}}\nspec: {{containers: [{{name: a, resources: {{requests: {{cpu: lots}}}}}}]}}",
-            "spec.containers[0].resources.requests.cpu is 'lots': write a quantity",
+            "spec.containers[0].resources.requests.cpu is 'lots': expected a quantity",
             id="wrong-quantity",
         ),
         pytest.param(
             PROVISIONER.replace("ttlSecondsAfterEmpty: 1", "ttlSecondAfterEmpty: 1"),
-            "spec.ttlSecondAfterEmpty is no field: write ttlSecondsAfterEmpty",
-            id="misspelt-field-of-ours",
+            "unknown field spec.ttlSecondAfterEmpty: did you mean ttlSecondsAfterEmpty?",
+            id="misspelt-crd-field",
         ),
         pytest.param(
             PROVISIONER.replace("Empty: 1", f"Empty: {10**30}"),
-            f"spec.ttlSecondsAfterEmpty is {10**30}: write a number from",
+            f"spec.ttlSecondsAfterEmpty is {10**30}: expected a number from",
             id="too-many-digits",
         ),
         pytest.param(
             "{apiVersion: sim.unmoor.dev/v1alpha1, kind: Instance, metadata: {name: a}, spec: 3}",
-            "spec is 3: write an object",
+            "spec is 3: expected an object",
             id="not-an-object",
         ),
         pytest.param(
             f"{POD}}}\nspec: {{containers: [], terminationGracePeriodSeconds: 1.0e+30}}",
-            "spec.terminationGracePeriodSeconds is 1e+30: write a number from",
+            "spec.terminationGracePeriodSeconds is 1e+30: expected a number from",
             id="too-large-with-a-dot",
         ),
         pytest.param(
             "{apiVersion: apps/v1, kind: Deployment, metadata: {name: a}, "
             "spec: {replicas: 1000000, selector: {}, template: {}}}",
-            "spec.replicas is 1000000: a rehearsal plays at most 10000",
+            "spec.replicas is 1000000: the simulator supports at most 10000",
             id="too-many-pods",
         ),
-        pytest.param("", "holds no manifests", id="empty"),
+        pytest.param("", "contains no manifests", id="empty"),
         pytest.param("\x00", "is neither YAML nor JSON", id="binary"),
     ],
 )
@@ -246,7 +253,7 @@ def test_folder_may_contain_passive_kinds(tmp_path: Path) -> None:
     service = "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {ports: [{port: 80}]}}"
     (tmp_path / "service.yaml").write_text(service)
 
-    result = run_demo(str(tmp_path))
+    result = run_demo("-v", str(tmp_path))
 
     assert result.exit_code == 0, result.output
     assert "kubectl apply: service/default/a" in result.stdout
@@ -280,11 +287,11 @@ def test_unserved_kinds_are_skipped(tmp_path: Path) -> None:
     extra = (HPA, CRON_JOB, WIDGET, other, DEFINITION)
     (tmp_path / "more.yaml").write_text("\n---\n".join(extra))
 
-    result = run_demo(str(tmp_path))
+    result = run_demo("-v", str(tmp_path))
 
     assert result.exit_code == 0, result.output
     skipped = "1 CronJob, 1 HorizontalPodAutoscaler, 1 Widget"
-    assert f"left out, as the cluster does not serve them: {skipped}\n" in result.stderr
+    assert f"skipped kinds that the cluster does not serve: {skipped}\n" in result.stderr
     assert "kubectl apply: widget/default/a" in result.stdout
 
 
@@ -301,17 +308,17 @@ def test_folder_without_machines_or_provisioners_fails() -> None:
     result = run_demo(str(QUICKSTART / "3-shop.yaml"))
 
     assert result.exit_code == 1
-    assert "there is neither a Provisioner nor a Machine among the manifests" in result.stderr
+    assert "the manifests contain no Provisioner or Machine" in result.stderr
     assert "examples/shop/1-provisioners.yaml" in result.stderr
 
 
 def test_existing_machines_are_used_before_provisioning() -> None:
-    result = run_demo(str(QUICKSTART))
+    result = run_demo("-v", str(QUICKSTART))
 
     assert result.exit_code == 0, result.output
     assert "launched general-a: m5.large in us-east-1a" in result.stdout
-    _, _, first = result.stdout.partition("The cluster comes up")
-    assert "ordered" not in first.partition("A node is deleted")[0]
+    startup, _ = result.stdout.split("Node deletion")
+    assert "created machine" not in startup
 
 
 def test_unschedulable_pod_is_reported_and_fails_demo(tmp_path: Path) -> None:
@@ -319,16 +326,19 @@ def test_unschedulable_pod_is_reported_and_fails_demo(tmp_path: Path) -> None:
         text = file.read_text().replace("memory: 5Gi", "memory: 5Pi")
         (tmp_path / file.name).write_text(text)
 
-    result = run_demo(str(tmp_path))
+    result = run_demo("-v", str(tmp_path))
 
     assert result.exit_code == 1
-    assert "no type has room for cpu 250m, memory 5Pi (the largest in memory is " in result.stdout
-    assert "this did not hold: every pod has a place" in result.stderr
-    assert "nothing has changed for 6" in result.stdout, "it goes on when nothing comes of waiting"
-    pending = re.search(r"broken  every pod has a place \((.*)\)", result.stdout)
-    assert pending, "in one line, however long"
+    assert (
+        "no instance type is large enough for cpu 250m, memory 5Pi (the largest in memory is "
+        in result.stdout
+    )
+    assert "failed checks: every pod is scheduled" in result.stderr
+    assert "nothing has changed for 6" in result.stdout, "the demo stops waiting and continues"
+    pending = re.search(r"FAIL  every pod is scheduled \((.*)\)", result.stdout)
+    assert pending, "the check is not wrapped"
     deleted = result.stdout.partition("kubectl delete node")[2]
-    assert all(f"pod {pod} is gone" not in deleted for pod in pending[1].split(", "))
+    assert all(f"pod {pod} was deleted" not in deleted for pod in pending[1].split(", "))
 
 
 def test_missing_folder_is_reported(tmp_path: Path) -> None:

@@ -67,9 +67,9 @@ async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
     first, *pods, advice, not_started = err.splitlines()
     assert first == "unmoor: node/a is not drained and stays cordoned"
     assert len(pods) == 2
-    assert all("is held by disruption budget default/web: 0 disruptions" in pod for pod in pods)
-    assert advice == "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back"
-    assert not_started == "  not begun: b"
+    assert all("is blocked by PDB default/web: 0 disruptions" in pod for pod in pods)
+    assert advice == "  run `unmoor drain a` to resume, or `kubectl uncordon a` to cancel"
+    assert not_started == "  not started: b"
     assert {"node": "a", "state": "cordoned"}.items() <= events[0].items()
     assert {event["state"] for event in events[:-1]} == {"cordoned", "waiting", "held"}
     assert events[-1]["drained"] == []
@@ -85,7 +85,7 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
     process = await start(cluster, "a")
     await cluster.wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
     assert process.stdout is not None
-    seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), TIMEOUT_S)
+    seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
 
     process.send_signal(signal.SIGINT)
     process.send_signal(signal.SIGTERM)  # `timeout` signals the process and its group
@@ -94,8 +94,8 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
     assert b"node/a cordoned" in seen
     assert code == 1
     assert err == (
-        "unmoor: interrupted: node/a stays cordoned with 2 pods to go\n"
-        "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back\n"
+        "unmoor: interrupted: node/a stays cordoned with 2 pods remaining\n"
+        "  run `unmoor drain a` to resume, or `kubectl uncordon a` to cancel\n"
     )
     assert is_cordoned(cluster, "a")
 
@@ -117,15 +117,15 @@ async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> 
     (node,) = last["nodes"]
     assert (node["node"], node["is_drained"], node["is_cordoned"]) == ("a", False, True)
     assert len(node["left"]) == 2
-    assert err.splitlines()[-1] == "  not begun: b"
+    assert err.splitlines()[-1] == "  not started: b"
 
 
 @pytest.mark.parametrize(
     ("timeout", "expected"),
     [
-        ("0", "0 leaves no time: leave --timeout out to wait for ever"),
-        ("5", "5 s are too few: no node is drained before its cordon is 5 s old"),
-        ("300ms", "0.3 s are too few"),
+        ("0", "must be greater than 0; omit --timeout to wait indefinitely"),
+        ("5", "5 s is too short: a drain waits at least 5 s after the cordon"),
+        ("300ms", "0.3 s is too short"),
     ],
 )
 async def test_too_short_timeout_is_rejected(
@@ -150,7 +150,7 @@ async def test_result_is_unknown_if_pods_were_never_listed(cluster: LoopbackClus
     assert code == 1
     assert (node["is_cordoned"], node["left"]) == (None, None)
     assert err.startswith("unmoor: node/a is not drained and was not changed\n")
-    assert err.endswith("  `unmoor drain a` tries again\n")
+    assert err.endswith("  run `unmoor drain a` to retry\n")
     assert not is_cordoned(cluster, "a")
 
 
@@ -177,19 +177,19 @@ async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
         cluster.kubeconfig.write_text(json.dumps(config))
         process = await start(cluster, "a")
         assert process.stdout is not None
-        seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), TIMEOUT_S)
-    seen += await asyncio.wait_for(process.stdout.readuntil(b" tried again"), TIMEOUT_S)
+        seen = await asyncio.wait_for(process.stdout.readuntil(b" is blocked"), TIMEOUT_S)
+    seen += await asyncio.wait_for(process.stdout.readuntil(b"; retrying."), TIMEOUT_S)
 
     process.send_signal(signal.SIGINT)
     code, lines, err = await wait_for_exit(process)
 
     output = seen.decode() + "\n".join(lines)
     assert code == 1
-    assert output.count("node/a: the cluster cannot be reached: ") == 1
-    assert " until it can. Ctrl-C ends that and leaves the node as it is" in output
-    assert "cannot be followed" not in output
+    assert output.count("node/a: the API server is unreachable: ") == 1
+    assert " Press Ctrl-C to stop and leave the node as it is" in output
+    assert "cannot watch" not in output
     assert "Error" not in output
-    assert "stays cordoned with 2 pods to go" in err
+    assert "stays cordoned with 2 pods remaining" in err
 
 
 async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) -> None:
@@ -203,9 +203,9 @@ async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) 
     assert lines[0] == "node/a would be cordoned"
     assert [line.split()[0] for line in lines[1:3]] == ["evicted", "evicted"]
     assert lines[3] == (
-        "  note: budget default/web lets 1 pod go at once, and this node has 2 under it"
+        "  note: PDB default/web allows 1 disruption at a time, and covers 2 pods on this node"
     )
-    assert lines[4] == "  nothing was written"
+    assert lines[4] == "  nothing was changed"
     assert len(cluster.running_pods("a")) == 2
     assert cluster.server.version == before
     assert not is_cordoned(cluster, "a")
@@ -232,15 +232,15 @@ async def test_risky_pods_are_listed_before_first_eviction(
     code, lines, _ = await drain(cluster, "a", "-o", "json")
 
     assert dry_run[1].split(maxsplit=2)[2] == (
-        "grace 30 s, nobody makes another one, its emptyDir data are lost, "
-        "it is annotated karpenter.sh/do-not-evict, which a drain by hand does not heed"
+        "grace period 30 s, it has no controller and is not recreated, its emptyDir data is lost, "
+        "it is annotated karpenter.sh/do-not-evict, which a manual drain ignores"
     )
     events = [json.loads(line) for line in lines]
     assert code == 0
     assert (events[0]["state"], events[1]["state"]) == ("note", "cordoned")
     assert events[0]["message"] == (
-        "evicted all the same: 1 that nobody makes again (default/lonely); "
-        "1 whose emptyDir data are lost (default/lonely); "
+        "evicted anyway: 1 without a controller (default/lonely); "
+        "1 with emptyDir data that is lost (default/lonely); "
         "1 annotated karpenter.sh/do-not-evict (default/lonely)"
     )
     expected_pods = ["default/lonely"]
@@ -261,8 +261,8 @@ async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) 
     (pod,) = json.loads(lines[0])["pods"]
     assert code == 1
     assert pod["what"] == "held"
-    assert pod["why"].endswith("; its emptyDir data are lost")
-    assert err == "unmoor: pods would be held on a; nothing was written\n"
+    assert pod["why"].endswith("; its emptyDir data is lost")
+    assert err == "unmoor: evictions would be blocked on a; nothing was changed\n"
 
 
 @pytest.mark.slow
@@ -285,7 +285,7 @@ async def test_missing_node_fails_before_any_change(cluster: LoopbackCluster) ->
     code, _, err = await drain(cluster, "a", "nope")
 
     assert code == 1
-    assert err == "unmoor: node/nope: no such node; `kubectl get nodes` lists them\n"
+    assert err == "unmoor: node/nope not found; see `kubectl get nodes`\n"
     assert not is_cordoned(cluster, "a")
 
 
@@ -295,4 +295,4 @@ async def test_forbidden_cordon_fails_immediately(cluster: LoopbackCluster) -> N
     code, _, err = await drain(cluster, "a")
 
     assert code == 1
-    assert err == "unmoor: node/a cannot be cordoned: you may not patch nodes\n"
+    assert err == "unmoor: cannot cordon node/a: you may not patch nodes\n"

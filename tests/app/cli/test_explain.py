@@ -101,9 +101,11 @@ def test_explain_agrees_with_methods_after_every_command(seed: int, tmp_path: Pa
 @pytest.mark.parametrize(("page", "code"), [("explain", 0), ("check", 1)])
 def test_docs_example_matches_output(page: str, code: int) -> None:
     text = (ROOT / f"docs/{page}.md").read_text()
-    call = re.findall(r"^unmoor (.*) --from examples/", text, re.MULTILINE)[0]
+    call = re.findall(r"^unmoor (.*) --sample$", text, re.MULTILINE)[0]
 
-    assert re.findall(r"```text\n(.*?)```", text, re.DOTALL)[0] in run(call, code=code)
+    assert re.findall(r"```text\n(.*?)```", text, re.DOTALL)[0] in run(
+        f"{call} --sample", None, code
+    )
 
 
 def test_node_pool_cluster_is_explained_in_v1_terms() -> None:
@@ -124,7 +126,7 @@ def test_node_pool_cluster_is_explained_in_v1_terms() -> None:
         ("explain service/x", 2, "cannot explain 'service/x'"),
         ("explain provisioner/btach", 1, "did you mean batch?"),
         ("explain pod/default/profiler", 0, "it has no controller"),
-        ("check --ignore nothing", 2, "no rule 'nothing'"),
+        ("check --ignore nothing", 2, "unknown rule 'nothing'"),
         ("check --ignore pdb-never-allows:pdb/shop/* --ignore pdb-single-replica", 0, "warnings"),
         ("check --ignore pod-immovable --fail-on never -o json", 0, '"passed": true'),
     ],

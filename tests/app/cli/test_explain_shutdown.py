@@ -60,8 +60,12 @@ CASES = [
     ((node_with_agent(), DB, csi_plugin_pod(0, "other")), "graceful", "no pods, skipped"),
     ((down_node("False", message=NOT_READY_MESSAGE), DB), "shutting-down", "is shutting down"),
     ((down_node("False", message="secret"), DB), "not-ready", "do not taint a running machine"),
-    ((down_node(), TERMINATING), "lost", "by force 6 minutes after"),  # R26
-    ((down_node(), DB), "lost", "on-timeout, only by the out-of-service taint (`unmoor rescue"),
+    ((down_node(), TERMINATING), "lost", "force detached 6 minutes after"),  # R26
+    (
+        (down_node(), DB),
+        "lost",
+        "on-timeout, detached only by the out-of-service taint (`unmoor rescue",
+    ),
     (
         (down_node(effect="NoSchedule"), DB),
         "out-of-service",
@@ -90,9 +94,9 @@ def test_outcome_is_unchanged_by_anonymization(items: Any, outcome: str, expecte
 
 
 def test_timeline_shows_phases_pods_and_limit() -> None:
-    assert run(EXPLAIN, node_with_agent(30, limit_s=25), csi_plugin_pod(), DB).split("Timeline")[
-        1
-    ].splitlines()[1:6] == [
+    assert run(EXPLAIN, node_with_agent(30, limit_s=25), csi_plugin_pod(), DB).split(
+        "Worst-case timeline"
+    )[1].splitlines()[1:6] == [
         "  0s                           30s",
         "  |--------------------          |  phase 1, lowest priorities: 0s to 20s",
         "  |####################          |    shop/db: 20s of 60s, CUT OFF",
@@ -130,10 +134,10 @@ def test_anonymized_dump_keeps_pods_left_by_shutdowns() -> None:
 @pytest.mark.parametrize(
     ("call", "code", "expected"),
     [
-        ("explain shutdown", 2, "shutdown node/NAME; `unmoor check` finds"),
+        ("explain shutdown", 2, "shutdown node/NAME; `unmoor check` lists"),
         ("explain shutdown pod/shop/db", 2, "shutdown node/NAME"),
-        ("explain shutdown node/b", 1, "there is no node/b"),
-        (f"explain node/a {PERIODS}", 2, "are for: unmoor explain shutdown"),
+        ("explain shutdown node/b", 1, "node/b not found"),
+        (f"explain node/a {PERIODS}", 2, "apply only to: unmoor explain shutdown"),
         (f"{EXPLAIN} --config nowhere.yaml", 1, "--config nowhere.yaml"),
         ("check --shutdown-grace-period soon", 1, "shutdownGracePeriod"),
     ],
@@ -157,7 +161,7 @@ def test_csi_plugin_in_only_phase_needs_another_phase() -> None:
 def test_namespace_is_required_only_for_ambiguous_pod_name() -> None:
     other = DB | {"metadata": DB["metadata"] | {"namespace": "test", "uid": "other"}}
 
-    assert "Pod shop/db is held" in run("explain pod db", down_node(), DB)
+    assert "Pod shop/db is stuck" in run("explain pod db", down_node(), DB)
     assert "pod/shop/db, pod/test/db" in run("explain pod/db", down_node(), DB, other, code=1)
 
 

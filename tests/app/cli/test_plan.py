@@ -99,22 +99,22 @@ def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None
         (f"--set {GENERAL}.wieght=1", 'did you mean "weight"?'),
         (f'--set {GENERAL}.consolidation={{"enable":true}}', 'did you mean "enabled"?'),
         (f"--set {GENERAL}.weight=heavy", 'spec.weight cannot be "heavy"'),
-        (f"--set {GENERAL}.weight.x=1", "a plain value"),
-        (f"--set {GENERAL}.taints[5].key=a", 'no index "5"'),
+        (f"--set {GENERAL}.weight.x=1", "a scalar value"),
+        (f"--set {GENERAL}.taints[5].key=a", 'unknown index "5"'),
         (f"--set {GENERAL}.ttlSecondsUntilExpired=-1", "spec.ttlSecondsUntilExpired"),
-        ("--set provisioner/general.metadata.name=x", "write KIND/NAME.spec.FIELD=VALUE"),
+        ("--set provisioner/general.metadata.name=x", "use KIND/NAME.spec.FIELD=VALUE"),
         ("--set settings.unmoor.minSavingsRatio=much", "data[unmoor.minSavingsRatio]"),
         ("--set pdb/shop/cart.spec.maxUnavailable=1", "the other one to null"),
-        ("--set pdb/shop/cart.spec.minAvailable=-1", "write 2, or 50%"),
-        ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "another selector"),
+        ("--set pdb/shop/cart.spec.minAvailable=-1", "such as 2 or 50%"),
+        ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "whose selector changed"),
         ("--delete service/a", "one of node, pod, pdb"),
         ("--delete pdb/shop/kart", 'did you mean "shop/cart"?'),
-        ("--image nobody=ami-1", 'no node template in use "nobody"'),
+        ("--image missing=ami-1", 'unknown node template in use "missing"'),
         ("--at 2001-01-01", "not within ten years after the input"),
-        ("--at +1.2.3d", "is no time"),
-        ("dump.json", "write --from dump.json"),
-        ("--at soon", "is no time"),
-        ("--node nobody", 'there is no node "nobody"'),
+        ("--at +1.2.3d", "is not a valid time"),
+        ("dump.json", "use --from dump.json"),
+        ("--at soon", "is not a valid time"),
+        ("--node missing", 'unknown node "missing"'),
     ],
 )
 def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
@@ -127,8 +127,8 @@ def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
 def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:
     scope = ("--provisioner", "cart", "--steps", "1")
 
-    assert "3 nodes due for drift" in run(*scope, "--image", "ami-new").stdout
-    assert "Held back" not in run(*scope).stdout
+    assert "3 nodes eligible for drift" in run(*scope, "--image", "ami-new").stdout
+    assert "Blocked" not in run(*scope).stdout
 
 
 def test_consolidation_remedy_names_both_fields() -> None:
@@ -169,7 +169,7 @@ def run_on_node_pool(*arguments: str) -> Result:
         ("template.metadata.labels.acme.io/team=x", 0, "a (drift)"),
         ("consolidation.enabled=false", 0, "No command"),
         ("disruptoin.consolidateAfter=1m", 2, 'did you mean "disruption"?'),
-        ("disruption.consolidateAfter=soon", 2, "write a duration"),
+        ("disruption.consolidateAfter=soon", 2, "expected a duration"),
         ("weight=heavy", 2, 'nodepool/main: spec.weight cannot be "heavy"'),
     ],
 )
@@ -181,7 +181,7 @@ def test_node_pool_is_edited_by_v1_fields(edit: str, code: int, expected: str) -
 
 
 def test_other_autoscaler_is_mentioned_once() -> None:
-    assert " ".join(run_on_node_pool().stdout.split()).count("predicts unmoor") == 1
+    assert " ".join(run_on_node_pool().stdout.split()).count("what unmoor would do") == 1
 
 
 def test_missing_kubeconfig_suggests_dump() -> None:
@@ -207,7 +207,7 @@ def test_replacement_is_priced_in_cheapest_and_most_expensive_zone(tmp_path: Pat
     )
     output = " ".join(run_on_node_pool("--prices", str(path)).stdout.split())
 
-    assert "(0.8000 USD/h), unverified in the dearest zone" in output
+    assert "(0.8000 USD/h), unverified in the most expensive zone" in output
     assert "assume: might save 511 USD a month (0.7000 USD/h)" in output
 
 
@@ -232,11 +232,13 @@ def test_edited_pdb_status_is_recomputed(edits: list[str], allowed: int) -> None
 def test_blocked_drain_is_flagged_next_to_headline() -> None:
     output = " ".join(run(f"--delete=node/{CART_NODE}", "--steps=1").stdout.split())
 
-    assert "Command 1 hangs until shop/cart allows an eviction" in output.partition("Goes first")[0]
+    assert (
+        "Command 1 is blocked until shop/cart allows an eviction" in output.partition(" First ")[0]
+    )
 
 
 def effect_row(plan: Any) -> str:
-    return dict(plan_summary.summarize(msgspec.convert(plan, PlanDocument))).get("Its effect", "")
+    return dict(plan_summary.summarize(msgspec.convert(plan, PlanDocument))).get("Effect", "")
 
 
 def test_what_if_is_compared_with_baseline() -> None:
@@ -263,13 +265,13 @@ TIGHT_CPU_LIMIT = "--set=provisioner/workers.spec.limits.resources.cpu=1"
 @pytest.mark.parametrize(
     ("objects", "options", "expected"),
     [
-        (FULL, ["--delete=node/b", TIGHT_CPU_LIMIT], "; leaves 1 more pod without a node"),
+        (FULL, ["--delete=node/b", TIGHT_CPU_LIMIT], "; leaves 1 more pod unschedulable"),
         (
             [node_group_dumps.protected_node("a"), UNPRICED],
             ["--delete=node/b"],
             "saving unknown (no price)",
         ),
-        (FULL, ["--delete=node/b", "--steps=1"], "is cut short"),
+        (FULL, ["--delete=node/b", "--steps=1"], "is truncated"),
         (FULL, ["--at=+1h", "--delete=pod/default/b-0"], "unverified"),
     ],
 )

@@ -63,7 +63,7 @@ async def test_refusal_reason_is_printed_once(
     _, out = await rescue(cluster)
 
     assert out.endswith("failed   powered-off\n")
-    assert capfd.readouterr().err.count("give --cloud or --fencing") == 1
+    assert capfd.readouterr().err.count("use --cloud or --fencing") == 1
 
 
 async def test_fencing_plugin_confirmation_taints_and_recovery_offers_removal(

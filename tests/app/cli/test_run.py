@@ -88,14 +88,14 @@ async def test_machine_is_launched_and_deleted_node_is_drained(cluster: Loopback
         name = cluster.server.get(Ref("Machine", "m1"))["status"]["nodeName"]
         await cluster.wait_until("the pod runs", lambda: cluster.running_pods(name))
         await cluster.api.delete(Ref("Node", name))
-        await unmoor.wait_for_log(cluster, "released machine")
+        await unmoor.wait_for_log(cluster, "removed finalizer from machine")
         await unmoor.wait_for_log(cluster, "created machine")
         messages = unmoor.messages()
         launched = await unmoor.wait_for_log(cluster, "launched machine")
         _, metrics = await unmoor.get("metrics_port", "/metrics")
         await unmoor.stop()
 
-    order = ["cordoned node", "evicted pod", "terminated instance", "released node"]
+    order = ["cordoned node", "evicted pod", "terminated instance", "removed finalizer from node"]
     assert [message for message in messages if message in order] == order
     assert launched["machine"] == "m1"
     assert launched["provider-id"].startswith("sim:///")
@@ -104,7 +104,7 @@ async def test_machine_is_launched_and_deleted_node_is_drained(cluster: Loopback
     assert 'karpenter_nodes_terminated{provisioner="default"} 1.0' in metrics
     assert 'karpenter_machines_launched{provisioner="default"}' in metrics
     created = 'karpenter_machines_created{provisioner="default",reason="provisioning"} 1.0'
-    assert created in metrics, "the pod of the deleted node needs another"
+    assert created in metrics, "the evicted pod needs a new machine"
     assert 'cloudprovider_duration_seconds_count{controller="unmoor",method="Create"' in metrics
     assert "karpenter_pods_state{" in metrics
     assert "karpenter_pods_startup_time_seconds_count" in metrics
@@ -119,7 +119,7 @@ async def test_missing_crds_are_reported_with_remedy(cluster: LoopbackCluster) -
     assert code == 1
     assert error == (
         "unmoor: the API server does not serve disruptions.unmoor.dev/v1alpha1, "
-        "machines.karpenter.sh/v1alpha5: apply the definitions with "
+        "machines.karpenter.sh/v1alpha5: install the CRDs with "
         "`unmoor crds | kubectl apply -f -`"
     )
 
@@ -131,8 +131,8 @@ async def test_missing_permissions_are_reported_with_remedy(cluster: LoopbackClu
 
     assert code == 1
     assert error == (
-        "unmoor: we may not list machines (you may not list machines): "
-        "grant what deploy/rbac.yaml lists"
+        "unmoor: cannot list machines (you may not list machines): "
+        "grant the permissions in deploy/rbac.yaml"
     )
 
 
@@ -143,8 +143,8 @@ async def test_port_in_use_is_reported_with_remedy(cluster: LoopbackCluster) -> 
         code, error = await run_expecting_failure(cluster, f"--health-port={port}")
 
     assert code == 1
-    assert error.startswith(f"unmoor: --health-port: 127.0.0.1:{port} cannot be listened on: ")
-    assert error.endswith("; choose another, or 0 for a free one")
+    assert error.startswith(f"unmoor: --health-port: cannot listen on 127.0.0.1:{port}: ")
+    assert error.endswith("; choose another port, or 0 for a free one")
 
 
 async def test_unreachable_server_is_reported_with_remedy(cluster: LoopbackCluster) -> None:
@@ -158,7 +158,7 @@ async def test_unreachable_server_is_reported_with_remedy(cluster: LoopbackClust
 
     assert code == 1
     assert error.startswith(f"unmoor: http://127.0.0.1:{port}: GET /apis/")
-    assert f"check the server's address in {cluster.kubeconfig}" in error
+    assert f"check the server address in {cluster.kubeconfig}" in error
 
 
 def _has_event(cluster: LoopbackCluster, reason: str) -> bool:
@@ -177,11 +177,13 @@ async def test_settings_are_read_and_invalid_value_is_logged_once(cluster: Loopb
     )
     async with run_controller(cluster, "--cluster-name=") as unmoor:
         starting = await unmoor.wait_for_log(cluster, "starting")
-        await cluster.wait_until("an event about it", lambda: _has_event(cluster, "InvalidSetting"))
+        await cluster.wait_until(
+            "an InvalidSetting event", lambda: _has_event(cluster, "InvalidSetting")
+        )
 
     assert starting["cluster"] == "from-settings"
     (logged,) = (line for line in unmoor.log if "batchMaxDuration" in str(line))
-    assert (logged["message"], logged["level"]) == ("object refused", "error")
+    assert (logged["message"], logged["level"]) == ("invalid object", "error")
     assert "data[batchMaxDuration] is 'soon'" in logged["error"]
 
 
@@ -200,11 +202,11 @@ async def test_custom_prices_are_recorded_on_launched_machine(
 
     async with run_controller(cluster, "--cluster-name=test", f"--prices={file}") as unmoor:
         starting = await unmoor.wait_for_log(cluster, "starting")
-        warning = await unmoor.wait_for_log(cluster, "some prices count for nothing")
+        warning = await unmoor.wait_for_log(cluster, "some prices were ignored")
         await cluster.wait_until("a price", lambda: names.PRICE in annotations())
 
     assert starting["prices"] == "mine.json"
-    assert warning["problem"].endswith("prices what is not on sale: m5.lrage * spot")
+    assert warning["problem"].endswith("ignored m5.lrage * spot (not in the instance catalog)")
     assert annotations()[names.PRICE] == "0.25"
     assert annotations()[names.PRICE_BOOK] == "mine.json"
 
@@ -213,8 +215,8 @@ async def test_missing_cloud_and_cluster_name_are_warned_about(cluster: Loopback
     async with run_controller(cluster, "--cluster-name=", "--cloud=none") as unmoor:
         messages = unmoor.messages()
 
-    assert "no cluster name, so no machine is ours" in messages
-    assert "no cloud provider, so no machine is ours" in messages
+    assert "no cluster name is set, so no Machine is managed" in messages
+    assert "no cloud provider is set, so no Machine is managed" in messages
 
 
 @pytest.mark.slow
@@ -222,7 +224,7 @@ async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackClust
     await cluster.create_machine("m1", cluster_name="shop")
     async with run_controller(cluster, "--cluster-name=shpo") as unmoor:
         await unmoor.wait_for_log(cluster, "leading")
-        warning = await unmoor.wait_for_log(cluster, "our cluster name is on no machine")
+        warning = await unmoor.wait_for_log(cluster, "no Machine has this cluster name")
         messages = unmoor.messages()
     async with run_controller(cluster) as unmoor:
         await unmoor.wait_for_log(cluster, "launched machine")
@@ -233,8 +235,8 @@ async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackClust
         "no Machine is annotated unmoor.dev/managed-by: shpo; annotated for others: 1 of shop"
     )
     assert warning["remedy"].startswith("check --cluster-name")
-    assert messages.count("our cluster name is on no machine") == 1
-    assert "our cluster name is on no machine" not in messages_with_correct_name
+    assert messages.count("no Machine has this cluster name") == 1
+    assert "no Machine has this cluster name" not in messages_with_correct_name
 
 
 async def test_cluster_name_placeholder_is_rejected(cluster: LoopbackCluster) -> None:
@@ -246,7 +248,7 @@ async def test_cluster_name_placeholder_is_rejected(cluster: LoopbackCluster) ->
     code, error = await run_expecting_failure(cluster, f"--cluster-name={CLUSTER_NAME_PLACEHOLDER}")
 
     assert code == 2
-    assert "CHANGE-ME stands for the name of your cluster" in error
+    assert "CHANGE-ME is a placeholder: replace it with the cluster name" in error
 
 
 async def test_hanging_lease_release_does_not_delay_exit(cluster: LoopbackCluster) -> None:
@@ -288,11 +290,11 @@ async def test_systemd_is_notified_of_readiness_and_stop(
         monkeypatch.setenv("WATCHDOG_USEC", "500000")
         async with run_controller(cluster) as unmoor:
             await cluster.wait_until(
-                "a second sign of life", lambda: notifications.count("WATCHDOG=1") >= 2
+                "a second watchdog ping", lambda: notifications.count("WATCHDOG=1") >= 2
             )
             await cluster.wait_until("the lease", lambda: "STATUS=leading" in notifications)
             await unmoor.stop()
-        await cluster.wait_until("the last word", lambda: notifications[-1] == "STOPPING=1")
+        await cluster.wait_until("the stop notification", lambda: notifications[-1] == "STOPPING=1")
         asyncio.get_running_loop().remove_reader(manager.fileno())
 
     assert notifications.index("READY=1") < notifications.index("STATUS=leading")

@@ -55,7 +55,7 @@ def test_summary_mentions_in_flight_machines() -> None:
     kind_counts = Counter(item["kind"] for item in json.loads(listed)["items"])
     assert kind_counts["Node"] == 20
     assert stderr.startswith(
-        f"unmoor: 20 nodes and {kind_counts['Pod']} pods made up; 1 Machine besides"
+        f"unmoor: generated 20 nodes and {kind_counts['Pod']} pods, plus 1 in-flight Machine"
     )
 
 
@@ -99,4 +99,7 @@ def test_misspelled_kind_is_rejected_with_suggestion() -> None:
     code, out, err = run("--only", "hostport")
 
     assert (code, out) == (2, "")
-    assert "'hostport' is no kind: write host-port, or see `unmoor sim cluster --only help`" in err
+    assert (
+        "unknown kind 'hostport': did you mean host-port? See `unmoor sim cluster --only help`"
+        in err
+    )

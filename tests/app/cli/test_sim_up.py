@@ -84,10 +84,10 @@ async def test_deleted_node_is_drained_and_reported(tmp_path: Path) -> None:
     assert duration_s < MAX_STOP_S
     assert not path.exists()
     messages = cluster.messages_from("unmoor")
-    assert f"cordoned {node}: no new pods go there" in messages
-    assert any("its budget says not yet" in text for text in messages)
-    assert any(text.startswith("told the cloud to end") and node in text for text in messages)
-    assert f"node {node} is gone" in cluster.messages_from("cluster")
+    assert f"cordoned {node}" in messages
+    assert any("blocked by a PDB; retrying" in text for text in messages)
+    assert any(text.startswith("terminating instance") and node in text for text in messages)
+    assert f"node {node} was removed" in cluster.messages_from("cluster")
     last = cluster.events[-1]
     assert last["event"] == "down"
     assert last["nodes_removed"] == [node]
@@ -164,7 +164,7 @@ async def test_forced_exit_removes_kubeconfig(tmp_path: Path) -> None:
             return process.returncode is not None
 
         with suppress(ProcessLookupError):
-            await wait_until("its end", has_ended)
+            await wait_until("the process exits", has_ended)
         code = await asyncio.wait_for(process.wait(), TIMEOUT_S)
     finally:
         if process.returncode is None:
@@ -220,8 +220,8 @@ async def test_controller_can_run_as_separate_process(tmp_path: Path) -> None:
         await cluster.stop()
 
     messages = cluster.messages_from("unmoor")
-    assert any(text.endswith("the server admits it") for text in messages)
-    assert any(text.startswith("told the cloud to end") and node in text for text in messages)
+    assert any(text.startswith("evicted ") for text in messages)
+    assert any(text.startswith("terminating instance") and node in text for text in messages)
 
 
 @pytest.mark.slow
@@ -242,7 +242,7 @@ async def test_deletion_at_drain_deadline_is_reported(tmp_path: Path) -> None:
         await cluster.stop()
 
     messages = cluster.messages_from("unmoor")
-    deleted = {f"deleted {pod}: its drain's deadline allows no more" for pod in pods}
+    deleted = {f"deleted {pod} to meet the drain deadline" for pod in pods}
     assert deleted
     assert deleted <= set(messages)
 
@@ -278,7 +278,7 @@ async def test_dump_of_one_cluster_seeds_another(tmp_path: Path) -> None:
         await wait_until_node_gone(cluster, node)
         await cluster.stop()
 
-    assert "left out, as the cluster does not serve them: 1 Endpoints" in cluster.stderr
+    assert "skipped kinds that the cluster does not serve: 1 Endpoints" in cluster.stderr
 
 
 async def test_crds_in_dump_are_served(tmp_path: Path) -> None:
@@ -354,11 +354,13 @@ async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) ->
         await wait_until("no nodes, no machines", are_gone)
         await cluster.stop()
 
-    assert "4 machines get simulated instances in place of those of aws\n" in cluster.stderr
+    assert "4 machines use simulated instances instead of aws\n" in cluster.stderr
     adopt_command = f"kubectl annotate machines --all {names.MANAGED_BY}=sim"
-    assert f"no Machine is handed to unmoor: `{adopt_command}` does it\n" in cluster.stderr
+    assert (
+        f"no Machine is managed by unmoor; to adopt them, run `{adopt_command}`\n" in cluster.stderr
+    )
     messages = cluster.messages_from("unmoor")
-    assert sum(text.startswith("told the cloud to end sim:///") for text in messages) == 4
+    assert sum(text.startswith("terminating instance i-") for text in messages) == 4
 
 
 async def test_faults_are_injected_and_counted(tmp_path: Path) -> None:
@@ -396,9 +398,9 @@ async def test_kubeconfig_is_locked_only_while_running(tmp_path: Path) -> None:
         same = await run_expecting_failure("--port=0", f"--kubeconfig={path}")
         assert path.stat().st_mode & 0o777 == 0o600
 
-    assert f"--port: 127.0.0.1:{port} cannot be listened on: Address already in use" in taken
+    assert f"--port: cannot listen on 127.0.0.1:{port}: Address already in use" in taken
     assert not (tmp_path / "other").exists()
-    assert "is that of an `unmoor sim up` which is running" in same
+    assert "is in use by a running `unmoor sim up`" in same
     # The process was killed, so the file remains but is no longer locked.
     assert path.exists()
     async with sim_up.start_sim(path, "--empty") as cluster:

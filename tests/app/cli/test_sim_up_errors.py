@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import json
+import os
 import socket
 from pathlib import Path
 from typing import Any
@@ -23,21 +26,27 @@ def call(*args: str, stdin: str = "") -> tuple[int, str]:
 @pytest.mark.parametrize(
     ("args", "code", "expected"),
     [
-        (["--faults=api,nodedies"], 2, "'nodedies' is no fault: write node-dies, or see"),
-        (["--faults=x"], 2, "'x' is no fault: see `unmoor sim up --faults help`"),
-        (["--faults=node,unmoor", "--no-controller"], 2, "unmoor-restart befalls unmoor"),
+        (["--faults=api,nodedies"], 2, "unknown fault 'nodedies': did you mean node-dies? See"),
+        (["--faults=x"], 2, "unknown fault 'x': see `unmoor sim up --faults help`"),
+        (["--faults=node,unmoor", "--no-controller"], 2, "unmoor-restart targets the controller"),
         (["--speed=0"], 2, "--speed"),
         (["--speed=nan"], 2, "--speed"),
         (["--port=70000"], 2, "--port"),
-        (["--empty", "--load=x"], 2, "--empty and --load exclude each other"),
+        (["--empty", "--load=x"], 2, "--empty and --load are mutually exclusive"),
         (["--load=nowhere"], 1, "nowhere does not exist"),
-        (["--kubeconfig=/dev/null"], 1, "/dev/null is no file: give --kubeconfig another path"),
-        (["--kubeconfig=/nowhere/a"], 1, "/nowhere/a cannot be written: No such file"),
-        (["--faults="], 2, "'' names no fault: see `unmoor sim up --faults help`, or leave it out"),
-        (["--faults= ,"], 2, "' ,' names no fault"),
-        (["--load=-"], 1, "standard input holds no objects: pipe manifests in"),
-        (["--host=192.0.2.1"], 1, "--host: 192.0.2.1:0 cannot be listened on: Cannot assign"),
-        (["--host=nowhere.invalid"], 1, "--host: nowhere.invalid:0 cannot be listened on"),
+        (
+            ["--kubeconfig=/dev/null"],
+            1,
+            "/dev/null is not a regular file: use another --kubeconfig path",
+        ),
+        (["--kubeconfig=/nowhere/a"], 1, "cannot write /nowhere/a: No such file"),
+        (
+            ["--faults="],
+            2,
+            "'' contains no fault name: see `unmoor sim up --faults help`, or omit the option",
+        ),
+        (["--faults= ,"], 2, "' ,' contains no fault name"),
+        (["--load=-"], 1, "standard input contains no objects: pipe"),
     ],
 )
 def test_invalid_options_are_rejected(
@@ -52,6 +61,30 @@ def test_invalid_options_are_rejected(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (OSError(errno.EADDRNOTAVAIL, "error while binding"), os.strerror(errno.EADDRNOTAVAIL)),
+        (socket.gaierror(socket.EAI_NONAME, "Name not known"), "Name not known"),
+    ],
+    ids=["not a local address", "unknown name"],
+)
+def test_unusable_host_is_reported(
+    error: OSError, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail_to_listen(*_args: Any, **_kwargs: Any) -> None:
+        raise error
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(asyncio.BaseEventLoop, "create_server", fail_to_listen)
+
+    code, output = call("--host=127.0.0.1")
+
+    assert code == 1
+    assert f"--host: cannot listen on 127.0.0.1:0: {reason}" in output
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_port_in_use_is_reported(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -60,9 +93,7 @@ def test_port_in_use_is_reported(tmp_path: Path) -> None:
         )
 
     assert result.exit_code == 1
-    assert f"--port: 127.0.0.1:{port} cannot be listened on: Address already in use" in (
-        result.output
-    )
+    assert f"--port: cannot listen on 127.0.0.1:{port}: Address already in use" in (result.output)
 
 
 def test_unrelated_kubeconfig_is_not_overwritten(tmp_path: Path) -> None:
@@ -72,11 +103,11 @@ def test_unrelated_kubeconfig_is_not_overwritten(tmp_path: Path) -> None:
     code, output = call(f"--kubeconfig={path}")
 
     assert code == 1
-    assert f"{path} is there and was not written by `unmoor sim up`" in output
+    assert f"{path} exists and was not written by `unmoor sim up`" in output
     assert path.read_text() == "apiVersion: v1\nkind: Config\n"
 
 
-def test_the_faults_are_listed() -> None:
+def test_faults_are_listed() -> None:
     code, output = call("--faults=help")
 
     assert code == 0
@@ -97,7 +128,9 @@ def test_dump_without_owners_is_rejected(tmp_path: Path) -> None:
     code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
 
     assert code == 1
-    assert "pod/default/web-1 belongs to replicaset/web, which is not loaded: dump all" in output
+    assert (
+        "pod/default/web-1 is owned by replicaset/web, which is not in the input: include" in output
+    )
     assert "kubectl get replicasets,deployments -A -o json" in output
 
 
@@ -113,8 +146,8 @@ def test_all_missing_owners_are_reported_together(tmp_path: Path) -> None:
     code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
 
     assert code == 1
-    assert "pod/default/web-1 belongs to replicaset/web" in output
-    assert "node/a belongs to machine/m, which are not loaded" in output
+    assert "pod/default/web-1 is owned by replicaset/web" in output
+    assert "node/a is owned by machine/m, which are not in the input" in output
     assert "kubectl get replicasets,deployments,machines,provisioners -A -o json" in output
 
 
@@ -122,7 +155,7 @@ def test_document_without_kind_is_reported(tmp_path: Path) -> None:
     code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin="{}")
 
     assert code == 1
-    assert "standard input, document 1 is no Kubernetes object: it has no kind" in output
+    assert "standard input, document 1 is not a Kubernetes object: add a kind" in output
 
 
 @pytest.mark.parametrize(
@@ -133,8 +166,8 @@ def test_document_without_kind_is_reported(tmp_path: Path) -> None:
             "pod.json, document 1: pod/default/web-1 cannot be loaded: Pod in",
         ),
         ({"metadata": {"name": "web-1", "uid": "u", "labels": 3}}, "metadata.labels is 3"),
-        ({"metadata": {"uid": "u"}}, "Pod without metadata.name"),
-        ({"apiVersion": "v2"}, "apiVersion 'v2' of Pod: write v1"),
+        ({"metadata": {"uid": "u"}}, "Pod has no metadata.name"),
+        ({"apiVersion": "v2"}, "apiVersion 'v2' for Pod: expected v1"),
     ],
     ids=["types", "metadata", "no name", "version"],
 )

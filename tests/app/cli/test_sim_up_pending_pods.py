@@ -32,8 +32,8 @@ async def test_unschedulable_pod_gets_timeline_entry_and_event(tmp_path: Path) -
     assert event["message"].startswith(prefix)
     assert event["involvedObject"]["name"] == "huge"
     assert (event["type"], event["source"]) == ("Warning", {"component": "default-scheduler"})
-    messages = [text for text in cluster.messages_from("cluster") if "no place" in text]
-    assert messages == [f"pod default/huge finds no place: {event['message']}"]
+    messages = [text for text in cluster.messages_from("cluster") if "unschedulable" in text]
+    assert messages == [f"pod default/huge is unschedulable: {event['message']}"]
 
 
 async def test_launches_during_warmup_are_printed_after_startup(

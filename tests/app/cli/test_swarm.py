@@ -81,5 +81,5 @@ def test_coverage_fails_if_a_case_never_occurred() -> None:
 
     assert result.returncode == 1
     assert "faults: api lost_request" in result.stdout
-    assert "no world has met " in result.stderr
-    assert "play more seeds" in result.stderr
+    assert "no seed covered " in result.stderr
+    assert "run more seeds" in result.stderr

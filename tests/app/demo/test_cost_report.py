@@ -16,7 +16,7 @@ HOUR = 3600.0
         (CostSum(0.25), "0.25 USD/h", 0.25),
         (CostSum(0.00156), "0.00156 USD/h", 0.00156),
         (CostSum(0.25, 2), "at least 0.25 USD/h (2 machines without a price)", 0.25),
-        (CostSum(0.0, 1), "an unknown sum (1 machine without a price)", None),
+        (CostSum(0.0, 1), "an unknown amount (1 machine without a price)", None),
     ],
 )
 def test_cost_sum_description(total: CostSum, expected: str, known_usd: float | None) -> None:
@@ -36,9 +36,9 @@ def test_report_has_hourly_cost_and_total_spent() -> None:
     cost = tracker.report("mine.json", before, 2 * HOUR)
 
     assert (cost.usd_per_h_before, cost.usd_per_h_after, cost.spent_usd) == (0.75, 0.25, 1.0)
-    assert " ".join(cost.format_lines("at first", "it spent")) == (
-        "the fleet costs 0.25 USD/h, and at first it cost 0.75 USD/h; it spent 1 USD "
-        "(prices: mine.json)"
+    assert cost.format_lines("at startup", "spent:") == (
+        "cost now: 0.25 USD/h; at startup: 0.75 USD/h",
+        "spent: 1 USD (prices: mine.json)",
     )
 
 
@@ -54,12 +54,12 @@ def test_unpriced_machines_are_counted_and_named() -> None:
     assert (cost.usd_per_h_before, cost.unpriced_before) == (None, 1)
     assert (cost.usd_per_h_after, cost.unpriced_after) == (0.5, 1)
     assert (cost.spent_usd, cost.unpriced_spent, cost.unpriced) == (0.5, 2, ("a", "c"))
-    summary, names = cost.format_lines("at first", "it spent")
-    assert summary == (
-        "the fleet costs at least 0.5 USD/h (1 machine without a price), "
-        "and at first it cost an unknown sum (1 machine without a price); "
-        "it spent at least 0.5 USD (2 machines without a price) (prices: mine.json)"
+    hourly, spent, names = cost.format_lines("at startup", "spent:")
+    assert hourly == (
+        "cost now: at least 0.5 USD/h (1 machine without a price); "
+        "at startup: an unknown amount (1 machine without a price)"
     )
+    assert spent == "spent: at least 0.5 USD (2 machines without a price) (prices: mine.json)"
     assert names == "without a price: a, c"
 
 
@@ -84,6 +84,6 @@ def test_unpriced_names_are_bounded() -> None:
 
     assert (cost.unpriced_spent, len(cost.unpriced)) == (MAX_UNPRICED_NAMES + 1, MAX_UNPRICED_NAMES)
     assert (
-        cost.format_lines("at first", "it spent")[1]
+        cost.format_lines("at startup", "spent:")[2]
         == "without a price: m-0, m-1, m-2 and 998 more"
     )

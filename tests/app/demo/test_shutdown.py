@@ -14,4 +14,4 @@ def test_shutdown_demo_rejects_folder() -> None:
     result = run_demo("--only=shutdown", str(SHOP))
 
     assert result.exit_code == 2
-    assert "leave out FOLDER" in result.output
+    assert "omit FOLDER" in result.output

@@ -47,7 +47,7 @@ def test_new_images_are_published_and_announced() -> None:
     assert ref == SIMULATED_CLOUD_CONFIG
     assert body["metadata"] == {"name": ref.name, "namespace": ref.namespace}
     assert body["data"] == {"images": "ami-a family=AL2\nami-b family=Bottlerocket"}
-    expected = "a newer image is published: ami-a, ami-b; unmoor looks for one every 60 seconds"
+    expected = "publish a new image: ami-a, ami-b; unmoor checks for images every 60 seconds"
     assert stages.describe_new_images(images) == expected
 
 
@@ -91,6 +91,6 @@ def test_other_methods_are_summarized_by_method() -> None:
     )
 
     assert [str(summary) for summary in stages.summarize_other_methods(view)] == [
-        "drift: 2 commands took 2 nodes out of service and moved 6 pods",
-        "emptiness: 1 command took 1 node out of service and moved 3 pods",
+        "drift: 2 commands removed 2 nodes and moved 6 pods",
+        "emptiness: 1 command removed 1 node and moved 3 pods",
     ]

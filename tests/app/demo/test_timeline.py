@@ -44,7 +44,7 @@ def test_repeated_crash_is_reported_once_and_counted() -> None:
     for crash in ("KeyError: 'a'", "KeyError: 'a'", "KeyError: 'b'"):
         timeline.on_step(StepRecord("garbage", "all", moment(), 1, Step(), crash=crash))
 
-    messages = [entry.text.removeprefix("a step of garbage crashed: ") for entry in entries]
+    messages = [entry.text.removeprefix("a garbage step crashed: ") for entry in entries]
     assert messages == ["KeyError: 'a'", "KeyError: 'b'"]
     assert timeline.counts["crashes"] == 3
 
@@ -115,12 +115,12 @@ def test_warning_is_repeated_on_change_and_after_interval(harness: TimelineHarne
 
 
 def test_same_warning_for_several_pods_is_one_entry(harness: TimelineHarness) -> None:
-    harness.warn("no place for {}: the limit", "web-1", "web-2", "db-0", "db-1", "db-2")
+    harness.warn("cannot schedule {}: the limit", "web-1", "web-2", "db-0", "db-1", "db-2")
     others = "shop/web-2, shop/db-0, shop/db-1 and 1 more"
-    assert harness.texts() == [f"no place for shop/web-1: the limit; so it is with {others}"]
+    assert harness.texts() == [f"cannot schedule shop/web-1: the limit; also affects {others}"]
 
-    harness.warn("no place for {}: the limit", "web-1", "web-2", "job-0")
-    assert harness.texts() == ["no place for shop/job-0: the limit"]
+    harness.warn("cannot schedule {}: the limit", "web-1", "web-2", "job-0")
+    assert harness.texts() == ["cannot schedule shop/job-0: the limit"]
 
 
 def test_scheduling_failure_is_reported_again_on_change(harness: TimelineHarness) -> None:
@@ -134,8 +134,8 @@ def test_scheduling_failure_is_reported_again_on_change(harness: TimelineHarness
     on_change(first, second)
 
     assert harness.texts() == [
-        "pod shop/web-1 finds no place: no nodes available",
-        "pod shop/web-1 still finds no place: 0/1: Insufficient cpu",
+        "pod shop/web-1 is unschedulable: no nodes available",
+        "pod shop/web-1 is still unschedulable: 0/1: Insufficient cpu",
     ]
 
 
@@ -150,7 +150,7 @@ def test_changed_scheduling_failure_is_reported_once_per_owner(harness: Timeline
             unschedulable_pod(name, "Insufficient cpu"),
         )
 
-    assert harness.texts() == ["pod shop/web-1 still finds no place: Insufficient cpu"]
+    assert harness.texts() == ["pod shop/web-1 is still unschedulable: Insufficient cpu"]
 
 
 def test_joining_nodes_do_not_repeat_scheduling_failure(harness: TimelineHarness) -> None:
@@ -165,8 +165,8 @@ def test_joining_nodes_do_not_repeat_scheduling_failure(harness: TimelineHarness
         before = current
         harness.clock.mono += REPEAT_INTERVAL_S
     assert harness.texts() == [
-        f"pod shop/web-1 finds no place: 0/2 nodes are available: 1 {small}.",
-        f"pod shop/web-1 still finds no place: 0/2 nodes are available: 1 {small}, 1 {tainted}.",
+        f"pod shop/web-1 is unschedulable: 0/2 nodes are available: 1 {small}.",
+        f"pod shop/web-1 is still unschedulable: 0/2 nodes are available: 1 {small}, 1 {tainted}.",
     ]
 
     harness.timeline.on_change(before, failing_pod(f"2 {small}", "1 Insufficient memory"))
@@ -187,11 +187,11 @@ def test_nominated_pod_does_not_report_changed_reason(harness: TimelineHarness) 
     )
     assert harness.texts() == []
 
-    harness.warn("there is no place for it after all")
+    harness.warn("there is cannot schedule it after all")
     harness.timeline.on_change(
         unschedulable_pod("web-1", "taints"), unschedulable_pod("web-1", "Insufficient cpu")
     )
-    assert harness.texts()[-1] == "pod shop/web-1 still finds no place: Insufficient cpu"
+    assert harness.texts()[-1] == "pod shop/web-1 is still unschedulable: Insufficient cpu"
 
 
 def test_unneeded_machine_is_reported(harness: TimelineHarness) -> None:
@@ -207,7 +207,7 @@ def test_unneeded_machine_is_reported(harness: TimelineHarness) -> None:
     )
 
     assert harness.texts() == [
-        "nobody waits for general-a: the pods that it was ordered for are elsewhere, or gone"
+        "general-a is no longer needed: its pods were scheduled elsewhere or deleted"
     ]
 
 
@@ -226,7 +226,7 @@ def test_startup_taint_is_reported_once(
     for _ in range(2):
         harness.timeline.on_change(registered, registered)
 
-    assert harness.texts() == [f"general-a takes no pods yet: {message}"]
+    assert harness.texts() == [f"general-a is not initialized yet: {message}"]
 
 
 def test_launch_is_reported_with_zone_capacity_type_and_price(harness: TimelineHarness) -> None:
@@ -283,7 +283,7 @@ def test_drift_is_reported_once_with_reason(harness: TimelineHarness) -> None:
 
 
 @pytest.mark.parametrize(
-    ("moved", "suffix"), [(0, ""), (1, ": 1 pod moved"), (3, ": 3 pods moved")]
+    ("moved", "suffix"), [(0, ""), (1, ", moved 1 pod"), (3, ", moved 3 pods")]
 )
 def test_finished_command_reports_moved_pods(
     harness: TimelineHarness, moved: int, suffix: str
@@ -296,7 +296,7 @@ def test_finished_command_reports_moved_pods(
 
     harness.timeline.on_change(before, after)
 
-    assert harness.texts() == [f"disruption drift-1 (a) is Succeeded{suffix}"]
+    assert harness.texts() == ["disruption drift-1 (a) is Succeeded", f"drift: deleted a{suffix}"]
 
 
 def test_out_of_service_taint_is_reported_with_proof() -> None:

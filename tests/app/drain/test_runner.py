@@ -138,19 +138,17 @@ def test_timeout_reports_blockers() -> None:
         assert result.remaining is not None
         assert len(result.remaining) == 2
         assert len(result.blockers) == 2
-        assert all(
-            "is held by disruption budget default/web" in reason for reason in result.blockers
-        )
+        assert all("is blocked by PDB default/web" in reason for reason in result.blockers)
         assert format_result(result).startswith(
-            "node/a not drained after 3600 s; pods left: default"
+            "node/a not drained after 3600 s; remaining pods: default"
         )
         assert len(await harness.ready_pods()) == 2
         # Each pod is reported as blocked once, regardless of retries.
         assert [event.state for event in harness.events].count("held") == 2
-        blocked_line = next(line for line in harness.printed_lines() if " held: " in line)
-        assert blocked_line.partition(" held: ")[2].startswith(
-            "by disruption budget default/web: 0 "
-        )
+        blocked_lines = [line for line in harness.printed_lines() if " blocked " in line]
+        assert [line.partition(": 0 disruptions allowed")[0] for line in blocked_lines] == [
+            f"pod {pod} is blocked by PDB default/web" for pod in result.remaining
+        ]
 
     run_scenario(scenario)
 
@@ -163,9 +161,7 @@ def test_deadline_overrides_pdb() -> None:
 
         assert result.is_drained
         assert 59.0 <= result.duration_s < 75.0
-        assert any(
-            "it is deleted past its disruption budget" in line for line in harness.printed_lines()
-        )
+        assert any("deleting it regardless of its PDB" in line for line in harness.printed_lines())
 
     run_scenario(scenario)
 
@@ -178,7 +174,7 @@ def test_existing_user_cordon_is_not_claimed() -> None:
 
         node = await harness.api.get(Ref("Node", "a"))
         assert result.is_drained
-        assert harness.printed_lines()[0] == "node/a cordoned: it was cordoned before"
+        assert harness.printed_lines()[0] == "node/a already cordoned"
         assert names.CORDONED not in node["metadata"].get("annotations", {})
 
     run_scenario(scenario)
@@ -213,7 +209,7 @@ def test_daemonset_pods_are_not_waited_for() -> None:
     ("finalizers", "expected"),
     [
         ([], ["gone"]),
-        (["example.com/keep"], ["finished: its finalizers keep it: example.com/keep"]),
+        (["example.com/keep"], ["finished: waiting for finalizers: example.com/keep"]),
     ],
 )
 def test_terminal_pod_kept_by_finalizer_is_finished(
@@ -279,7 +275,7 @@ def test_undecodable_pod_blocks_drain_and_dry_run() -> None:
         assert not result.is_drained
         assert result.remaining == ("default/odd",)
         (reason,) = [blocker for blocker in result.blockers if "delete the pod" in blocker]
-        assert '`$.spec.hostNetwork`, where "yes" stands' in reason
+        assert '`$.spec.hostNetwork` (value: "yes")' in reason
 
         await harness.api.delete(undecodable, DeleteOptions(grace_s=0))
         assert (await harness.drain()).is_drained
@@ -303,7 +299,7 @@ def test_node_deletion_aborts_drain() -> None:
         )
 
         assert not result.is_drained
-        assert "the node does not exist any more" in result.blockers
+        assert "the node no longer exists" in result.blockers
         assert result.duration_s < 1.0
 
     run_scenario(scenario)
@@ -325,7 +321,7 @@ def test_forbidden_cordon_aborts_drain() -> None:
     async def scenario(harness: DrainHarness) -> None:
         harness.api = ForbiddingApi(harness.api)  # type: ignore[assignment]
 
-        with pytest.raises(Failure, match="node/a cannot be cordoned: you may not patch node/a"):
+        with pytest.raises(Failure, match="cannot cordon node/a: you may not patch node/a"):
             await harness.drain()
 
     run_scenario(scenario)
@@ -336,7 +332,7 @@ def test_timeout_before_first_reconcile_gives_unknown_result() -> None:
         result = await harness.drain(timeout_s=0.0)
 
         assert (result.is_drained, result.is_cordoned, result.remaining) == (False, None, None)
-        assert result.blockers == ("nobody had looked yet which pods are on it",)
+        assert result.blockers == ("the node's pods had not been listed yet",)
         assert format_result(result) == "node/a not drained after 0 s; pods left: not known"
         node = await harness.api.get(Ref("Node", "a"))
         assert "unschedulable" not in node["spec"]
@@ -352,8 +348,8 @@ def test_empty_node_reports_wait_after_cordon() -> None:
         assert result.duration_s == 5.0
         _, note = harness.printed_lines()
         assert note == (
-            "node/a: no pod is waited for on node a, which is drained once its cordon is 5 s old: "
-            "pods that were bound just before it may still appear"
+            "node/a: node a has no pods to evict; waiting until its cordon is 5s old, since pods "
+            "bound just before it may still appear"
         )
 
     run_scenario(scenario)
@@ -372,9 +368,9 @@ def test_stuck_pod_is_not_counted_as_moved() -> None:
             "terminating",
             "stuck",
         ]
-        (stuck,) = [line for line in harness.printed_lines() if " stuck: " in line]
-        assert stuck.startswith(f"pod/default/{pod} stuck: should have been gone at ")
-        assert "look at its finalizers" in stuck
+        (stuck,) = [line for line in harness.printed_lines() if " stuck " in line]
+        assert stuck.startswith(f"pod default/{pod} has been stuck terminating since ")
+        assert "check its finalizers" in stuck
         assert result.is_drained
         assert (result.moved, result.remaining, result.abandoned) == (0, (), (f"default/{pod}",))
         summary = format_result(result)
@@ -397,6 +393,6 @@ def test_stuck_pod_is_not_counted_as_remaining() -> None:
         assert [len(pods or ()) for pods in (result.remaining, result.abandoned)] == [1, 1]
         assert result.remaining != result.abandoned
         (blocker,) = result.blockers
-        assert "is held by disruption budget default/web" in blocker
+        assert "is blocked by PDB default/web" in blocker
 
     run_scenario(scenario)

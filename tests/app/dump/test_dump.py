@@ -137,7 +137,7 @@ def test_verification_detects_different_instance_types() -> None:
     first, second = (
         load_snapshot(node("a", NODE_LABELS | {"karpenter.kwok.sh/instance-cpu": n})) for n in "48"
     )
-    with pytest.raises(Failure, match="instance types differs"):
+    with pytest.raises(Failure, match="instance type data differs"):
         verify.compare_plans(first, second, str)
 
 

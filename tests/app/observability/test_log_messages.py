@@ -34,7 +34,7 @@ def test_long_gap_between_passes_is_logged(stream: io.StringIO) -> None:
         observer(pass_record(at_s * 100, name="steering"))
 
     (line,) = logged_lines(stream)
-    assert (line["level"], line["message"]) == ("debug", "long time between two looks")
+    assert (line["level"], line["message"]) == ("debug", "long gap between disruption passes")
     assert line["after_s"] == 70.5
 
 
@@ -44,7 +44,10 @@ def test_pending_pod_count_is_logged_on_change(stream: io.StringIO) -> None:
         observer(pass_record(0.0, MetricSample(QUEUE_DEPTH, value=count), name="provisioning"))
 
     logged = [(line["level"], line["message"], line["pods"]) for line in logged_lines(stream)]
-    assert logged == [("info", "pods without a place", 3), ("info", "pods without a place", 2)]
+    assert logged == [
+        ("info", "found provisionable pods", 3),
+        ("info", "found provisionable pods", 2),
+    ]
 
 
 def test_excluded_offering_is_logged(stream: io.StringIO) -> None:
@@ -52,5 +55,5 @@ def test_excluded_offering_is_logged(stream: io.StringIO) -> None:
     LogObserver(FakeClock())(record(EffectOutcome(avoid)))
 
     (line,) = logged_lines(stream)
-    assert (line["level"], line["message"]) == ("debug", "offering left alone")
+    assert (line["level"], line["message"]) == ("debug", "offering temporarily excluded")
     assert (line["offering"], line["why"]) == ("m5.large z1 spot", "it did not come up")

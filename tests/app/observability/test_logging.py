@@ -63,7 +63,7 @@ LAUNCHED = Patch(
 EFFECTS: list[tuple[AnyEffect, str, str]] = [
     (Patch(ref=NODE, body={"spec": {"unschedulable": True}}), "info", "cordoned node"),
     (Patch(ref=NODE, body={"spec": {"unschedulable": None}}), "info", "uncordoned node"),
-    (Patch(ref=NODE, body={"metadata": {"finalizers": []}}), "info", "released node"),
+    (Patch(ref=NODE, body={"metadata": {"finalizers": []}}), "info", "removed finalizer from node"),
     (Patch(ref=NODE, body={"metadata": {"labels": {"x": "y"}}}), "debug", "patched node"),
     (
         Patch(ref=MACHINE, body={"status": {}}, subresource="status"),
@@ -88,7 +88,7 @@ EFFECTS: list[tuple[AnyEffect, str, str]] = [
     (
         Launch(machine=MACHINE, request=LaunchRequest(token="t", cluster="c", machine="m")),
         "debug",
-        "asked the cloud for an instance",
+        "requested instance launch",
     ),
     (Terminate(provider_id="sim:///z/i-1", machine=MACHINE), "info", "terminated instance"),
 ]
@@ -132,10 +132,10 @@ def test_queries_and_events_are_not_logged(effect: AnyEffect, stream: io.StringI
 @pytest.mark.parametrize(
     ("kind", "level", "message"),
     [
-        (ProblemKind.TOO_MANY_REQUESTS, "debug", "eviction must wait"),
-        (ProblemKind.CONFLICT, "debug", "somebody else was first"),
-        (ProblemKind.NOT_FOUND, "debug", "somebody else was first"),
-        (ProblemKind.UNKNOWN, "warning", "effect without an answer"),
+        (ProblemKind.TOO_MANY_REQUESTS, "debug", "eviction blocked, retrying"),
+        (ProblemKind.CONFLICT, "debug", "object changed or deleted concurrently"),
+        (ProblemKind.NOT_FOUND, "debug", "object changed or deleted concurrently"),
+        (ProblemKind.UNKNOWN, "warning", "effect outcome unknown"),
         (ProblemKind.FORBIDDEN, "error", "eviction failed"),
     ],
 )
@@ -291,8 +291,8 @@ def test_crash_is_logged_with_trace(stream: io.StringIO) -> None:
     line = logged_lines(stream)[-1]
     assert line["level"] == "error"
     assert line["error"] == "ZeroDivisionError: a bug"
-    assert "says  3 pods left" in line["story"]
-    assert "does  evict pod/shop/web-1" in line["story"]
+    assert "verdict 3 pods left" in line["story"]
+    assert "effect  evict pod/shop/web-1" in line["story"]
     assert "CRASH Traceback" in line["story"]
 
 
@@ -353,7 +353,7 @@ def test_lease_error_is_logged_with_own_message(stream: io.StringIO) -> None:
         clock.mono += 25.0
 
     assert [line["message"] for line in logged_lines(stream)] == [
-        "lease neither taken nor renewed"
+        "failed to acquire or renew the leader lease"
     ] * 2
 
 

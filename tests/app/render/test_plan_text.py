@@ -28,22 +28,22 @@ def test_summary_precedes_details() -> None:
 
     for part in (
         "2 commands, from 4 to 2 nodes (estimate): saves 292 USD a month (50.0%).",
-        "Goes first node-0 (consolidation)",
+        "First node-0 (consolidation)",
         "Top blocker PDB shop/b3: 219 USD a month",
         "Before 4 0.8000 584 After 2 0.4000 292",
-        "234 USD a month, by the plain resource bound. The plan ends 58 USD a month above it.",
+        "234 USD a month, from total resource requests. The plan ends 58 USD a month above it.",
         "1. consolidation: delete 1 node nodes node-0",
         "saves 146 USD a month (0.2000 USD/h)",
         "disruption cost 2.0",
         "long-grace: shop/web-0-0",
-        "PDB shop/web: uses 2, allows 1 at once, so in turns",
+        "PDB shop/web: uses 2, allows 1 at once, so in batches",
         "shop/web-0-1 -> node-1",
         "2. consolidation: delete 1 node (estimate)",
-        "node-0 m5.xlarge 146 ████······ 40% gone in #1",
+        "node-0 m5.xlarge 146 ████······ 40% removed in #1",
         "node-1 m5.xlarge 146 ████······ 40% ████▒▒▒▒·· 80%",
         "1. PDB shop/b3: 219 USD a month (estimate for --wait 1h)",
         "2. PDB shop/b1: at most 73 USD a month (not simulated: the price of its nodes)",
-        "not-cheaper (2 nodes) - node-1, node-3: nothing cheaper would do",
+        "not-cheaper (2 nodes) - node-1, node-3: can't replace with a cheaper node",
     ):
         assert part in remaining
         remaining = remaining.partition(part)[2]
@@ -59,7 +59,7 @@ def test_rollout_shows_order_duration_replacements_and_cost() -> None:
 
     output = render_flat(replace(plan, commands=commands))
 
-    assert "Drift roll 2 nodes in about 1 h 20 min, in this order: node-0, node-2" in output
+    assert "Drift rollout 2 nodes in about 1 h 20 min, in this order: node-0, node-2" in output
     assert "now node-0 after about 40 min node-2" in output
     assert "replacement-0: a, spot, z, 0.3000 USD/h (or b)" in output
     assert "costs an extra 146 USD a month" in output
@@ -119,8 +119,8 @@ def test_verbose_output_is_not_truncated() -> None:
     output = render_text(halving_plan(60, pods=5), is_verbose=True)
 
     assert output.count(" -> ") == 150
-    assert "node-59" in output.partition("NODES STAY")[2]
-    assert output.count("to lift") == 30
+    assert "node-59" in output.partition("NODES ARE KEPT")[2]
+    assert output.count("     fix ") == 30
     assert output.count("m5.xlarge") == 60
 
 

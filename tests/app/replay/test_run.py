@@ -140,7 +140,7 @@ def test_each_failed_expectation_is_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("expect", "expected"),
     [
-        ("{}", "expects nothing"),
+        ("{}", "contains no expectations"),
         ("atmost: {}", "unknown field `atmost`"),
         ("atMost: {moves: 1}", "'moves' is not reported"),
         ("atMost: {spent: .nan}", "finite"),

@@ -14,7 +14,7 @@ def halving_plan(size: int, pods: int = 2) -> plan_schema.PlanDocument:
     nodes = [_node(number, pods) for number in range(size)]
     blockers = tuple(
         plan_schema.PlanBlocker(
-            "PDB", f"shop/b{n}", "allows none", "widen it", (f"node-{n}",), n / 10, n * 73, n > 1
+            "PDB", f"shop/b{n}", "allows none", "relax it", (f"node-{n}",), n / 10, n * 73, n > 1
         )
         for n in range(size - 1, 0, -2)
     )
@@ -27,7 +27,7 @@ def halving_plan(size: int, pods: int = 2) -> plan_schema.PlanDocument:
         blockers=blockers,
         nodes=tuple(nodes),
         is_complete=True,
-        end="nothing more pays",
+        end="no further savings",
         source="shop.json",
         prices="catalogue",
     )
@@ -43,7 +43,9 @@ def plan_with_injection() -> plan_schema.PlanDocument:
         left_out=(plan_schema.PlanIgnoredInput("shop", "", "", ""),),
     )
     text = msgspec.json.encode(plan)
-    markers = b"shop node- general m5 us-east nothing catalogue widen allows consolidation not-"
+    markers = (
+        b"shop node- general m5 us-east further can't catalogue relax allows consolidation not-"
+    )
     for marker in markers.split():
         text = text.replace(marker, msgspec.json.encode(INJECTION_PAYLOAD)[1:-1] + marker)
     return msgspec.json.decode(text, type=plan_schema.PlanDocument)
@@ -66,7 +68,9 @@ def _node(number: int, pods: int) -> plan_schema.PlanNode:
         removed_by=None if number % 2 else number // 2,
         stays=(
             plan_schema.PlanSkipReason("drift", "not-drifted", "it has not drifted"),
-            plan_schema.PlanSkipReason("consolidation", "not-cheaper", "nothing cheaper would do"),
+            plan_schema.PlanSkipReason(
+                "consolidation", "not-cheaper", "can't replace with a cheaper node"
+            ),
         ),
     )
 

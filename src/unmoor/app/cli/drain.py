@@ -252,8 +252,8 @@ class _DrainSession:
         is_own_cordon = (
             last.is_cordoned or self._may_have_written
         )  # otherwise a user may own the cordon
-        advice = f"resumes, `kubectl uncordon {name}` uncordons it" if is_own_cordon else "retries"
-        return (f"`unmoor drain {name}` {advice}", *self._describe_other_nodes())
+        advice = f"resume, or `kubectl uncordon {name}` to cancel" if is_own_cordon else "retry"
+        return (f"run `unmoor drain {name}` to {advice}", *self._describe_other_nodes())
 
     def _describe_other_nodes(self) -> tuple[str, ...]:
         """Return a line each for the nodes already drained and those not started."""
@@ -296,7 +296,8 @@ def _print_dry_run(result: NodeDryRun) -> None:
     click.echo(f"node/{result.node} {cordon_state}")
     width = max((len(pod.pod) for pod in result.pods), default=0)
     for pod in result.pods:
-        click.echo(f"  {pod.action:<8} {pod.pod:<{width}}  {pod.reason}")
+        action = "blocked" if pod.action == "held" else pod.action
+        click.echo(f"  {action:<8} {pod.pod:<{width}}  {pod.reason}")
     for note in result.notes:
         click.echo(f"  note: {note}")
     click.echo("  nothing was changed")

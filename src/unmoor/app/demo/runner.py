@@ -220,7 +220,7 @@ class Demo:
             await self._env.api.create(ref, body)
         except ApiError as error:
             raise Failure(
-                f"cannot create {self._manifest_report.describe(ref)}: {error.message}"
+                f"{self._manifest_report.describe(ref)} cannot be created: {error.message}"
             ) from None
         self._timeline.add("you", f"kubectl apply: {ref}")
 

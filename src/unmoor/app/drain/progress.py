@@ -156,6 +156,8 @@ def format_event(event: DrainEvent) -> str:
     subject = f"pod/{event.pod}" if event.pod else f"node/{event.node}"
     if event.state == "note":
         return f"{event.at:%H:%M:%S} {subject}: {event.message}"
+    if event.state == "cordoned" and event.message:
+        return f"{event.at:%H:%M:%S} {subject} {event.message}"
     if event.state in PROBLEM_STATES and event.message:
         return f"{event.at:%H:%M:%S} {event.message}"
     suffix = f": {event.message}" if event.message else ""

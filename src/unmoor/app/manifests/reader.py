@@ -275,7 +275,7 @@ def _suggest_kind(kind: str, version: str) -> str:
 
 def _resolve_resource(body: Any, location: str, served: dict[str, Resource[Any]]) -> Resource[Any]:
     if not isinstance(body, dict):
-        raise Failure(f"{location} is {type(body).__name__}: expected an object with a kind")
+        raise Failure(f"{location}: expected an object with a kind, got {type(body).__name__}")
     kind = body.get("kind")
     if not kind:
         raise Failure(f"{location} is not a Kubernetes object: add a kind, or remove it")

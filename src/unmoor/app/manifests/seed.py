@@ -81,7 +81,7 @@ def _store_object(server: ApiServer, ref: Ref, body: JSON, report: reader.Manife
     except ApiError as error:
         already_exists = error.code == CONFLICT and ref.kind in {"Namespace", DEFINITIONS}
         if not already_exists:
-            raise Failure(f"cannot load {report.describe(ref)}: {error.message}") from None
+            raise Failure(f"{report.describe(ref)} cannot be loaded: {error.message}") from None
 
 
 def _label_hollow(body: JSON) -> JSON:

@@ -180,7 +180,7 @@ def test_v1_requirements_narrow_the_replacement() -> None:
         (type_labels[names.INSTANCE_CPU], type_labels[manufacturer]) for type_labels in labels
     } == {("4", "intel")}
     assert "m5.xlarge" in replacement_types(snapshot)
-    assert "catalogue prices are those of us-east-1, not of eu-west-1" in snapshot.notes
+    assert "catalog prices are for us-east-1, not for eu-west-1" in snapshot.notes
 
 
 def test_a_node_class_becomes_a_valid_template() -> None:

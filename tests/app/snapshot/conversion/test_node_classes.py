@@ -356,7 +356,7 @@ def test_a_windows_pool_replaces_its_nodes_and_notes_the_price(classes):
 
 def test_a_linux_class_cannot_serve_a_windows_pool():
     snapshot = load_snapshot(pool((names.OS, "In", "windows")), node_class(), *ONE_NODE_ONE_POD)
-    assert "there is linux" in main_template(snapshot).problem
+    assert "options: linux" in main_template(snapshot).problem
 
 
 def test_managed_group_nodes_beside_a_node_pool_are_priced():

@@ -97,7 +97,7 @@ def test_cluster_info_dump_is_never_safe(tmp_path: Path) -> None:
         assert {"PodDisruptionBudget", "PersistentVolume"} <= {
             entry.kind for entry in snapshot.unread
         }
-        assert "no saving can be called safe" in snapshot.warnings()[0]
+        assert "savings are unverified" in snapshot.warnings()[0]
 
 
 @pytest.mark.parametrize("text", [TEXT, as_yaml(TEXT)], ids=["json", "yaml"])
@@ -139,7 +139,7 @@ INVALID_INPUTS = {
 
 @pytest.mark.parametrize("problem", INVALID_INPUTS)
 def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
-    with pytest.raises(Failure, match="dump holds no nodes") as raised:
+    with pytest.raises(Failure, match="dump contains no nodes") as raised:
         read(tmp_path, INVALID_INPUTS[problem])
     assert problem in raised.value.details[0]
 
@@ -155,14 +155,18 @@ def test_large_yaml_is_rejected_with_remedy() -> None:
         (pod("x", "gone"), "pod/shop/x: its node gone is not in the input", True),
         (pod("x", "a", priority="high"), "pod/shop/x: Expected `int | null`", True),
         (obj("PodDisruptionBudget", "x", spec=[]), "poddisruptionbudget/shop/x: Expected", False),
-        (obj("Node", "x", {"creationTimestamp": "2026-01-01T00:00:00"}), "node/x: the time", False),
+        (
+            obj("Node", "x", {"creationTimestamp": "2026-01-01T00:00:00"}),
+            "node/x: timestamp",
+            False,
+        ),
         (
             obj("DaemonSet", "x", {"namespace": "o"}, status={"numberReady": 2}),
             "daemonset/o/x: it has ready pods",
             False,
         ),
-        ({"kind": "Status", "code": 403}, "a Status in place of objects", False),
-        ({"kind": "PodList", "items": PODS}, "a PodList in place of objects", False),
+        ({"kind": "Status", "code": 403}, "found a Status instead of objects", False),
+        ({"kind": "PodList", "items": PODS}, "found a PodList instead of objects", False),
         (obj("Node", ""), "node: it has no metadata.name", False),
     ],
 )
