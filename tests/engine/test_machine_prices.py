@@ -32,7 +32,7 @@ def priced_type(name: str, *prices: float | None, **extra: Any) -> InstanceType:
     )
 
 
-CHEAP, EXPENSIVE = priced_type("cheap", 0.1), priced_type("dear", 0.9)
+CHEAP, EXPENSIVE = priced_type("cheap", 0.1), priced_type("expensive", 0.9)
 UNPRICED, UNPRICED_B = priced_type("a-blank", None), priced_type("b-blank", None)
 SMALL_UNPRICED, BIG_UNPRICED = (
     priced_type("z-small", None, cpu=1),
@@ -48,11 +48,11 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
 @pytest.mark.parametrize(
     ("types", "pod_spec", "expected_types", "price"),
     [
-        pytest.param([EXPENSIVE, CHEAP], {}, ["cheap", "dear"], 0.1, id="the cheapest first"),
+        pytest.param([EXPENSIVE, CHEAP], {}, ["cheap", "expensive"], 0.1, id="the cheapest first"),
         pytest.param(
             [METAL, GPU, EXPENSIVE],
             {},
-            ["dear"],
+            ["expensive"],
             0.9,
             id="exotic types are skipped even if cheaper",
         ),
@@ -71,7 +71,9 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
             0.02,
             id="exotic if the other is too small",
         ),
-        pytest.param([UNPRICED, EXPENSIVE], {}, ["dear", "a-blank"], 0.9, id="unknown comes last"),
+        pytest.param(
+            [UNPRICED, EXPENSIVE], {}, ["expensive", "a-blank"], 0.9, id="unknown comes last"
+        ),
         pytest.param(
             [UNPRICED_B, UNPRICED],
             {},
@@ -96,7 +98,7 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
         pytest.param(
             [BIG_UNPRICED, SMALL_UNPRICED, UNPRICED, EXPENSIVE],
             {},
-            ["dear", "z-small", "a-blank", "a-big"],
+            ["expensive", "z-small", "a-blank", "a-big"],
             0.9,
             id="some unknown: those after the known, by size",
         ),
@@ -108,11 +110,11 @@ SMALL_AND_CHEAP = priced_type("small", 0.05, cpu=1)
             id="equal cpu: by memory",
         ),
         pytest.param([UNPRICED, GPU], {}, ["a-blank"], None, id="unknown before exotic"),
-        pytest.param([HALF, EXPENSIVE], {}, ["half", "dear"], 0.2, id="known in one zone"),
+        pytest.param([HALF, EXPENSIVE], {}, ["half", "expensive"], 0.2, id="known in one zone"),
         pytest.param(
             [HALF, EXPENSIVE],
             {"nodeSelector": {names.ZONE: Z1}},
-            ["dear", "half"],
+            ["expensive", "half"],
             0.9,
             id="unknown in the required zone",
         ),
@@ -153,7 +155,7 @@ def test_exotic_types_are_dropped_before_truncation() -> None:
     ]
     plan = solve(make_state(template(types=[*metal, EXPENSIVE])), [pod("p")])
 
-    assert plan.machines[0].instance_types == ("dear",)
+    assert plan.machines[0].instance_types == ("expensive",)
 
 
 def test_one_unknown_price_makes_the_sum_unknown() -> None:

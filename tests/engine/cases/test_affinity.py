@@ -329,7 +329,7 @@ def with_ordered_uid(member: Pod, index: int) -> Pod:
 
 
 def test_t362_affinity_chain_without_root_is_unschedulable() -> None:
-    plan = Rounds(template()).schedule(*chain(links=[("db", "nobody"), *CHAIN[1:]]))
+    plan = Rounds(template()).schedule(*chain(links=[("db", "nonexistent"), *CHAIN[1:]]))
 
     assert len(plan.unschedulable) == 4
 

@@ -284,7 +284,7 @@ def test_failures_match_reference() -> None:
     assert dict(result) == dict(reference.solve(state.without(["full"]), [alone]).unschedulable)
     assert result[alone.key][0].constraint == Constraint.RESOURCES
     with pytest.raises(KeyError):
-        result["", "nobody"]
+        result["", "nonexistent"]
 
 
 def test_diagnoses_share_one_lazy_simulation() -> None:

@@ -30,7 +30,7 @@ def test_pod_that_fits_nowhere_else_blocks_its_node() -> None:
     )
     simulator = RemovalSimulator(state, move_all)
 
-    blocking = simulator.find_unremovable(["a", "b", "nobody"])
+    blocking = simulator.find_unremovable(["a", "b", "nonexistent"])
 
     assert list(blocking) == ["a"]
     assert (blocking["a"].pod, blocking["a"].failure.constraint) == (wide.key, Constraint.RESOURCES)
@@ -68,7 +68,7 @@ def test_same_query_returns_same_result_object() -> None:
     simulator = RemovalSimulator(state, move_all)
     plan = simulator.simulate_removal(["a"])
 
-    assert simulator.simulate_removal(["a", "nobody"]) is plan
+    assert simulator.simulate_removal(["a", "nonexistent"]) is plan
     assert simulator.simulate_removal(["a", "b"]) is not plan
 
 

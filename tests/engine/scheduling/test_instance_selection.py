@@ -67,7 +67,7 @@ def describe(ranked: tuple[OfferingChoice, ...]) -> list[str]:
 
 
 CHEAP = make_type("cheap", "a on-demand 0.1", "b on-demand 0.2")
-EXPENSIVE = make_type("dear", "a on-demand 0.4", "a spot 0.05")
+EXPENSIVE = make_type("expensive", "a on-demand 0.4", "a spot 0.05")
 TWIN = make_type("a-twin", "a on-demand 0.1")
 UNKNOWN = make_type("a-unknown", "a on-demand ?")
 LARGE_UNKNOWN = msgspec.structs.replace(
@@ -82,18 +82,18 @@ NEURON = make_type("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
     ("types", "expressions", "expected"),
     [
         pytest.param(
-            [EXPENSIVE, CHEAP], [], ["dear a spot", "cheap a on-demand"], id="by the cheapest"
+            [EXPENSIVE, CHEAP], [], ["expensive a spot", "cheap a on-demand"], id="by the cheapest"
         ),
         pytest.param(
             [EXPENSIVE, CHEAP],
             [(names.CAPACITY_TYPE, "In", ON_DEMAND)],
-            ["cheap a on-demand", "dear a on-demand"],
+            ["cheap a on-demand", "expensive a on-demand"],
             id="by the cheapest that is allowed",
         ),
         pytest.param(
             [EXPENSIVE, CHEAP],
             [(names.CAPACITY_TYPE, "In", SPOT)],
-            ["dear a spot"],
+            ["expensive a spot"],
             id="only that capacity type",
         ),
         pytest.param(
@@ -279,12 +279,12 @@ def test_t368_cheapest_fitting_type() -> None:
 
 
 def test_t369_spot_price_is_ignored_for_on_demand() -> None:
-    lure = make_type("lure", "a on-demand 0.9", "a spot 0.001")
+    low_spot = make_type("low_spot", "a on-demand 0.9", "a spot 0.001")
     fair = make_type("fair", "a on-demand 0.5", "a spot 0.4")
 
-    assert describe(cheapest_first([lure, fair], make_requirements(ONLY_ON_DEMAND))) == [
+    assert describe(cheapest_first([low_spot, fair], make_requirements(ONLY_ON_DEMAND))) == [
         "fair a on-demand",
-        "lure a on-demand",
+        "low_spot a on-demand",
     ]
 
 

@@ -110,7 +110,7 @@ def test_deleting_nodes_and_machines_are_omitted(objects: tuple[Any, ...]) -> No
         pytest.param({"a"}, ["b", "m-c"], id="a node"),
         pytest.param({"m-a"}, ["b", "m-c"], id="the machine of a node"),
         pytest.param({"m-c"}, ["a", "b"], id="a machine in flight"),
-        pytest.param({"nobody"}, ["a", "b", "m-c"], id="nobody"),
+        pytest.param({"nonexistent"}, ["a", "b", "m-c"], id="nonexistent"),
     ],
 )
 def test_excluded_nodes_and_machines_are_omitted(without: set[str], expected: list[str]) -> None:
@@ -372,9 +372,9 @@ def test_rescheduled_pods_count_on_no_node() -> None:
 
 
 def test_rescheduling_unknown_pod_changes_nothing() -> None:
-    assert build_state(node("a"), pod("p"), rescheduling={("shop", "nobody")}).nodes[0].pods == (
-        pod("p"),
-    )
+    assert build_state(node("a"), pod("p"), rescheduling={("shop", "nonexistent")}).nodes[
+        0
+    ].pods == (pod("p"),)
 
 
 def test_volume_limits_come_from_csi_node() -> None:

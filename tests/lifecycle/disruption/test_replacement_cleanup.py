@@ -152,12 +152,12 @@ def test_command_is_kept_while_a_machine_references_it() -> None:
 
 def test_unmanaged_machines_are_ignored() -> None:
     foreign: Machine = builders.machine(
-        "theirs", is_ours=False, annotations={names.REPLACEMENT_FOR: "nobody"}
+        "foreign", is_ours=False, annotations={names.REPLACEMENT_FOR: "nonexistent"}
     )
     env = FakeEnvironment(foreign)
     env.run(DISRUPTION, for_s=5)
 
-    assert env.view.machine("theirs").replacement_for == "nobody"  # type: ignore[union-attr]
+    assert env.view.machine("foreign").replacement_for == "nonexistent"  # type: ignore[union-attr]
 
 
 def test_exhausted_pdb_does_not_mask_do_not_evict() -> None:

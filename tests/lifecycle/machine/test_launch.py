@@ -77,7 +77,7 @@ def test_concurrently_added_label_is_not_overwritten() -> None:
     first = {names.LAUNCH_ATTEMPT: "1"}
     env, patch = stale_patch(
         machine(is_new=True, annotations=first),
-        machine(is_new=True, annotations=first, labels={names.ZONE: "theirs"}),
+        machine(is_new=True, annotations=first, labels={names.ZONE: "foreign"}),
     )
     problem = env.apply(patch)
 

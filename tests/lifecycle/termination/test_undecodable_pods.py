@@ -69,11 +69,11 @@ def test_drain_continues_once_pod_is_decodable() -> None:
     assert env.names("Node") == []
 
 
-@pytest.mark.parametrize("place", ["b", ""], ids=["another node", "unknown node"])
-def test_other_nodes_are_not_blocked(place: str) -> None:
+@pytest.mark.parametrize("node_name", ["b", ""], ids=["another node", "unknown node"])
+def test_other_nodes_are_not_blocked(node_name: str) -> None:
     """The live read's field selector tells which node the pod is on."""
     env = deleted_node_env()
-    add_undecodable_pod(env, on=place)
+    add_undecodable_pod(env, on=node_name)
     env.run(TERMINATION, for_s=8)
 
     assert env.names("Node") == []

@@ -218,8 +218,8 @@ class _Program:
         if not self._columns:
             return 0.0
         try:
-            import highspy  # noqa: PLC0415 - an extra
-            from highspy._core import _Highs  # noqa: PLC0415 - its own class prints who it is
+            import highspy  # noqa: PLC0415 - optional dependency
+            from highspy._core import _Highs  # noqa: PLC0415 - the public class prints a banner
         except ImportError as error:
             raise SolverMissingError(f"highspy is not installed: {INSTALL_HINT}") from error
         rows, columns, values = (np.concatenate(part) for part in zip(*self._entries, strict=True))

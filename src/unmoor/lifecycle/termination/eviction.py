@@ -127,7 +127,7 @@ def record_results(
         observation = view.observation(QueryKind.EVICTION, uid)
         if not attempt.is_accepted and observation is not None and observation.result is True:
             retry_at = observation.at.after(view.settings.timing.accepted_eviction_timeout_s)
-            attempt = msgspec.structs.replace(  # noqa: PLW2901 - the same try, one fact later
+            attempt = msgspec.structs.replace(  # noqa: PLW2901
                 attempt, is_accepted=True, not_before=retry_at
             )
             evicted_events.append(
