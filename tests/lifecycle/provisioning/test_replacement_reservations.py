@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support import builders
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import pending_pod
@@ -15,7 +17,8 @@ from tests.support.lifecycle.replacements import (
     replacement,
     underutilized_env,
 )
-from tests.support.policy.priced_cluster import pod
+from tests.support.policy.priced_cluster import MEDIUM, node, pod
+from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import QueryKind
@@ -92,6 +95,26 @@ def test_pod_that_no_longer_fits_loses_its_reservation() -> None:
 
     [first] = created_names(env)
     assert nominated_pods(env, first) == ("other-1",)
+
+
+@pytest.mark.parametrize("cpu", ["30", "40"], ids=["fits-elsewhere", "fits-nowhere"])
+def test_pod_without_its_reservation_counts_where_it_runs(cpu: str) -> None:
+    """web-1 still runs in zone 1, so its sibling must go to zone 2."""
+    spread = {
+        "maxSkew": 1,
+        "topologyKey": names.ZONE,
+        "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app": "web"}},
+    }
+    env = launching()
+    for obj in (*node("b", MEDIUM), *node("c", labels={names.ZONE: "test-zone-2"})):
+        env.put(obj)
+    env.put(pod("web-1", "a", cpu))
+    env.put(pending_pod("web-2", spec={"topologySpreadConstraints": [spread]}))
+    env.run(PROVISIONING, for_s=5)
+
+    nominations = env.view.observations(QueryKind.NOMINATION)
+    assert {target: seen.result for target, seen in nominations} == {"node/c": (("shop", "web-2"),)}
 
 
 def test_no_machine_is_created_when_candidates_are_deleted() -> None:

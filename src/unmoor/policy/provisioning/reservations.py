@@ -47,6 +47,10 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     moment: Moment
     pods: Mapping[Key, str]
     """The replacement Machine of each pod that still runs on a candidate, sorted by key."""
+    sources: frozenset[str]
+    """The nodes that those pods leave. They accept no pods: a cordon does not keep out tolerating
+    pods, and a nomination would block the node's removal.
+    """
     uncreated: tuple[ReplacementSpec, ...]
     """Replacements without a Machine. They already count against limits, because provisioning and
     commands create machines concurrently from separate views (R41).
@@ -70,6 +74,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             view=view,
             moment=moment,
             pods=dict(sorted(pods.items())),
+            sources=frozenset(view.all(PODS)[key].node_name for key in pods),
             uncreated=tuple(
                 replacement
                 for command in running
@@ -93,21 +98,20 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def apply(self, state: ClusterState) -> ClusterState:
-        """Return the state with ``pods`` off their nodes and nominated to their replacements.
+        """Return the state with each pod moved from its node to a nomination for its replacement.
 
-        The nodes that they leave accept no pods: a cordon does not keep out tolerating pods, and a
-        nomination would block the node's removal.
+        A pod whose replacement does not exist yet stays on its node.
         """
-        if not (self.pods or self.uncreated or self.recallable):
+        if not (self.sources or self.uncreated or self.recallable):
             return state
-        sources = {self.view.all(PODS)[key].node_name for key in self.pods}
+        targets = self._find_targets(state)
 
         def adjust(node: StateNode) -> StateNode:
             if node.name in self.recallable:
                 taints = tuple(taint for taint in node.taints if taint.key != names.UNSCHEDULABLE)
                 node = replace(node, is_cordoned=False, taints=taints)
-            if node.name in sources:
-                pods = tuple(pod for pod in node.pods if pod.key not in self.pods)
+            if node.name in self.sources:
+                pods = tuple(pod for pod in node.pods if pod.key not in targets)
                 node = replace(node, allocatable={}, pods=pods)
             return node
 
@@ -119,7 +123,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             state,
             nodes=tuple(map(adjust, state.nodes)),
             templates=tuple(map(charge, state.templates)),
-            nominations={**state.nominations, **self._find_targets(state)},
+            nominations={**state.nominations, **targets},
         )
 
     def _find_targets(self, state: ClusterState) -> dict[Key, str]:
@@ -152,16 +156,15 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     def _solve_with_moves(
         self, solver: Solver, state: ClusterState, pods: Sequence[Pod]
     ) -> tuple[ClusterState, SchedulingResult]:
-        """A moved pod that would need a new machine loses its reservation."""
-        reserved = self.apply(state)
-        moved = [self.view.all(PODS)[key] for key in self._find_targets(state)]
+        """A moved pod that misses its replacement takes no capacity and counts where it runs."""
+        targets = self._find_targets(state)
         while True:
-            plan = solver.solve(reserved, (*pods, *moved))
-            on_new_machines = {key for machine in plan.machines for key in machine.pods}
-            fitting = [pod for pod in moved if pod.key not in on_new_machines]
-            if len(fitting) == len(moved):
+            reserved = replace(self, pods={key: self.pods[key] for key in targets}).apply(state)
+            plan = solver.solve(reserved, (*pods, *(self.view.all(PODS)[key] for key in targets)))
+            kept = {key: to for key, to in targets.items() if plan.placements.get(key) == to}
+            if len(kept) == len(targets):
                 return reserved, plan
-            moved = fitting
+            targets = kept
 
     def _place_evicted(
         self, solver: Solver, state: ClusterState, plan: SchedulingResult
