@@ -54,6 +54,7 @@ class Reason(StrEnum):
     """The node is shutting down or may be rebooting, and until when it is skipped."""
     NOMINATED = "nominated"
     MANUALLY_UNCORDONED = "taken-back"
+    """A user uncordoned the node during a command, and until when it is skipped."""
     WRITE_REFUSED = "write-refused"
     """The API server rejected a node update: the error, and how the command continues."""
     DO_NOT_EVICT = "do-not-evict"

@@ -61,10 +61,10 @@ def check_workload_cooldown(
                 else ""
             )
             owner, until = cooldown.owner, rfc3339(cooldown.until)
-            action = "consolidation" if cooldown.blocks_deletions else "a replacement"
+            rule = "consolidation cannot" if cooldown.blocks_deletions else "a replacement cannot"
             message = (
                 f"{owner.kind} {owner.namespace}/{owner.name} was moved by {cooldown.command_name}"
-                f"{detail}; {action} cannot move it again until {until} ({WORKLOAD_SETTING})"
+                f"{detail}; {rule} move it again until {until} ({WORKLOAD_SETTING})"
             )
             evidence = {
                 "setting": WORKLOAD_SETTING,
