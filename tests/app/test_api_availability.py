@@ -14,7 +14,7 @@ from unmoor.runtime.ports import Api, ApiError, Unreachable
 from unmoor.sim import virtual_time
 
 NODE = Ref("Node", "a")
-TIMEOUT_ERROR = Unreachable("GET /a: no answer in time")
+TIMEOUT_ERROR = Unreachable("GET /a: request timed out")
 
 
 def make_monitor(scripted: ScriptedApi) -> tuple[Api, ApiAvailabilityMonitor, list[str]]:
@@ -32,11 +32,11 @@ def test_outage_and_recovery_are_reported_once() -> None:
         for _ in range(2):
             with pytest.raises(Unreachable):
                 await api.get(NODE)
-        assert monitor.problem == "the API server is unreachable: GET /a: no answer in time"
+        assert monitor.problem == "the API server is unreachable: GET /a: request timed out"
         assert monitor.last_error == str(TIMEOUT_ERROR)
         (outage,) = messages
         assert outage == (
-            "the API server is unreachable: GET /a: no answer in time; retrying. Press Ctrl-C to "
+            "the API server is unreachable: GET /a: request timed out; retrying. Press Ctrl-C to "
             "stop and leave the node as it is"
         )
 

@@ -53,7 +53,7 @@ def test_price_example_is_mounted_at_configured_path(tmp_path: Path) -> None:
 
     args = [arg.replace(path, str(tmp_path / file)) for arg in container["args"]]
     result = CliRunner().invoke(main, args)
-    assert CLUSTER_NAME_PLACEHOLDER in result.output, "the only thing that is still wrong with it"
+    assert CLUSTER_NAME_PLACEHOLDER in result.output, "the placeholder is the only error"
 
 
 def test_price_example_is_disabled_by_default() -> None:

@@ -43,7 +43,7 @@ async def test_node_lifecycle_requests_are_allowed(cluster: LoopbackCluster) -> 
         await cluster.api.delete(Ref("Node", node))
         await unmoor.wait_for_log(cluster, "eviction blocked, retrying")
         await cluster.api.delete(Ref("PodDisruptionBudget", "web", namespace="default"))
-        await unmoor.wait_for_log(cluster, "released machine")
+        await unmoor.wait_for_log(cluster, "removed finalizer from machine")
         await unmoor.stop()
 
     simulated = ("rbac.yaml", "rbac-simulated.yaml")

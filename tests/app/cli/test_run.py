@@ -232,7 +232,8 @@ async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackClust
 
     assert warning["level"] == "warning"
     assert warning["problem"] == (
-        "no Machine is annotated unmoor.dev/managed-by: shpo; annotated for others: 1 of shop"
+        "no Machine is annotated unmoor.dev/managed-by: shpo; annotated for other clusters: 1 of "
+        "shop"
     )
     assert warning["remedy"].startswith("check --cluster-name")
     assert messages.count("no Machine has this cluster name") == 1

@@ -125,9 +125,9 @@ USERS: dict[str, Callable[[Credentials], dict[str, Any]]] = {
     "token file": token_file,
     "certificate": lambda credentials: credentials.certificate,
     "plugin": lambda credentials: plugin(credentials, credential_output(token=credentials.token)),
-    "token that is refused": lambda _: {"token": make_secret("token")},
+    "rejected token": lambda _: {"token": make_secret("token")},
     "password": lambda _: {"username": "ann", "password": make_secret("password")},
-    "plugin's nonsense": lambda credentials: plugin(credentials, (0, make_secret("nonsense"))),
+    "invalid plugin output": lambda credentials: plugin(credentials, (0, make_secret("nonsense"))),
     "issuer": oidc,
 }
 

@@ -406,4 +406,4 @@ async def test_kubeconfig_is_locked_only_while_running(tmp_path: Path) -> None:
     async with sim_up.start_sim(path, "--empty") as cluster:
         assert await cluster.list_all(NODES) == ()
         with pytest.raises(ApiError):
-            await cluster.api.get(NODES.ref("nobody"))
+            await cluster.api.get(NODES.ref("missing"))

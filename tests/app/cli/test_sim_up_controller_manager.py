@@ -34,7 +34,7 @@ def test_invalid_feature_gate_is_rejected(gates: str) -> None:
     result = CliRunner().invoke(up, ["--empty", f"--feature-gates={gates}"])
 
     assert result.exit_code != 0
-    assert f"'{gates}': write NodeOutOfServiceVolumeDetach=true" in result.output
+    assert f"'{gates}': expected NodeOutOfServiceVolumeDetach=true" in result.output
 
 
 async def test_pods_over_the_threshold_are_deleted_and_counted(tmp_path: Path) -> None:

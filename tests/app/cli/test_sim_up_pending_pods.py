@@ -47,6 +47,6 @@ async def test_launches_during_warmup_are_printed_after_startup(
     assert cluster.up_event["event"] == "up"
     launches = [entry for entry in cluster.events if entry.get("is_purchase")]
     verbs = [entry["text"].partition(" ")[0] for entry in launches]
-    assert (verbs.count("ordered"), verbs.count("launched")) == (9, 9)
+    assert (verbs.count("created"), verbs.count("launched")) == (9, 9)
     assert all(entry["at_s"] < 0 for entry in launches)
     assert [entry["time"] for entry in launches] == sorted(entry["time"] for entry in launches)

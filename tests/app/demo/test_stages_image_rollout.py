@@ -31,7 +31,7 @@ def template(image: str | None, family: str | None = None) -> tuple[Ref, JSON]:
         (template("ami-2 family=AL2"), {}),
         ((Ref("Deployment", "web", "shop"), template("ami-2")[1]), {}),
     ],
-    ids=["of its family", "of the default one", "none", "empty", "two words", "another kind"],
+    ids=["explicit family", "default family", "none", "empty", "two words", "another kind"],
 )
 def test_new_image_is_read_from_node_template_annotation(
     manifest: tuple[Ref, JSON], expected: dict[str, str]
@@ -66,7 +66,7 @@ def test_outdated_instances_run_another_image() -> None:
         instance("i-old", "ami-1"),
         instance("i-starts", "ami-1", "Pending"),
         instance("i-new", "ami-2"),
-        instance("i-goes", "ami-1", is_terminating=True),
+        instance("i-terminating", "ami-1", is_terminating=True),
         instance("i-gone", "ami-1", "Terminated"),
         instance("i-without", ""),
     )

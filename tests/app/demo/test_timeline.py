@@ -107,7 +107,7 @@ def test_warning_is_repeated_on_change_and_after_interval(harness: TimelineHarne
 
     harness.warn("the limit is reached")
     harness.warn("no type has room for cpu 1001")
-    assert harness.texts() == ["the limit is reached"], "reasons by turns are told once each"
+    assert harness.texts() == ["the limit is reached"], "alternating reasons are reported once each"
 
     harness.clock.mono += REPEAT_INTERVAL_S
     harness.warn("the limit is reached")
@@ -239,7 +239,7 @@ def test_launch_is_reported_with_zone_capacity_type_and_price(harness: TimelineH
     assert launched.text.endswith(", on-demand, price unknown")
 
     harness.timeline.on_change(machine("by-hand", is_new=True), machine("by-hand"))
-    assert not harness.entries[-1].is_provisioning, "nobody ordered it"
+    assert not harness.entries[-1].is_provisioning, "it was not created for pending pods"
 
 
 def test_only_most_recent_removed_nodes_are_kept(harness: TimelineHarness) -> None:

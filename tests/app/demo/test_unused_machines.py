@@ -32,7 +32,7 @@ def test_machine_is_unneeded_once_its_pods_are_bound_elsewhere_or_deleted() -> N
     assert tracker.pod_bound(WEB_1, "i-b") == []
     assert tracker.pod_deleted(WEB_2) == ["general-a"]
     assert tracker.list_unused() == ["general-a"]
-    assert tracker.pod_deleted(WEB_2) == [], "that is told once"
+    assert tracker.pod_deleted(WEB_2) == [], "it is reported only once"
 
 
 def test_any_bound_pod_marks_machine_as_used() -> None:

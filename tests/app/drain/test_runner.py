@@ -333,7 +333,7 @@ def test_timeout_before_first_reconcile_gives_unknown_result() -> None:
 
         assert (result.is_drained, result.is_cordoned, result.remaining) == (False, None, None)
         assert result.blockers == ("the node's pods had not been listed yet",)
-        assert format_result(result) == "node/a not drained after 0 s; pods left: not known"
+        assert format_result(result) == "node/a not drained after 0 s; remaining pods: unknown"
         node = await harness.api.get(Ref("Node", "a"))
         assert "unschedulable" not in node["spec"]
 
@@ -375,7 +375,7 @@ def test_stuck_pod_is_not_counted_as_moved() -> None:
         assert (result.moved, result.remaining, result.abandoned) == (0, (), (f"default/{pod}",))
         summary = format_result(result)
         assert summary == (
-            f"node/a drained: 0 pods in {result.duration_s:g} s, but for 1 pod given up: "
+            f"node/a drained: 0 pods in {result.duration_s:g} s; stopped waiting for 1 pod: "
             f"default/{pod}"
         )
 

@@ -65,7 +65,9 @@ def test_foreign_machine_and_node_get_matching_simulated_instance() -> None:
     assert objects[0][1]["status"]["providerID"] == new
     assert objects[0][1]["metadata"]["annotations"][names.LINKED] == new
     assert objects[1][1]["spec"]["providerID"] == new
-    assert original[1][1]["spec"]["providerID"] == "aws:///us-east-1b/i-1", "what was read is kept"
+    assert original[1][1]["spec"]["providerID"] == "aws:///us-east-1b/i-1", (
+        "the input objects are kept"
+    )
 
 
 def test_a_simulated_machine_keeps_its_id() -> None:
@@ -77,13 +79,13 @@ def test_a_simulated_machine_keeps_its_id() -> None:
     assert not replaced
     assert [obj["metadata"]["name"] for obj in instances_in(objects)] == ["i-1"]
     again, _ = add_simulated_instances(objects, cluster="sim")
-    assert again == objects, "one that is there is not made again"
+    assert again == objects, "an existing instance is not duplicated"
 
 
 @pytest.mark.parametrize(
     "body",
     [machine(provider_id=""), {**machine(), "metadata": {"name": "m"}}],
-    ids=["not launched", "a manifest, whose status no server keeps"],
+    ids=["not launched", "status in a manifest is ignored"],
 )
 def test_unlaunched_machine_is_unchanged(body: JSON) -> None:
     assert add_simulated_instances(dump(body), cluster="sim") == (dump(body), Counter())

@@ -32,7 +32,7 @@ class StubCloud:
         pytest.param(CloudError("not-found", "gone"), "not-found", id="T380"),  # T380
         pytest.param(CloudError("insufficient-capacity", "none"), "insufficient-capacity"),
         pytest.param(CloudError("failed", "who knows"), "failed"),
-        pytest.param(Unreachable("no answer"), "unreachable"),
+        pytest.param(Unreachable("request timed out"), "unreachable"),
     ],
 )
 async def test_error_is_counted_by_kind(error: Exception, label: str) -> None:

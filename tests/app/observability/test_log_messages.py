@@ -51,9 +51,9 @@ def test_pending_pod_count_is_logged_on_change(stream: io.StringIO) -> None:
 
 
 def test_excluded_offering_is_logged(stream: io.StringIO) -> None:
-    avoid = Avoid(subject="uid m5.large z1 spot", count=2, cause="it did not come up")
+    avoid = Avoid(subject="uid m5.large z1 spot", count=2, cause="its node never registered")
     LogObserver(FakeClock())(record(EffectOutcome(avoid)))
 
     (line,) = logged_lines(stream)
     assert (line["level"], line["message"]) == ("debug", "offering temporarily excluded")
-    assert (line["offering"], line["why"]) == ("m5.large z1 spot", "it did not come up")
+    assert (line["offering"], line["why"]) == ("m5.large z1 spot", "its node never registered")

@@ -163,14 +163,14 @@ def test_failure_is_logged_once_until_it_changes(stream: io.StringIO) -> None:
     query = Observe(kind=QueryKind.INSTANCE, subject="nonsense")
 
     for at_s in range(0, 600, 10):
-        observer(failed_record(query, "'nonsense' is no sim:///zone/name", at_s))
+        observer(failed_record(query, "'nonsense' is not of the form sim:///zone/name", at_s))
     observer(failed_record(query, "no such zone", 600))
     observer(record(EffectOutcome(query)))
     observer(failed_record(query, "no such zone", 620))
     observer(failed_record(query, "no such zone", 620 + 24 * 3600))
 
     assert [line["error"] for line in logged_lines(stream)] == [
-        "'nonsense' is no sim:///zone/name",
+        "'nonsense' is not of the form sim:///zone/name",
         *["no such zone"] * 2,
     ]
 
@@ -236,12 +236,15 @@ def test_verdicts_with_same_reason_do_not_evict_each_other(stream: io.StringIO) 
         observer(
             record(
                 at_s=at_s,
-                verdicts=(waiting_verdict("pod a is held"), waiting_verdict("pod b is held")),
+                verdicts=(waiting_verdict("pod a is blocked"), waiting_verdict("pod b is blocked")),
             )
         )
-    observer(record(at_s=4, verdicts=(waiting_verdict("pod b is held"),)))
+    observer(record(at_s=4, verdicts=(waiting_verdict("pod b is blocked"),)))
 
-    assert [line["because"] for line in logged_lines(stream)] == ["pod a is held", "pod b is held"]
+    assert [line["because"] for line in logged_lines(stream)] == [
+        "pod a is blocked",
+        "pod b is blocked",
+    ]
 
 
 def test_warnings_and_decisions_log_above_debug(stream: io.StringIO) -> None:
@@ -262,11 +265,13 @@ def test_warnings_and_decisions_log_above_debug(stream: io.StringIO) -> None:
     ("reason", "is_warning", "level"),
     [
         pytest.param(Reason.UNPLACEABLE, True, "error", id="a pod cannot be scheduled"),
-        pytest.param(Reason.UNPLACEABLE, False, "debug", id="its successor could not be"),
-        pytest.param(Reason.TYPES_UNKNOWN, True, "error", id="nobody says what there is to buy"),
-        pytest.param(Reason.INSUFFICIENT_CAPACITY, True, "error", id="the cloud has none"),
+        pytest.param(
+            Reason.UNPLACEABLE, False, "debug", id="a replacement pod would be unschedulable"
+        ),
+        pytest.param(Reason.TYPES_UNKNOWN, True, "error", id="instance types are unknown"),
+        pytest.param(Reason.INSUFFICIENT_CAPACITY, True, "error", id="insufficient capacity"),
         pytest.param(Reason.INCONSISTENT, True, "error", id="a consistency check failed"),
-        pytest.param(Reason.LAUNCH_FAILED, True, "warning", id="a launch failed: it is repeated"),
+        pytest.param(Reason.LAUNCH_FAILED, True, "warning", id="a failed launch is retried"),
     ],
 )
 def test_verdict_log_level(
@@ -362,12 +367,12 @@ def test_clock_skew_is_logged_once_a_day(stream: io.StringIO) -> None:
     observer = LogObserver(clock)
 
     for hour in range(25):
-        observer.log_clock_skew(f"our clock is at least {hour + 5} s behind")
+        observer.log_clock_skew(f"the local clock is at least {hour + 5} s behind")
         clock.mono += 3600.0
 
     assert [line["problem"] for line in logged_lines(stream)] == [
-        "our clock is at least 5 s behind",
-        "our clock is at least 29 s behind",
+        "the local clock is at least 5 s behind",
+        "the local clock is at least 29 s behind",
     ]
     assert {line["level"] for line in logged_lines(stream)} == {"warning"}
 

@@ -37,7 +37,7 @@ def test_forgotten_key_is_reported_again() -> None:
     deduplicator = Deduplicator(4)
     deduplicator.filter_new("a", ("x",), now_s=0, repeat_s=60)
     deduplicator.forget("a")
-    deduplicator.forget("never said")
+    deduplicator.forget("unknown key")
 
     assert deduplicator.filter_new("a", ("x",), now_s=1, repeat_s=60) == ["x"]
 

@@ -270,7 +270,7 @@ def test_eligible_machines_reflect_last_pass(metrics: Metrics) -> None:
         return samples(metrics)[key]
 
     assert after(MetricSample(name, {"deprovisioner": "emptiness"}, 2)) == 2
-    assert after() == 2, "nobody looks while a command runs"
+    assert after() == 2, "no evaluation runs during a command"
     assert after(MetricSample(name, {"deprovisioner": "emptiness"}, 0)) == 0
 
 
@@ -343,9 +343,9 @@ def test_deleting_counter_or_missing_series_has_no_effect(metrics: Metrics) -> N
 
 
 def test_unknown_sample_is_ignored(metrics: Metrics) -> None:
-    metrics.record_sample(MetricSample("nobody_knows", {"x": "y"}))
+    metrics.record_sample(MetricSample("undeclared", {"x": "y"}))
 
-    assert not any("nobody" in name for name in samples(metrics))
+    assert not any("undeclared" in name for name in samples(metrics))
 
 
 async def test_scrape_is_rendered_off_event_loop(metrics: Metrics) -> None:

@@ -74,7 +74,7 @@ async def test_t378_node_gauges_exist_while_node_exists() -> None:
     assert value_for(samples, "nodes_system_overhead") == pytest.approx(0.1)
     assert value_for(samples, "nodes_system_overhead", "memory") == 2**30
     assert value_for(samples, "nodes_allocatable", "odd") is None, (
-        "what cannot be read is not measured"
+        "an invalid value is not exported"
     )
     assert await scrape() == {}
 
