@@ -42,7 +42,7 @@ def test_only_young_generations_are_collected_during_a_pass() -> None:
 
     assert {generation for _, generation in collections} == {0, 1}
     alive = sum(item() is not None for item in dropped)
-    assert alive < 50, "but for those that were in use at a search"
+    assert alive < 50, "except those in use during a collection"
     assert len(kept) <= gc.get_freeze_count()
 
 
