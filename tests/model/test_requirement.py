@@ -233,7 +233,7 @@ def test_conflict_message_has_required_offered_and_suggestion() -> None:
     own = ZONES.first_incompatibility(Requirements.all_of([req("In", "blue", key="crew")]))
     assert str(own) == (
         "requires crew In [blue], but the label crew has no known values "
-        "(define it in a Provisioner's spec.labels or spec.requirements)"
+        "(define it in the labels or requirements of a Provisioner or NodePool)"
     )
 
 
