@@ -232,7 +232,7 @@ async def test_cluster_name_mismatch_is_warned_about_once(cluster: LoopbackClust
 
     assert warning["level"] == "warning"
     assert warning["problem"] == (
-        "no Machine is annotated unmoor.dev/managed-by: shpo; annotated for other clusters: 1 of "
+        "no Machine is annotated unmoor.dev/managed-by: shpo; annotated for other clusters: 1 for "
         "shop"
     )
     assert warning["remedy"].startswith("check --cluster-name")

@@ -360,7 +360,7 @@ async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) ->
         f"no Machine is managed by unmoor; to adopt them, run `{adopt_command}`\n" in cluster.stderr
     )
     messages = cluster.messages_from("unmoor")
-    assert sum(text.startswith("terminating instance i-") for text in messages) == 4
+    assert sum(text.startswith("terminating instance ip-") for text in messages) == 4
 
 
 async def test_faults_are_injected_and_counted(tmp_path: Path) -> None:

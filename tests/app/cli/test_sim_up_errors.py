@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-import errno
 import json
-import os
 import socket
 from pathlib import Path
 from typing import Any
@@ -47,6 +44,9 @@ def call(*args: str, stdin: str = "") -> tuple[int, str]:
         ),
         (["--faults= ,"], 2, "' ,' contains no fault name"),
         (["--load=-"], 1, "standard input contains no objects: pipe"),
+        # Loopback addresses that fail without a DNS query: at resolution, and at bind.
+        (["--host=::1%missing"], 1, "--host: cannot listen on ::1%missing:0: "),
+        (["--host=::ffff:127.0.0.1"], 1, "--host: cannot listen on ::ffff:127.0.0.1:0: Invalid"),
     ],
 )
 def test_invalid_options_are_rejected(
@@ -58,30 +58,6 @@ def test_invalid_options_are_rejected(
 
     assert result[0] == code
     assert expected in result[1]
-    assert list(tmp_path.iterdir()) == []
-
-
-@pytest.mark.parametrize(
-    ("error", "reason"),
-    [
-        (OSError(errno.EADDRNOTAVAIL, "error while binding"), os.strerror(errno.EADDRNOTAVAIL)),
-        (socket.gaierror(socket.EAI_NONAME, "Name not known"), "Name not known"),
-    ],
-    ids=["not a local address", "unknown name"],
-)
-def test_unusable_host_is_reported(
-    error: OSError, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def fail_to_listen(*_args: Any, **_kwargs: Any) -> None:
-        raise error
-
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(asyncio.BaseEventLoop, "create_server", fail_to_listen)
-
-    code, output = call("--host=127.0.0.1")
-
-    assert code == 1
-    assert f"--host: cannot listen on 127.0.0.1:0: {reason}" in output
     assert list(tmp_path.iterdir()) == []
 
 

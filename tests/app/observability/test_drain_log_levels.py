@@ -73,7 +73,11 @@ def test_pdb_that_does_not_recover_warns_once_the_drain_has_stalled(wait_s, expe
         ref, body = objects.pod("gated", namespace=POOL, schedulingGates=[{"name": "wait"}])
         body["metadata"]["labels"] = {"app": "web"}
         await cluster.apply((ref, body))
-        await cluster.clock.sleep(1)
+
+        async def is_counted():
+            return (await cluster.find(kinds.PDBS.ref("web", POOL)))["status"]["expectedPods"] == 7
+
+        await cluster.eventually("the PDB counts the pod", is_counted)
         await cluster.begin_drain(node)
         await cluster.clock.sleep(wait_s)
 

@@ -171,15 +171,14 @@ def test_v1_requirements_narrow_the_replacement() -> None:
     a, claim = node_with_claim("a")
     a["metadata"]["labels"][manufacturer] = "intel"
     snapshot = load_snapshot(pool({"requirements": requirements}), a, claim, pod("p", "a"))
+    allowed = replacement_types(snapshot)
     labels = [
-        instance_type.labels
-        for instance_type in snapshot.types
-        if instance_type.name in replacement_types(snapshot)
+        instance_type.labels for instance_type in snapshot.types if instance_type.name in allowed
     ]
     assert {
         (type_labels[names.INSTANCE_CPU], type_labels[manufacturer]) for type_labels in labels
     } == {("4", "intel")}
-    assert "m5.xlarge" in replacement_types(snapshot)
+    assert "m5.xlarge" in allowed
     assert "catalog prices are for us-east-1, not for eu-west-1" in snapshot.notes
 
 
