@@ -36,12 +36,12 @@ UNCORDON_TIMEOUT_S = 30.0
 
 def describe_instance_fate(node: Node) -> str:
     """Describe what happens to the instance when this (unconverted) Node is deleted."""
-    machine = f"machine {node.provider_id or '(no providerID)'} of node {node.name}"
+    instance = f"instance {node.provider_id or '(no providerID)'} of node {node.name}"
     if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
-        return f"{machine} KEEPS RUNNING and is billed: terminate it, and shrink its node group"
+        return f"{instance} KEEPS RUNNING and is billed: terminate it, and shrink its node group"
     if names.MANAGED_BY in node.metadata.annotations:
-        return f"{machine} KEEPS RUNNING and is billed until unmoor runs again and terminates it"
-    return f"{machine} is left to Karpenter: it runs and is billed as long as the Node exists"
+        return f"{instance} KEEPS RUNNING and is billed until unmoor runs again and terminates it"
+    return f"{instance} is left to Karpenter: it runs and is billed as long as the Node exists"
 
 
 class NodeRemover:
