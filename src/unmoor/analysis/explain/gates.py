@@ -17,6 +17,7 @@ from unmoor.model.karpenter.terms import PoolTerms, get_terms
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import MIN_SPOT_TO_SPOT_TYPES
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -106,7 +107,8 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.NEEDS_MACHINES: _FREE_CAPACITY_REMEDY,
     Reason.NOT_CHEAPER: f"allow cheaper instance types, {_FREE_CAPACITY_REMEDY}",
     Reason.SPOT_TO_SPOT: (
-        f"enable unmoor.spotToSpot and allow many instance types, {_FREE_CAPACITY_REMEDY}"
+        f"enable unmoor.spotToSpot with at least {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types, "
+        f"{_FREE_CAPACITY_REMEDY}"
     ),
     Reason.NOT_WORTH_IT: "relax that setting",
 }
@@ -194,10 +196,8 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: 
     """Return how many of a provisioner's nodes may be disrupted for a budget ``reason``."""
     nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
     now = ctx.moment.wall
-    description = (
-        budgets.get_allowed(provisioner, reason, nodes, now).message or "no budget applies now"
-    )
-    message = f"{description}; {disrupting} in use"
+    budget = budgets.get_allowed(provisioner, reason, nodes, now).message
+    message = f"{budget}; {disrupting} in use" if budget else "no budget applies now"
     until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)

@@ -211,7 +211,8 @@ def _method_gates(
         if gate.name == gates.SAVING and gate.result is GateResult.REFUSE and ctx.simulation:
             needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([node.name]).plan)
             price = format_cost(NodePricer(ctx.view).get_price(node))
-            yield replace(gate, message=f"{gate.message}. Without it: {needed}. This node: {price}")
+            message = f"{gate.message}. Node cost: {price}. If the node were removed, {needed}"
+            yield replace(gate, message=message)
         else:
             yield gate
 
@@ -235,7 +236,7 @@ def _describe_plan(view: View, plan: SchedulingResult) -> str:
         )
         for machine in plan.machines
     ]
-    return join_limited(parts) or "no pod needs rescheduling"
+    return join_limited(parts) or "no pod would need rescheduling"
 
 
 def _explain_blocked(

@@ -117,7 +117,7 @@ def _build_bound(
         return None
     notes = [bound.fallback_reason] if bound.fallback_reason else []
     if not all(map(_is_cost_driven, commands)):
-        notes.append("it covers only consolidation, so other methods may end below it")
+        notes.append("the bound covers only consolidation, so other methods may end below it")
     return schema.PlanLowerBound(
         round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), "; ".join(notes)
     )

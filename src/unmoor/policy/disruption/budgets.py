@@ -19,6 +19,7 @@ import msgspec
 from cronsim import CronSim, CronSimError
 
 from unmoor.model import duration, names
+from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
@@ -117,8 +118,8 @@ def get_most_restrictive(
     window = f" during the window {tightest.schedule}" if tightest.schedule else ""
     return AllowedDisruptions(
         get_node_limit(tightest, nodes),
-        f"disruption budget {tightest.nodes} ({get_node_limit(tightest, nodes)} of {nodes} "
-        f"nodes){window}",
+        f"disruption budget {tightest.nodes} ({get_node_limit(tightest, nodes)} of "
+        f"{pluralize(nodes, 'node')}){window}",
     )
 
 
