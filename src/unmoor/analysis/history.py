@@ -54,16 +54,11 @@ class HistoryTotals(ReportStruct):
 
 def list_entries(view: View, since: datetime | None = None) -> tuple[HistoryEntry, ...]:
     """Return the commands, oldest first, except those that finished before ``since``."""
-    ordered = map(
-        build_entry, sorted(view.sorted(DISRUPTIONS), key=lambda command: command.sort_key)
-    )
-    return tuple(
-        entry for entry in ordered if since is None or (entry.finished_at or since) >= since
-    )
+    ordered = map(build_entry, sorted(view.sorted(DISRUPTIONS), key=lambda c: c.sort_key))
+    return tuple(e for e in ordered if since is None or (e.finished_at or since) >= since)
 
 
 def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
-    """Add up the commands that succeeded."""
     succeeded = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
     with_actual = [entry for entry in succeeded if entry.real_saving_per_hour is not None]
     comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
@@ -74,9 +69,7 @@ def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
         real_saving_per_hour=_sum_usd(entry.real_saving_per_hour for entry in with_actual),
         without_real_saving=len(succeeded) - len(with_actual),
         compared=len(comparable),
-        compared_predicted_per_hour=_sum_usd(
-            entry.predicted_saving_per_hour for entry in comparable
-        ),
+        compared_predicted_per_hour=_sum_usd(e.predicted_saving_per_hour for e in comparable),
         compared_real_per_hour=_sum_usd(entry.real_saving_per_hour for entry in comparable),
     )
 
@@ -86,7 +79,6 @@ def _sum_usd(amounts: Iterable[float | None]) -> float:
 
 
 def build_entry(command: Disruption) -> HistoryEntry:
-    """Build the history entry for a Disruption."""
     spec, status = command.spec, command.status
     starts = filter(None, (command.metadata.creation_timestamp, status.started_at))
     started_at, finished_at = min(starts, default=None), status.finished_at
@@ -112,9 +104,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
 
 
 def _get_actual_result(command: Disruption) -> tuple[float | None, int | None]:
-    """Return the saving and the moved pod count once the nodes are gone, ignoring excluded
-    nodes.
-    """
+    """Return the saving and moved pod count, without excluded nodes, once the nodes are gone."""
     actual = command.status.actual
     if actual is None or command.phase not in {
         DisruptionPhase.WORKLOAD_RECOVERY,

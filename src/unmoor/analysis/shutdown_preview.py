@@ -79,7 +79,6 @@ def describe_shortfall(pod: ScheduledPod) -> str:
 
 
 def describe_limit(plan: ShutdownSchedule) -> str:
-    """Compare the sum of the phases with logind's limit."""
     limit = "unknown" if plan.limit_s is None else f"{plan.limit_s:g}s"
     return f"the phases total {plan.requested_s}s; logind's InhibitDelayMaxSec is {limit}"
 
@@ -95,15 +94,11 @@ def find_early_csi_plugins(
     }
     pods = [pod for pod in view.pods_on(node.name) if pod.key in phase_by_pod]
     for plugin in pods:
-        drivers = {
-            volume.host_path.csi_driver for volume in plugin.spec.volumes if volume.host_path
-        }
+        drivers = {v.host_path.csi_driver for v in plugin.spec.volumes if v.host_path}
         for driver in sorted(drivers - {""}):
             phase_number = phase_by_pod[plugin.key]
             late = (pod for pod in pods if phase_by_pod[pod.key] >= phase_number)
-            if users := [
-                "/".join(pod.key) for pod in late if driver in _get_csi_drivers(view, pod)
-            ]:
+            if users := ["/".join(p.key) for p in late if driver in _get_csi_drivers(view, p)]:
                 prefix = f"the node plugin of {driver} stops in phase {phase_number}"
                 yield (
                     plugin,

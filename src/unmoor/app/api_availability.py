@@ -18,10 +18,9 @@ T = TypeVar("T")
 
 
 class ApiAvailabilityMonitor(ApiMiddleware):
-    """Forwards every call unchanged and tracks whether the API server is reachable.
+    """Forwards every call and tracks whether the API server is reachable.
 
-    ``problem`` describes the current outage, or is "". ``last_error`` is the latest connection
-    error.
+    ``problem`` describes the current outage, or is "".
     """
 
     def __init__(self, api: Api, clock: Clock, on_change: Callable[[str], None]) -> None:
@@ -34,7 +33,6 @@ class ApiAvailabilityMonitor(ApiMiddleware):
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Yield the changes after resource version ``since``."""
         opened_at = self._clock.now().mono
         try:
             async for event in self._api.watch(resource, query, since=since):

@@ -9,7 +9,6 @@ from unmoor.app.errors import Failure
 
 
 def find_example(name: str) -> Path:
-    """Return the path of a bundled file or directory."""
     package = Path(unmoor.__file__).parent
     for examples in (package / "examples", package.parents[1] / "examples"):
         if (examples / name).exists():

@@ -10,10 +10,7 @@ import click
 
 
 class Failure(click.ClickException):
-    """The command failed: prints one line to stderr and exits with 1.
-
-    ``details`` are printed below it, one per line.
-    """
+    """Prints ``message``, then a line per item of ``details``, to stderr and exits with 1."""
 
     def __init__(self, message: str, details: Sequence[str] = ()) -> None:
         """``message`` must make sense without ``details``."""
@@ -21,7 +18,6 @@ class Failure(click.ClickException):
         self.details = details
 
     def show(self, file: Any = None) -> None:
-        """Print the error, prefixed with the program name."""
         for prefix, text in (("unmoor: ", self.message), *(("  ", line) for line in self.details)):
             line = " ".join(text.splitlines())  # server errors can span several lines
             click.echo(f"{prefix}{line}", file=file or sys.stderr)

@@ -27,7 +27,6 @@ class PricedCatalog(msgspec.Struct, frozen=True):
 
     @property
     def types_by_name(self) -> dict[str, InstanceType]:
-        """The instance types, keyed by name."""
         return {instance_type.name: instance_type for instance_type in self.types}
 
 

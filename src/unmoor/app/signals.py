@@ -23,8 +23,7 @@ STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 """SIGHUP arrives when the terminal is closed."""
 
 
-def _noop() -> None:
-    """Do nothing."""
+def _noop() -> None: ...
 
 
 async def run_until_signal(
@@ -40,9 +39,7 @@ async def run_until_signal(
     handler, so they must be short and must not block.
     """
     stop = _SignalHandler(asyncio.get_running_loop(), on_stop, on_force_exit)
-    previous_handlers = {
-        signum: signal.signal(signum, stop.handle) for signum in _handled_signals()
-    }
+    previous = {signum: signal.signal(signum, stop.handle) for signum in _handled_signals()}
     task = asyncio.create_task(work)
     signal_task = asyncio.create_task(stop.received.wait())
     try:
@@ -59,9 +56,9 @@ async def run_until_signal(
     finally:
         signal_task.cancel()
         if stop.is_received:  # a duplicate signal may still arrive
-            atexit.register(_ignore_signals, tuple(previous_handlers))
+            atexit.register(_ignore_signals, tuple(previous))
         else:
-            for signum, handler in previous_handlers.items():
+            for signum, handler in previous.items():
                 signal.signal(signum, handler)
 
 
@@ -92,11 +89,9 @@ class _SignalHandler:
 
     @property
     def is_received(self) -> bool:
-        """Whether a signal has arrived."""
         return self._received_at is not None
 
     def handle(self, signum: int, _frame: FrameType | None) -> None:
-        """Handle one signal."""
         if self._received_at is None:
             self._on_stop()
             self._received_at = self._event_loop.time()  # time() also works on a closed loop

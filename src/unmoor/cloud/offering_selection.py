@@ -18,7 +18,7 @@ from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offeri
 from unmoor.model.requirement import IN, Requirement, Requirements
 
 UNAVAILABLE_FIELDS = 3
-"""A pattern is written ``type zone capacity-type``."""
+"""The fields of a pattern: ``type zone capacity-type``."""
 
 
 class UnavailablePattern(msgspec.Struct, frozen=True):
@@ -29,7 +29,6 @@ class UnavailablePattern(msgspec.Struct, frozen=True):
     capacity_type: str = "*"
 
     def matches(self, instance_type: str, offering: Offering) -> bool:
-        """Check whether the pattern matches this offering."""
         return (
             fnmatchcase(instance_type, self.instance_type)
             and fnmatchcase(offering.zone, self.zone)
@@ -60,12 +59,10 @@ class NoAvailableOffering(msgspec.Struct, frozen=True):
 
     @property
     def offerings(self) -> tuple[OfferingName, ...]:
-        """The names of the matching offerings."""
         return tuple(choice.name for choice in self.matching)
 
     @property
     def message(self) -> str:
-        """The error message, listing the first offerings."""
         parts = sorted(map(str, self.offerings))
         return f"no capacity for {', '.join(parts[:3])}" + (
             f" and {len(parts) - 3} more" if len(parts) > 3 else ""  # noqa: PLR2004
@@ -94,9 +91,7 @@ def choose_offering(
             f"no instance type satisfies {_parse_requirements(request)} with {requests}"
         )
     for choice in ranked:
-        is_unavailable = any(
-            pattern.matches(choice.type.name, choice.offering) for pattern in patterns
-        )
+        is_unavailable = any(p.matches(choice.type.name, choice.offering) for p in patterns)
         if choice.offering.is_available and not is_unavailable:
             return choice
     return NoAvailableOffering(tuple(ranked))
@@ -123,7 +118,7 @@ def filter_requested_types(
     """Return the types that the request lists by name, or all of them if it lists none."""
     key = (names.INSTANCE_TYPE, IN)
     lists = [set(term[2]) for term in request.requirements if term[:2] == key]
-    return tuple(kind for kind in types if all(kind.name in listed for listed in lists))
+    return tuple(it for it in types if all(it.name in listed for listed in lists))
 
 
 def find_matching_offerings(
@@ -135,12 +130,10 @@ def find_matching_offerings(
         term for term in requirements if term.key not in OFFERING_KEYS
     )
     allows = offering_filter(requirements)
-    name_requirement = requirements.get(names.INSTANCE_TYPE)
+    name_req = requirements.get(names.INSTANCE_TYPE)
     for instance_type in types:
         name = instance_type.labels.get(names.INSTANCE_TYPE)
-        if name is not None and not name_requirement.allows(
-            name
-        ):  # Fast path: launches list their types.
+        if name is not None and not name_req.allows(name):
             continue
         if not resources.fits(request.requests, instance_type.allocatable):
             continue

@@ -22,26 +22,13 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
-from unmoor.model.kinds import (
-    ATTACHMENTS,
-    CLAIMS,
-    KINDS,
-    NAMESPACES,
-    STORAGE_CLASSES,
-    VOLUMES,
-)
+from unmoor.model.kinds import ATTACHMENTS, CLAIMS, KINDS, NAMESPACES, STORAGE_CLASSES, VOLUMES
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 
-VIEW_KINDS = (
-    NAMESPACES.kind,
-    CLAIMS.kind,
-    VOLUMES.kind,
-    ATTACHMENTS.kind,
-    STORAGE_CLASSES.kind,
-)
+VIEW_KINDS = (NAMESPACES.kind, CLAIMS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
 """The kinds that a simulation reads from the view; everything else is in the state."""
 
 
@@ -57,7 +44,6 @@ def to_state_name(name: str, *, has_name_conflict: bool) -> str:
 
 
 def to_machine_name(name: str) -> str:
-    """Return the Machine name for a name from ``to_state_name``."""
     return name.removeprefix(_MACHINE_PREFIX)
 
 
@@ -74,8 +60,7 @@ class ProvisionerHold(msgspec.Struct, frozen=True):
 class Exclusions(msgspec.Struct, frozen=True):
     """Nodes, offerings and provisioners that a simulation must not rely on.
 
-    ``overdue_taint_nodes``: nodes whose ephemeral taints should be gone by now, and therefore
-    count.
+    ``overdue_taint_nodes``: nodes whose ephemeral taints are overdue, and therefore count.
     ``externally_drained``: deleting nodes that something else drains; their pods count in place.
     ``avoided``: by provisioner, the offering names that it must not launch, and until when.
     ``unavailable``: offerings without capacity, and until when; used only in messages.
@@ -144,8 +129,7 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     ``limits``, ``remaining``: the provisioner's limits, and what is left of them.
     ``problem``: why it is unusable, or ""; ``is_config_valid``: the spec is not the cause.
     ``hold``: why it is not used for now.
-    ``defaults``: label keys with defaulted requirements; ``excluded_types``: excluded only by
-    those.
+    ``defaults``: label keys with defaulted requirements, which alone exclude ``excluded_types``.
     """
 
     provisioner: str
@@ -170,7 +154,7 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     """When the first excluded offering is tried again, if all are excluded (RFC 3339)."""
     terms: PoolTerms = DEFAULT_TERMS
     resolved: Mapping[str, InstanceType] = {}
-    """By name, every type as its node class makes it, whatever the requirements."""
+    """Every type by name, adjusted for the node class, regardless of the requirements."""
     volume_limits: VolumeLimits = VolumeLimits()
 
     @property
@@ -189,10 +173,10 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
 class InFlightMachine(msgspec.Struct, frozen=True, kw_only=True):
     """A Machine that exists and is not launched yet.
 
-    ``types`` are the available types that its requirements allow; if none is available, all allowed
-    types, since the launch has not been tried yet. ``capacity`` is the largest it can become. The
-    pods it was created for are still pending and are scheduled like any other. For ``name``, see
-    :func:`to_state_name`.
+    ``types``: the allowed, available types; all allowed ones if none is available, since the launch
+    has not been tried. ``capacity``: the largest it can become. ``name``: see
+    :func:`to_state_name`. The pods it was created for are still pending and are scheduled like any
+    other.
     """
 
     name: str
@@ -224,13 +208,10 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         """Yield the nodes, machines and templates that have a PreferNoSchedule taint."""
         collections: tuple[Iterable[StateNode | InFlightMachine | MachineTemplate], ...]
         collections = (self.nodes, self.in_flight, self.templates)
-        yield from (
-            target for targets in collections for target in targets if _has_soft_taint(target)
-        )
+        yield from (t for targets in collections for t in targets if _has_soft_taint(t))
 
     @property
     def has_soft_taints(self) -> bool:
-        """Whether any node, machine or template has a PreferNoSchedule taint."""
         return any(True for _ in self.iter_soft_tainted())
 
     def without(self, removed: Collection[str]) -> ClusterState:
@@ -251,12 +232,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
             in_flight=tuple(machine for machine in self.in_flight if machine.name not in removed),
             templates=tuple(
                 msgspec.structs.replace(
-                    template,
-                    remaining=release_capacity(
-                        template.remaining, freed.get(template.provisioner, ())
-                    ),
+                    t, remaining=release_capacity(t.remaining, freed.get(t.provisioner, ()))
                 )
-                for template in self.templates
+                for t in self.templates
             ),
         )
 
@@ -274,7 +252,6 @@ def is_same_state(current: ClusterState, previous: ClusterState) -> bool:
 
 
 def is_view_unchanged(current: View, previous: View) -> bool:
-    """Check that no object of VIEW_KINDS differs between the views."""
     return current is previous or all(_is_unchanged(current, previous, kind) for kind in VIEW_KINDS)
 
 

@@ -1,4 +1,4 @@
-"""Finds a pool's node class in a view, and the instance types as that class makes them."""
+"""Finds a provisioner's node class, and adjusts instance types and volume limits for it."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class PoolClass(msgspec.Struct, frozen=True):
     remedy: str = ""
 
     def resolve(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
-        """Return the cloud's types as nodes of this class."""
+        """Return the cloud's types, adjusted for this node class."""
         return node_model.resolve_types(
             tuple(types), self.node_class, self.selection, self.settings
         )
@@ -66,24 +66,28 @@ class VolumeLimits(msgspec.Struct, frozen=True):
     extra_volumes: int = 0
     reported: Mapping[str, Mapping[str, int]] = {}
 
-    def for_type(self, kind: InstanceType) -> dict[str, int]:
+    def for_type(self, instance_type: InstanceType) -> dict[str, int]:
         """Return the limit by driver. A type that has no node gets the pool's lowest."""
         limits: dict[str, int] = {}
-        if kind.data_sheet is not None and kind.data_sheet.max_volumes is not None:
-            limits[self.ebs_driver] = max(kind.data_sheet.max_volumes - self.extra_volumes, 0)
+        if (
+            instance_type.data_sheet is not None
+            and instance_type.data_sheet.max_volumes is not None
+        ):
+            limits[self.ebs_driver] = max(
+                instance_type.data_sheet.max_volumes - self.extra_volumes, 0
+            )
         for by_driver in self.reported.values():
             for driver, limit in by_driver.items():
                 limits[driver] = min(limit, limits.get(driver, limit))
-        return {**limits, **self.reported.get(kind.name, {})}
+        return {**limits, **self.reported.get(instance_type.name, {})}
 
-    def allows(self, kind: InstanceType, counts: Mapping[str, int]) -> bool:
+    def allows(self, instance_type: InstanceType, counts: Mapping[str, int]) -> bool:
         """Check that a node of this type can attach this many volumes of each driver."""
-        limits = self.for_type(kind)
+        limits = self.for_type(instance_type)
         return all(count <= limits.get(driver, count) for driver, count in counts.items())
 
 
 def volume_limits(built_from: NodeClass, reported: Mapping[str, Mapping[str, int]]) -> VolumeLimits:
-    """Combine a node class with the limits that the pool's nodes report."""
     if built_from.imported.is_auto_mode:
         return VolumeLimits(names.AUTO_MODE_EBS_DRIVER, 1, reported)
     return VolumeLimits(names.EBS_DRIVER, node_model.count_extra_volumes(built_from), reported)
@@ -94,15 +98,14 @@ def lowest_volume_limits(
 ) -> dict[str, dict[str, int]]:
     """Reduce the instance type and CSINode limits of each node to ``VolumeLimits.reported``."""
     lowest: dict[str, dict[str, int]] = {}
-    for kind, by_driver in nodes:
+    for type_name, by_driver in nodes:
         for driver, limit in by_driver.items():
-            limits = lowest.setdefault(kind, {})
+            limits = lowest.setdefault(type_name, {})
             limits[driver] = min(limit, limits.get(driver, limit))
     return lowest
 
 
 def reported_volume_limits(view: View, nodes: Iterable[Node]) -> dict[str, dict[str, int]]:
-    """Return ``VolumeLimits.reported`` for these nodes."""
     csi_nodes = ((node.metadata.labels, view.get(CSI_NODES, node.name)) for node in nodes)
     return lowest_volume_limits(
         (labels.get(names.INSTANCE_TYPE, ""), csi_node.volume_limits)
@@ -137,7 +140,7 @@ def for_provisioner(view: View, provisioner: Provisioner) -> PoolClass:
 
 
 def for_machine(view: View, machine: Machine, pool: PoolClass | None = None) -> PoolClass:
-    """Return the class that a Machine launches with. ``pool``: its Provisioner's, if at hand.
+    """Return a Machine's node class. ``pool`` is its Provisioner's, if already known.
 
     A Machine has its own copy of the kubelet configuration; a converted NodeClaim may have none.
     """
@@ -154,12 +157,12 @@ def for_machine(view: View, machine: Machine, pool: PoolClass | None = None) -> 
 
 
 def resolve_for_pool(view: View, provisioner: str) -> dict[str, InstanceType]:
-    """Return the cloud's types by name, as the node class of this provisioner makes them."""
-    answer = view.observation(QueryKind.INSTANCE_TYPES, view.identity.scheme)
-    types = answer.result or () if answer is not None else ()
+    """Return the cloud's types by name, adjusted for this provisioner's node class."""
+    observed = view.observation(QueryKind.INSTANCE_TYPES, view.identity.scheme)
+    types = observed.result or () if observed is not None else ()
     if (owner := view.provisioner(provisioner)) is not None:
         types = for_provisioner(view, owner).resolve(types)
-    return {kind.name: kind for kind in types}
+    return {it.name: it for it in types}
 
 
 def _referenced_name(provisioner: Provisioner) -> str:
@@ -169,10 +172,10 @@ def _referenced_name(provisioner: Provisioner) -> str:
 
 def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
     """The last successful discovery; after a restart, the one in the template's status."""
-    answer: Observation[Selection] | None = view.observation(
+    observed: Observation[Selection] | None = view.observation(
         QueryKind.SELECTION, template_selectors(template).subject
     )
-    if answer is not None and (selection := answer.result or answer.previous) is not None:
+    if observed is not None and (selection := observed.result or observed.previous) is not None:
         return selection
     return selection_from_status(template)
 
@@ -197,13 +200,13 @@ def _check_template(
     ):
         return problem
     selectors, status = template_selectors(template), template.status
-    answer = view.observation(QueryKind.SELECTION, selectors.subject)
+    observed = view.observation(QueryKind.SELECTION, selectors.subject)
     if selection is None:
-        if answer is None or answer.problem is None:
+        if observed is None or observed.problem is None:
             return "", ""
-        return f"discovery failed: {answer.problem.message}", "it will be retried"
+        return f"discovery failed: {observed.problem.message}", "it will be retried"
     empty = find_empty_selectors(selectors, selection)
-    if answer is None:  # A status may leave a list out, which does not mean that it is empty.
+    if observed is None:  # A status may leave a list out, which does not mean that it is empty.
         listed = {"spec.subnetSelector": (), "spec.securityGroupSelector": status.security_groups}
         empty = [path for path in empty if listed.get(path, status.amis) is not None]
     if empty:

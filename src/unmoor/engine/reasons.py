@@ -23,7 +23,6 @@ class Constraint(StrEnum):
     scheduler_message: str
 
     def __new__(cls, value: str, scheduler_message: str = "") -> Self:
-        """Create a member from its value and kube-scheduler's message."""
         member = str.__new__(cls, value)
         member._value_ = value
         member.scheduler_message = scheduler_message
@@ -104,9 +103,7 @@ FilterFailures: TypeAlias = tuple[FilterFailure, ...]
 
 def rank_failures(failures: FilterFailures) -> tuple[int, int]:
     """Rank how far a destination is from fitting the pod; one that is only on hold is nearest."""
-    others = [
-        failure.constraint for failure in failures if failure.constraint is not Constraint.ON_HOLD
-    ]
+    others = [f.constraint for f in failures if f.constraint is not Constraint.ON_HOLD]
     return (sum(constraint in UNRESOLVABLE for constraint in others), len(others))
 
 
@@ -122,5 +119,4 @@ def rank_limit_failures(failures: FilterFailures) -> tuple[int, int]:
 
 
 def with_destination(destination: str, failures: FilterFailures) -> FilterFailures:
-    """Return the failures attributed to this node, machine or provisioner."""
     return tuple(msgspec.structs.replace(failure, destination=destination) for failure in failures)

@@ -13,10 +13,7 @@ from unmoor.model.resources import Resources
 
 
 def placeholder_name(number: int) -> str:
-    """Return the name of a result's new machine with this number.
-
-    It is not a valid object name, so it cannot collide with a real node or hostname.
-    """
+    """Name a result's new machine; not a valid object name, so no node or hostname has it."""
     return f"machine#{number}"
 
 

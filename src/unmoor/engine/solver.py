@@ -22,7 +22,6 @@ class Solver:
     """Solves scheduling problems and caches the last result. Not thread-safe."""
 
     def __init__(self, usage_cache: PodUsageCache | None = None) -> None:
-        """Use ``usage_cache`` if one is shared; by default the solver keeps its own."""
         self._usage_cache = usage_cache or PodUsageCache()
         self._owns_cache = usage_cache is None
         self._type_cache: InstanceTypeCache | None = None
@@ -67,7 +66,6 @@ class SolveInputs(NamedTuple):
     pods: tuple[Pod, ...]
 
     def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
-        """Return whether these inputs would give the same result."""
         has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
         return has_same_pods and is_same_state(state, self.state)
 

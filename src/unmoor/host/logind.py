@@ -87,7 +87,6 @@ class DbusLogind:
         self._connection: _Connection | None = None
 
     async def connect(self) -> None:
-        """Open a new connection."""
         self.disconnect()
         try:
             bus = await MessageBus(self._address, BusType.SYSTEM, negotiate_unix_fd=True).connect()
@@ -156,7 +155,6 @@ class DbusLogind:
         return lock
 
     def release(self, lock: int) -> None:
-        """Close a lock."""
         os.close(lock)
 
     async def lock_holders(self) -> list[str]:

@@ -22,7 +22,6 @@ class SystemdNotifier:
     """Reports service state to systemd, if systemd started this process."""
 
     def __init__(self, environ: Mapping[str, str] = os.environ, *, pid: int | None = None) -> None:
-        """Read NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID; nothing is sent yet."""
         self._address = _parse_address(environ.get("NOTIFY_SOCKET", ""))
         own_pid = str(os.getpid() if pid is None else pid)
         is_watched = environ.get("WATCHDOG_PID", own_pid) == own_pid
@@ -34,7 +33,6 @@ class SystemdNotifier:
         return self._send("READY=1")
 
     def stopping(self) -> bool:
-        """Report that the service is stopping."""
         return self._send("STOPPING=1")
 
     def extend_timeout(self, extra_s: float) -> bool:
@@ -46,7 +44,6 @@ class SystemdNotifier:
         return self._send("STATUS=" + " ".join(text.split())[:MAX_STATUS_CHARS])
 
     def ping_watchdog(self) -> bool:
-        """Reset the watchdog."""
         return self._send("WATCHDOG=1")
 
     async def keep_alive(self, clock: Clock, is_healthy: Callable[[], bool] = lambda: True) -> None:

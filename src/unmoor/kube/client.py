@@ -113,7 +113,6 @@ class KubeApi:
         random: Random,
         settings: ClientSettings = ClientSettings(),
     ) -> None:
-        """Validate the credentials. The connection is opened by the first request."""
         self._server = config.server
         self._server_name = config.tls_server_name or None
         self._proxy = config.proxy
@@ -128,11 +127,9 @@ class KubeApi:
         self.clock_skew = ClockSkewDetector()
 
     async def __aenter__(self) -> Self:
-        """Return the client without connecting."""
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Close the connections."""
         await self.close()
 
     async def close(self) -> None:
@@ -142,12 +139,11 @@ class KubeApi:
             await self._session.close()
             self._session = None
 
-    # ----------------------------------------------------------------------------------- reading
+    # Reads
 
     async def list(
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
-        """List one page. Objects that fail to decode are reported separately."""
         parameters = selector_params(query)
         if limit:
             parameters["limit"] = str(limit)
@@ -193,15 +189,13 @@ class KubeApi:
             raise error_from_status(error.status) from None
 
     async def get(self, ref: Ref) -> JSON:
-        """GET the current object."""
         return await self._request_object(ref, ApiRequest(method="GET", path=object_path(ref)))
 
-    # ----------------------------------------------------------------------------------- writing
+    # Writes
 
     async def create(
         self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
     ) -> JSON:
-        """POST a new object, or to a subresource of an existing one."""
         if subresource:
             request_path = object_path(ref, subresource)
         else:
@@ -220,7 +214,6 @@ class KubeApi:
         )
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = "") -> JSON:
-        """PUT the whole object."""
         return await self._request_object(
             ref,
             ApiRequest(
@@ -258,7 +251,6 @@ class KubeApi:
         )
 
     async def delete(self, ref: Ref, options: DeleteOptions = DeleteOptions()) -> JSON:
-        """DELETE with preconditions."""
         return await self._request_object(
             ref,
             ApiRequest(
@@ -277,38 +269,31 @@ class KubeApi:
         return obj
 
     async def _request_json(self, request: ApiRequest) -> JSON:
-        async with self._request(request, total_s=self._settings.timeout_s) as (response, deadline):
-            return decode_object(
-                await read_body(response, self._settings.max_response_bytes, deadline)
-            )
+        async with self._request(request, total_s=self._settings.timeout_s) as (resp, deadline):
+            return decode_object(await read_body(resp, self._settings.max_response_bytes, deadline))
 
     @asynccontextmanager
     async def _request(
         self, request: ApiRequest, *, total_s: float
     ) -> AsyncIterator[tuple[aiohttp.ClientResponse, float]]:
-        """Yield a successful response with its body unread, and its event-loop deadline.
-
-        ``total_s`` limits the whole response.
-        """
-        credentials = await self._get_credentials(request)
+        """Yield an unread successful response, and the event-loop deadline for reading it."""
+        creds = await self._get_credentials(request)
         response: aiohttp.ClientResponse | None = None
         try:
-            response, deadline = await self._send(request, credentials, total_s)
-            if response.status == 401 and await self._refresh_credentials(request, credentials):  # noqa: PLR2004
+            response, deadline = await self._send(request, creds, total_s)
+            if response.status == 401 and await self._refresh_credentials(request, creds):  # noqa: PLR2004
                 release_response(response)
-                credentials = await self._get_credentials(request)
-                response, deadline = await self._send(request, credentials, total_s)
+                creds = await self._get_credentials(request)
+                response, deadline = await self._send(request, creds, total_s)
             if not response.ok or response.status >= 300:  # noqa: PLR2004
-                raise await self._read_error(response, credentials)
+                raise await self._read_error(response, creds)
             yield response, deadline
-        except _PROTOCOL_ERRORS as error:
-            raise Unreachable(f"{request}: {error}") from None
-        except _TRANSPORT_ERRORS as error:
+        except _PROTOCOL_ERRORS as exc:
+            raise Unreachable(f"{request}: {exc}") from None
+        except _TRANSPORT_ERRORS as exc:
             # Some errors quote the response, and an echoed request may contain the token.
-            message = _redact(credentials, _describe_transport_error(error).encode()).decode(
-                errors="replace"
-            )
-            raise Unreachable(f"{request}: {excerpt(message)}") from error
+            text = _redact(creds, _describe_transport_error(exc).encode()).decode(errors="replace")
+            raise Unreachable(f"{request}: {excerpt(text)}") from exc
         finally:
             if response is not None:
                 release_response(response)

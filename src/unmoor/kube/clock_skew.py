@@ -17,15 +17,13 @@ _ONE_SECOND = timedelta(seconds=1)
 
 
 class ClockSkewDetector:
-    """Calls ``on_skew`` with a message each time the skew crosses the threshold."""
+    """Calls ``on_skew`` with a message each time the skew rises above the threshold."""
 
     def __init__(self) -> None:
-        """Start with no skew and a no-op callback."""
         self.on_skew: Callable[[str], None] = lambda _: None
         self._is_skewed = False
 
     def observe(self, sent_at: datetime, received_at: datetime, date: str) -> None:
-        """Record a response's ``Date`` header, with the local send and receive times."""
         try:
             server_time = parsedate_to_datetime(date)
         except (TypeError, ValueError):

@@ -29,7 +29,6 @@ class WatchStatusError(Exception):
     """A watch delivered an ERROR event; ``status`` is its Status object."""
 
     def __init__(self, status: JSON) -> None:
-        """Store the Status for conversion to an ApiError."""
         super().__init__("the watch ended with an ERROR event")
         self.status = status
 
@@ -69,7 +68,7 @@ _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 @functools.cache
 def get_codec(resource: Resource[T]) -> Codec[T]:
-    """Return the codec for a kind. Cached, since building it takes about 1 ms."""
+    """Cached, since building a codec takes about 1 ms."""
     return Codec(resource)
 
 
@@ -77,16 +76,13 @@ class Codec(Generic[T]):
     """Decodes API responses for one kind."""
 
     def __init__(self, resource: Resource[T]) -> None:
-        """Build the decoders for ``resource.type``."""
         self._kind = resource.kind
         self._type = resource.type
         # The type parameter is only known at run time.
-        item_type: Any = resource.type
-        self._object_decoder: msgspec.json.Decoder[T] = msgspec.json.Decoder(item_type)
-        self._list_decoder: msgspec.json.Decoder[_List[T]] = msgspec.json.Decoder(_List[item_type])
-        self._event_decoder: msgspec.json.Decoder[_Event[T]] = msgspec.json.Decoder(
-            _Event[item_type]
-        )
+        type_: Any = resource.type
+        self._object_decoder: msgspec.json.Decoder[T] = msgspec.json.Decoder(type_)
+        self._list_decoder: msgspec.json.Decoder[_List[T]] = msgspec.json.Decoder(_List[type_])
+        self._event_decoder: msgspec.json.Decoder[_Event[T]] = msgspec.json.Decoder(_Event[type_])
         self._intern = ObjectInterner(resource.type).intern
 
     def decode_page(self, text: bytes) -> ListPage[T]:
@@ -128,10 +124,7 @@ class Codec(Generic[T]):
             raise MalformedResponseError(f"expected {self._kind} watch events, got {kind[:40]}")
 
     def decode_event(self, line: bytes) -> WatchEvent[T]:
-        """Decode one watch event.
-
-        Raises MalformedResponseError, or WatchStatusError for an ERROR event.
-        """
+        """Raises MalformedResponseError, or WatchStatusError for an ERROR event."""
         try:
             event = self._event_decoder.decode(line)
         except _DECODE_ERRORS:
@@ -142,10 +135,8 @@ class Codec(Generic[T]):
     def _decode_event_slow(self, line: bytes) -> WatchEvent[T]:
         try:
             event = _RAW_EVENT.decode(line)
-        except _DECODE_ERRORS as error:
-            raise MalformedResponseError(
-                f"cannot decode {self._kind} watch event: {error}"
-            ) from None
+        except _DECODE_ERRORS as exc:
+            raise MalformedResponseError(f"cannot decode {self._kind} watch event: {exc}") from None
         text = bytes(event.object)
         match event.type:
             case "ADDED" | "MODIFIED" | "DELETED":

@@ -25,14 +25,13 @@ MAX_LINE_BYTES = 64 * 2**20
 
 
 class LineTooLongError(Exception):
-    """A line exceeds the size limit."""
+    """A line of a watch stream exceeds the size limit."""
 
 
 class LineSplitter:
     """Splits a chunked stream into lines. A long line is joined once, when it ends."""
 
     def __init__(self, max_bytes: int = MAX_LINE_BYTES) -> None:
-        """Start with an empty buffer."""
         self._max_bytes = max_bytes
         self._chunks: list[bytes] = []
         self._size = 0
@@ -55,7 +54,6 @@ class LineSplitter:
                 )
 
     def remainder(self) -> bytes:
-        """Return the data after the last newline."""
         return b"".join(self._chunks).strip()
 
 
@@ -84,7 +82,7 @@ class ConnectionPool(aiohttp.TCPConnector):
     """
 
     def __init__(self, *, limit: int, tls: ssl.SSLContext | bool = True) -> None:
-        """Allow up to ``limit`` connections. ``tls`` is the default TLS context."""
+        """``tls`` is the default for requests that have no TLS context of their own."""
         super().__init__(limit=limit, ssl=tls, socket_factory=self._new_socket)
         self._sockets: WeakSet[socket.socket] = WeakSet()
 
@@ -166,7 +164,6 @@ def release_response(response: aiohttp.ClientResponse) -> None:
 
 
 def enable_tcp_keepalive(response: aiohttp.ClientResponse) -> None:
-    """Enable TCP keepalive on the response's socket to detect a dead peer."""
     transport = response.connection.transport if response.connection else None
     sock: socket.socket | None = transport.get_extra_info("socket") if transport else None
     if sock is None:

@@ -48,7 +48,6 @@ _REASONS = {
 def error_from_response(
     code: int, headers: Mapping[str, str], body: bytes, now: datetime
 ) -> PortError:
-    """Convert a non-2xx response to an error."""
     try:
         status = decode_object(body)
     except MalformedResponseError:
@@ -67,7 +66,7 @@ def error_from_response(
 def error_from_status(
     status: JSON, *, code: int = 500, retry_after_s: float | None = None
 ) -> ApiError:
-    """Convert a Status object to an ApiError. ``code`` is used if it has none."""
+    """``code`` is the fallback for a Status that has none."""
     status_code = status.get("code")
     code = status_code if isinstance(status_code, int) and status_code else code
     details = status.get("details")

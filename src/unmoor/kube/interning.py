@@ -38,7 +38,6 @@ class ObjectInterner:
     """Intern tables for one kind. Plain JSON objects are not interned."""
 
     def __init__(self, type_: type[Any]) -> None:
-        """Create empty tables for this type."""
         self._sections = list(_iter_sections(type_))
 
     def intern(self, obj: Any) -> None:

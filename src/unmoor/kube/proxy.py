@@ -90,15 +90,13 @@ def parse_proxy_url(text: str, origin: str, field: str) -> Proxy:
     )
 
 
-def proxy_from_environment(target: str, environ: Mapping[str, str]) -> Proxy | None:
+def proxy_from_environment(target: str, env: Mapping[str, str]) -> Proxy | None:
     """Return the proxy for ``target``, or None to connect directly. Raises ConfigError."""
     parts = urlsplit(target)
     upper = "HTTPS_PROXY" if parts.scheme == "https" else "HTTP_PROXY"
-    field = upper if environ.get(upper) else upper.lower()
-    text = environ.get(field, "").strip()
-    if not text or _should_bypass_proxy(
-        parts, environ.get("NO_PROXY") or environ.get("no_proxy") or ""
-    ):
+    field = upper if env.get(upper) else upper.lower()
+    text = env.get(field, "").strip()
+    if not text or _should_bypass_proxy(parts, env.get("NO_PROXY") or env.get("no_proxy") or ""):
         return None
     return parse_proxy_url(text if "://" in text else f"http://{text}", "environment", field)
 

@@ -35,7 +35,6 @@ class ApiRequest(msgspec.Struct, frozen=True, kw_only=True):
     content_type: str = "application/json"
 
     def __str__(self) -> str:
-        """``GET /api/v1/nodes/a``."""
         return f"{self.method} {self.path}"
 
 
@@ -43,14 +42,11 @@ def object_path(ref: Ref, subresource: str = "") -> str:
     """Return the path of an object or its subresource. Raises ApiError."""
     resource = KINDS[ref.kind]
     # An invalid name gets the same 404 details as a missing object.
-    not_found_status: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
+    status: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
     if not ref.name:  # an empty name would address the whole collection
         text = f"{ref.kind.lower()} name must not be empty"
-        raise ApiError(404, "NotFound", text, status=not_found_status)
-    namespace, name = (
-        _escape_segment(ref.namespace, not_found_status),
-        _escape_segment(ref.name, not_found_status),
-    )
+        raise ApiError(404, "NotFound", text, status=status)
+    namespace, name = (_escape_segment(ref.namespace, status), _escape_segment(ref.name, status))
     return resource.path(namespace, name, subresource)
 
 
@@ -73,7 +69,6 @@ def _escape_segment(name: str, not_found_status: JSON | None = None) -> str:
 
 
 def selector_params(query: Query) -> dict[str, str]:
-    """Return the label and field selector parameters."""
     parameters = {}
     if query.labels:
         parameters["labelSelector"] = query.labels
@@ -83,12 +78,10 @@ def selector_params(query: Query) -> dict[str, str]:
 
 
 def write_params(*, dry_run: bool = False) -> dict[str, str]:
-    """Return the parameters common to all writes."""
     return {"fieldManager": FIELD_MANAGER} | ({"dryRun": "All"} if dry_run else {})
 
 
 def build_delete_body(options: DeleteOptions) -> JSON:
-    """Build the metav1.DeleteOptions body of a DELETE."""
     body: JSON = {"apiVersion": "v1", "kind": "DeleteOptions"}
     preconditions = {"uid": options.uid, "resourceVersion": options.resource_version}
     if non_empty := {field: value for field, value in preconditions.items() if value}:

@@ -9,7 +9,6 @@ class Secret:
     __slots__ = ("_text",)
 
     def __init__(self, text: str) -> None:
-        """Wrap a secret. Do this as soon as it is read."""
         self._text = text
 
     def reveal(self) -> str:
@@ -17,17 +16,13 @@ class Secret:
         return self._text
 
     def __bool__(self) -> bool:
-        """Return True if the secret is not empty."""
         return bool(self._text)
 
     def __repr__(self) -> str:
-        """Return a placeholder."""
         return "<secret>"
 
     def __eq__(self, other: object) -> bool:
-        """Compare the plain values."""
         return isinstance(other, Secret) and other._text == self._text
 
     def __hash__(self) -> int:
-        """Hash the plain value."""
         return hash(self._text)

@@ -17,15 +17,11 @@ from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, READY, Machine
 from unmoor.model.moment import Moment
 
 
-def true(condition_type: str, reason: str = "", message: str = "") -> Condition:
-    """Return a condition with status True."""
-    return Condition(
-        type=condition_type, status="True", reason=reason or condition_type, message=message
-    )
+def true(kind: str, reason: str = "", message: str = "") -> Condition:
+    return Condition(type=kind, status="True", reason=reason or kind, message=message)
 
 
 def false(condition_type: str, reason: str, message: str = "") -> Condition:
-    """Return a condition with status False."""
     return Condition(type=condition_type, status="False", reason=reason, message=message)
 
 
@@ -49,26 +45,14 @@ def update(
 
 def describe_changes(before: Iterable[Condition], after: Iterable[Condition]) -> str:
     """Describe the changed and removed conditions; "" if there are none."""
-    old, new = (
-        {condition.type: condition for condition in conditions} for conditions in (before, after)
-    )
-    changes = [
-        _format(condition)
-        for condition_type, condition in new.items()
-        if condition_type not in old or _differs(condition, old[condition_type])
-    ]
-    changes += [
-        f"{condition_type} was removed" for condition_type in old if condition_type not in new
-    ]
+    old, new = ({c.type: c for c in group} for group in (before, after))
+    changes = [_format(c) for kind, c in new.items() if kind not in old or _differs(c, old[kind])]
+    changes += [f"{kind} was removed" for kind in old if kind not in new]
     return "; ".join(changes)
 
 
-def _differs(condition: Condition, other: Condition) -> bool:
-    return (condition.status, condition.reason, condition.message) != (
-        other.status,
-        other.reason,
-        other.message,
-    )
+def _differs(a: Condition, b: Condition) -> bool:
+    return (a.status, a.reason, a.message) != (b.status, b.reason, b.message)
 
 
 def _format(condition: Condition) -> str:
@@ -84,7 +68,6 @@ def merge(
     moment: Moment,
     removed: Iterable[str] = (),
 ) -> tuple[Condition, ...]:
-    """Replace and remove conditions, and recompute Ready."""
     removed_types = frozenset(removed)
     after = tuple(condition for condition in before if condition.type not in removed_types)
     changed = tuple(new)
@@ -96,12 +79,9 @@ def merge(
 
 
 def _ready_condition(conditions: tuple[Condition, ...]) -> Condition:
-    """Ready is True only when Launched, Registered and Initialized all are."""
-    by_type = {condition.type: condition for condition in conditions}
-    for condition_type in LIFECYCLE_CONDITIONS:
-        condition = by_type.get(condition_type)
-        if condition is None or not condition.is_true:
-            return false(
-                READY, condition.reason if condition else "Unknown", f"{condition_type} is not True"
-            )
+    by_type = {cond.type: cond for cond in conditions}
+    for kind in LIFECYCLE_CONDITIONS:
+        cond = by_type.get(kind)
+        if cond is None or not cond.is_true:
+            return false(READY, cond.reason if cond else "Unknown", f"{kind} is not True")
     return true(READY)

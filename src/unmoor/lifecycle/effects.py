@@ -237,7 +237,6 @@ def build_uncordon_body(node: Node) -> dict[str, Any]:
 
 
 def adopt(node: Node, cluster: str, *, cause: str = "") -> Patch:
-    """Add the managed-by annotation and the termination finalizer to a node."""
     existing = node.metadata.finalizers
     missing = () if names.TERMINATION_FINALIZER in existing else (names.TERMINATION_FINALIZER,)
     metadata = {"annotations": {names.MANAGED_BY: cluster}, "finalizers": [*existing, *missing]}
@@ -264,7 +263,6 @@ def patch_if_unchanged(
     cause: str = "",
     metrics: tuple[MetricSample, ...] = (),
 ) -> Patch:
-    """Merge ``body`` into an object, with its resourceVersion as a precondition."""
     return Patch(
         ref=object_ref(obj),
         body=body,
@@ -278,7 +276,6 @@ def patch_if_unchanged(
 def delete_if_unchanged(
     obj: Object, *, cause: str = "", metrics: tuple[MetricSample, ...] = ()
 ) -> Delete:
-    """Delete an object, with its resourceVersion as a precondition."""
     version = obj.metadata.resource_version
     return Delete(ref=object_ref(obj), resource_version=version, cause=cause, metrics=metrics)
 
@@ -302,12 +299,10 @@ def patch_metadata(
 
 
 def add_finalizer(obj: Object, finalizer: str, *, cause: str = "") -> Patch:
-    """Append a finalizer, with a resourceVersion precondition."""
     return _set_finalizers(obj, (*obj.metadata.finalizers, finalizer), cause)
 
 
 def remove_finalizer(obj: Object, finalizer: str, *, cause: str = "") -> Patch:
-    """Remove one finalizer and keep the others."""
     return _set_finalizers(obj, tuple(f for f in obj.metadata.finalizers if f != finalizer), cause)
 
 
@@ -329,7 +324,6 @@ def owner_reference(obj: Object, *, controller: bool = False) -> OwnerReference:
 
 
 def set_owners(obj: Object, owners: tuple[OwnerReference, ...], *, cause: str = "") -> Patch:
-    """Replace the owner references, with a resourceVersion precondition."""
     body = {"metadata": {"ownerReferences": [msgspec.to_builtins(o) for o in owners]}}
     return patch_if_unchanged(obj, body, cause=cause)
 
@@ -341,7 +335,6 @@ def set_conditions(
     *,
     cause: str,
 ) -> Patch:
-    """Replace the conditions, and merge further ``status`` fields, through the subresource."""
     new_status = {**(status or {}), "conditions": [msgspec.to_builtins(c) for c in conditions]}
     return patch_if_unchanged(obj, {"status": new_status}, subresource="status", cause=cause)
 
@@ -360,7 +353,6 @@ def with_condition(
 
 
 def publish(verdict: Verdict) -> tuple[Publish, ...]:
-    """Return a verdict's events: one on its subject and one on each related object."""
     if not verdict.event:
         return ()
     return tuple(

@@ -41,7 +41,6 @@ def deduplicate(
 
 
 def dedupe_interval_s(event: Publish, timing: Timing) -> float:
-    """Return the time after which an identical event is published again."""
     if event.reason == UNCONSOLIDATABLE:  # Rarely changes for most nodes (R10).
         return timing.unconsolidatable_dedupe_ttl_s
     return timing.event_dedupe_ttl_s

@@ -44,7 +44,6 @@ def proves_absence(
 
 
 def predates_visibility(view: View, observation: Observation[Any], machine: Machine) -> bool:
-    """Check whether the query was sent while the Machine's instance could be invisible."""
     launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
     window_s = view.settings.timing.instance_visibility_timeout_s
     # The monotonic clock, where this process made the call, is immune to wall clock jumps.
@@ -62,14 +61,11 @@ def _latest_launch_time(machine: Machine) -> datetime | None:
     return machine.metadata.deletion_timestamp  # a deleted Machine is never launched
 
 
-def _is_in_window(view: View, observation: Observation[Any], launched_at: datetime | None) -> bool:
+def _is_in_window(view: View, obs: Observation[Any], launched_at: datetime | None) -> bool:
     if launched_at is None:
         return False
-    latency_s = observation.at.mono - observation.requested_at
-    return (
-        observation.at.since_s(launched_at) - latency_s
-        < view.settings.timing.instance_visibility_timeout_s
-    )
+    lag_s = obs.at.mono - obs.requested_at
+    return obs.at.since_s(launched_at) - lag_s < view.settings.timing.instance_visibility_timeout_s
 
 
 def is_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
@@ -92,13 +88,11 @@ def is_missing_but_alive(view: View, provider_id: str, moment: Moment) -> bool:
 
 
 def is_termination_accepted(view: View, provider_id: str) -> bool:
-    """Check whether the cloud has accepted a terminate call."""
     observation = view.observation(QueryKind.TERMINATION, provider_id)
     return bool(provider_id) and observation is not None and observation.result is True
 
 
 def is_terminating_or_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
-    """Check that no further terminate call is needed."""
     return is_gone(view, provider_id, machine) or is_termination_accepted(view, provider_id)
 
 
@@ -112,13 +106,10 @@ def termination_retry_at(view: View, provider_id: str) -> float | None:
 
 def check_state(view: View, provider_id: str) -> tuple[Observe, ...]:
     """Read the instance once after ``terminate`` did not find it: it may be terminated already."""
-    termination, state = (
-        view.observation(QueryKind.TERMINATION, provider_id),
-        view.instance(provider_id),
-    )
-    if termination is None or not termination.is_not_found:
+    call, state = (view.observation(QueryKind.TERMINATION, provider_id), view.instance(provider_id))
+    if call is None or not call.is_not_found:
         return ()
-    if state is not None and state.at.mono >= termination.at.mono:
+    if state is not None and state.at.mono >= call.at.mono:
         return ()
     return (
         Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="terminate returned not-found"),
@@ -154,7 +145,6 @@ def termination_error_verdict(
 def _latest_observation(
     view: View, provider_id: str, machine: Machine | None = None
 ) -> Observation[Any] | None:
-    """Return the latest conclusive observation of the instance, if any."""
     if not provider_id:
         return None
     observations = (

@@ -32,12 +32,10 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 def cloud_queries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
-    """Return the queries for instance types and discoveries that are due."""
     return (*types_due(view, moment), *discoveries_due(view, moment))
 
 
 def types_due(view: View, moment: Moment) -> tuple[Observe, ...]:
-    """Return the query for instance types, if it is due."""
     cached, scheme = offerings.get_observed_types(view), view.identity.scheme
     is_due = cached is None or moment.mono >= offerings.get_refresh_time(view, cached)
     return (Observe(kind=QueryKind.INSTANCE_TYPES, subject=scheme),) if is_due and scheme else ()
@@ -64,10 +62,7 @@ def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
 
 
 def is_discovery_pending(view: View) -> bool:
-    """Check whether any pool's selectors still lack a first result or error."""
-    return any(
-        view.observation(QueryKind.SELECTION, subject) is None for subject in _selector_keys(view)
-    )
+    return any(view.observation(QueryKind.SELECTION, key) is None for key in _selector_keys(view))
 
 
 def _selector_keys(view: View) -> dict[str, bool]:
@@ -97,13 +92,11 @@ class LiveRead(msgspec.Struct, frozen=True):
 
 
 def list_pods(view: View, node: Node, method: Method) -> LiveRead:
-    """Return the read of the pods on a node."""
     query = Observe(kind=QueryKind.PODS, subject=node.name, cause="listing the node's pods")
     return LiveRead(query, node, method, view.settings.timing.pod_list_ttl_s)
 
 
 def get_node(view: View, machine: Machine) -> LiveRead:
-    """Return the read of the node that the Machine's status names."""
     ref = NODES.ref(machine.node_name)
     query = Observe(
         kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="confirming that the node is gone"
@@ -117,7 +110,6 @@ def list_nodes(view: View, subject: Object) -> LiveRead:
 
 
 def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
-    """Return the read of the pods still bound to the Machine's missing node."""
     query = Observe(
         kind=QueryKind.PODS, subject=machine.node_name, cause="listing the missing node's pods"
     )
@@ -158,9 +150,7 @@ def ensure_pods_listed(
     """
     if moment.mono < since:
         return Step(wake_at=since)
-    reads = (
-        msgspec.structs.replace(list_pods(view, node, method), max_age_s=inf) for node in nodes
-    )
+    reads = (msgspec.structs.replace(list_pods(view, n, method), max_age_s=inf) for n in nodes)
     steps = (ensure_fresh(view, read, since, moment) for read in reads)
     pending = tuple(islice((step for step in steps if step is not None), MAX_NODE_READS_PER_STEP))
     return functools.reduce(join, pending) if pending else None
@@ -173,24 +163,21 @@ def ensure_fresh(view: View, read: LiveRead, since: float, moment: Moment) -> St
     """
     if moment.mono < since:
         return Step(wake_at=since)
-    observation = view.observation(read.query.kind, read.query.subject)
-    if observation is None:
+    obs = view.observation(read.query.kind, read.query.subject)
+    if obs is None:
         return Step(effects=(read.query,))
-    if observation.problem is None or observation.is_not_found:
-        is_early = isinstance(observation.result, float) and observation.result < since
-        is_stale = moment.mono > observation.at.after(read.max_age_s)
+    if obs.problem is None or obs.is_not_found:
+        is_early = isinstance(obs.result, float) and obs.result < since
+        is_stale = moment.mono > obs.at.after(read.max_age_s)
         return Step(effects=(read.query,)) if is_early or is_stale else None
-    retry_s = observation.problem.retry_after_s or view.settings.timing.drain_poll_interval_s
-    if moment.mono >= (due := observation.at.after(retry_s)):
+    retry_s = obs.problem.retry_after_s or view.settings.timing.drain_poll_interval_s
+    if moment.mono >= (due := obs.at.after(retry_s)):
         return Step(effects=(read.query,))
-    verdict = read_error_verdict(
-        object_ref(read.subject), read.method, read.query, observation.problem
-    )
+    verdict = read_error_verdict(object_ref(read.subject), read.method, read.query, obs.problem)
     return report_step(verdict, wake_at=due)
 
 
 def read_error_verdict(subject: Ref, method: Method, query: Observe, problem: Problem) -> Verdict:
-    """Report a failed read that blocks the next step."""
     source = "the API server" if query.kind in API_SERVER_QUERIES else "the cloud"
     return Verdict(
         subject=subject,

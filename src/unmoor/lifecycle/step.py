@@ -30,7 +30,6 @@ class Step(msgspec.Struct, Generic[M], frozen=True):
     metrics: tuple[MetricSample, ...] = ()
 
     def __post_init__(self) -> None:
-        """Enforce MAX_EFFECTS."""
         if len(self.effects) > MAX_EFFECTS:
             raise ValueError(f"step has {len(self.effects)} effects; the limit is {MAX_EFFECTS}")
 
@@ -47,5 +46,4 @@ def join(first: Step[M], second: Step[M]) -> Step[M]:
 
 
 def report_step(*verdicts: Verdict, wake_at: float | None = None) -> Step[Any]:
-    """Return a step that only reports these verdicts and publishes their events."""
     return Step(effects=publish_all(verdicts), verdicts=verdicts, wake_at=wake_at)

@@ -96,7 +96,6 @@ class NodeOverrides(Struct):
     volume_limits: dict[str, int] = {}
 
     def apply(self, base: InstanceType | None) -> InstanceType | None:
-        """Return the type as this instance has it."""
         if base is None:
             return None
         return replace(
@@ -155,5 +154,4 @@ class Instance(Object):
 
     @property
     def provider_id(self) -> str:
-        """What its Node carries in ``spec.providerID``."""
         return f"{SIMULATED_SCHEME}:///{self.spec.zone}/{self.name}"

@@ -36,7 +36,6 @@ class DisruptionPhase(StrEnum):
 
     @property
     def is_final(self) -> bool:
-        """True for Succeeded and Cancelled."""
         return self in {self.SUCCEEDED, self.CANCELLED}
 
 
@@ -182,7 +181,6 @@ class Disruption(Object):
 
     @property
     def phase(self) -> DisruptionPhase:
-        """The current phase."""
         return self.status.phase
 
     @property
@@ -192,12 +190,10 @@ class Disruption(Object):
 
     @property
     def is_running(self) -> bool:
-        """Being executed: not finished, not observed and not being deleted."""
         return not (self.phase.is_final or self.is_deleting or self.is_observed)
 
     @property
     def is_active_observation(self) -> bool:
-        """Recorded in observe mode, and the decision still holds."""
         return self.is_observed and not (self.phase.is_final or self.is_deleting)
 
     @property
@@ -209,14 +205,13 @@ class Disruption(Object):
 
     @property
     def has_failed(self) -> bool:
-        """Cancelled because a replacement failed."""
         reasons = {exclusion.reason for exclusion in self.status.excluded.values()}
         is_cancelled = self.phase is DisruptionPhase.CANCELLED
         return is_cancelled and not reasons.isdisjoint(_REPLACEMENT_FAILURES)
 
     @property
     def exceeded_limits(self) -> bool:
-        """Failed only because a replacement would have exceeded a Provisioner's limits."""
+        """At least one node was excluded because its replacement would exceed the limits."""
         excluded = self.status.excluded.values()
         return any(exclusion.reason is ExclusionReason.LIMIT_EXCEEDED for exclusion in excluded)
 
@@ -229,7 +224,7 @@ class Disruption(Object):
 
     @property
     def nodes(self) -> tuple[DisruptedNode, ...]:
-        """The nodes it still acts on."""
+        """The nodes that have not been excluded."""
         return tuple(n for n in self.spec.nodes if n.name not in self.status.excluded)
 
     @property
@@ -244,17 +239,14 @@ class Disruption(Object):
 
     @property
     def uncordoned_uids(self) -> tuple[str, ...]:
-        """UIDs of the nodes that a user uncordoned."""
         return self._excluded_uids(ExclusionReason.UNCORDONED)
 
     @property
     def unreplaced_uids(self) -> tuple[str, ...]:
-        """UIDs of the nodes whose replacement failed."""
         return self._excluded_uids(*_REPLACEMENT_FAILURES)
 
     @property
     def cooldown_uids(self) -> tuple[str, ...]:
-        """UIDs of the nodes whose exclusion starts a cooldown."""
         return self._excluded_uids(
             ExclusionReason.UNCORDONED, ExclusionReason.WRITE_REFUSED, *_REPLACEMENT_FAILURES
         )

@@ -24,12 +24,11 @@ _LARGE_UNITS = (("h", 3600 * 10**9), ("m", 60 * 10**9))
 
 
 class DurationError(ValueError):
-    """An invalid duration; ``value`` is the input text."""
+    """An invalid duration. ``value`` is the input; ``hint`` describes the expected format."""
 
     def __init__(
         self, value: str, hint: str = "use numbers with units, e.g. 1h30m or 300ms"
     ) -> None:
-        """``hint`` describes the expected format."""
         self.value = value
         super().__init__(f"{value!r} is not a duration: {hint}")
 

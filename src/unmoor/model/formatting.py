@@ -1,7 +1,6 @@
-"""Formats prices, counts and lists of names for messages.
+"""Formats prices, counts and names for messages.
 
-Examples: ``0.192 USD/h (catalogue us-east-1 2026-01)``, ``2 pods``, ``a, b, c and 2 more``. Lists
-are truncated, since an API object may hold a megabyte of names.
+Lists are truncated, since an API object may hold a megabyte of names.
 """
 
 from __future__ import annotations
@@ -25,7 +24,6 @@ def format_usd(amount: float) -> str:
 
 
 def round_usd(amount: float) -> float:
-    """Round an amount to the precision of ``format_usd``."""
     return float(format_usd(amount))
 
 
@@ -48,7 +46,6 @@ def format_cost(per_hour: float | None) -> str:
 
 
 def format_monthly(usd_per_month: float) -> str:
-    """Format a monthly amount: ``1,095 USD a month``, ``3.07 USD a month``."""
     return f"{format_dollars(usd_per_month)} USD a month"
 
 
@@ -57,7 +54,6 @@ MAX_JOINED_CHARS = 300
 
 
 def pluralize(count: int, noun: str) -> str:
-    """Format a count with its noun, adding "s" for the plural: ``1 pod``, ``2 pods``."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 

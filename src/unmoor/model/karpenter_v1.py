@@ -72,7 +72,9 @@ class NodePoolBudget(Struct):
 
 
 class NodePoolDisruption(Struct):
-    """With the API's defaults. ``expire_after``: v1beta1 has it here, v1 in the template."""
+    """A NodePool's disruption settings. ``expire_after``: v1beta1 only; v1 has it in the
+    template.
+    """
 
     consolidation_policy: str = "WhenEmptyOrUnderutilized"
     consolidate_after: str = "0s"
@@ -81,7 +83,7 @@ class NodePoolDisruption(Struct):
 
 
 class NodePoolSpec(Struct):
-    """``replicas`` makes it a static pool."""
+    """The spec of a NodePool; ``replicas`` makes it a static pool."""
 
     template: NodeClaimTemplate = NodeClaimTemplate()
     disruption: NodePoolDisruption = NodePoolDisruption()
@@ -134,7 +136,6 @@ class EC2NodeClassSpec(AWSNodeTemplateSpec):
 
     @property
     def family(self) -> str:
-        """The AMI family in lower case, from ``amiFamily`` or the alias."""
         return (self.ami_family or self.alias.partition("@")[0]).lower()
 
 
@@ -158,7 +159,7 @@ class AutoModeClassSpec(Struct):
 
 
 class AutoModeClassStatus(Struct):
-    """Its readiness."""
+    """The conditions of an EKS Auto Mode NodeClass."""
 
     conditions: tuple[Condition, ...] = ()
 

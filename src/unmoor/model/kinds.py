@@ -35,11 +35,9 @@ class Resource(msgspec.Struct, Generic[T], frozen=True):
 
     @property
     def api_version(self) -> str:
-        """``v1`` or ``group/version``."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     def path(self, namespace: str = "", name: str = "", subresource: str = "") -> str:
-        """The URL path of the collection, an object, or one of its subresources."""
         parts = ["apis", self.group, self.version] if self.group else ["api", self.version]
         if self.is_namespaced and namespace:
             parts += ["namespaces", namespace]
@@ -53,7 +51,6 @@ class Resource(msgspec.Struct, Generic[T], frozen=True):
         )
 
     def ref(self, name: str, namespace: str = "", uid: str = "") -> Ref:
-        """Return a reference to an object of this kind."""
         return Ref(kind=self.kind, name=name, namespace=namespace, uid=uid)
 
 
@@ -63,12 +60,7 @@ NAMESPACES = Resource("Namespace", "namespaces", "", "v1", False, cluster.Namesp
 CONFIG_MAPS = Resource("ConfigMap", "configmaps", "", "v1", True, cluster.ConfigMap)
 EVENTS = Resource("Event", "events", "", "v1", True, cluster.Event)
 CLAIMS = Resource(
-    "PersistentVolumeClaim",
-    "persistentvolumeclaims",
-    "",
-    "v1",
-    True,
-    storage.PersistentVolumeClaim,
+    "PersistentVolumeClaim", "persistentvolumeclaims", "", "v1", True, storage.PersistentVolumeClaim
 )
 VOLUMES = Resource(
     "PersistentVolume", "persistentvolumes", "", "v1", False, storage.PersistentVolume
@@ -82,12 +74,7 @@ REVISIONS = Resource(
 )
 JOBS = Resource("Job", "jobs", "batch", "v1", True, workload.Job)
 PDBS = Resource(
-    "PodDisruptionBudget",
-    "poddisruptionbudgets",
-    "policy",
-    "v1",
-    True,
-    pdb.PodDisruptionBudget,
+    "PodDisruptionBudget", "poddisruptionbudgets", "policy", "v1", True, pdb.PodDisruptionBudget
 )
 PRIORITY_CLASSES = Resource(
     "PriorityClass", "priorityclasses", "scheduling.k8s.io", "v1", False, cluster.PriorityClass
@@ -97,12 +84,7 @@ STORAGE_CLASSES = Resource(
 )
 CSI_NODES = Resource("CSINode", "csinodes", "storage.k8s.io", "v1", False, storage.CSINode)
 ATTACHMENTS = Resource(
-    "VolumeAttachment",
-    "volumeattachments",
-    "storage.k8s.io",
-    "v1",
-    False,
-    storage.VolumeAttachment,
+    "VolumeAttachment", "volumeattachments", "storage.k8s.io", "v1", False, storage.VolumeAttachment
 )
 LEASES = Resource("Lease", "leases", "coordination.k8s.io", "v1", True, cluster.Lease)
 PROVISIONERS = Resource(
@@ -128,10 +110,8 @@ KINDS: dict[str, Resource[Any]] = {
 """Every kind that unmoor reads or writes, by its name."""
 
 KIND_BY_TYPE: dict[type[Any], str] = {resource.type: kind for kind, resource in KINDS.items()}
-"""The kind of each struct."""
 
 
 def object_ref(obj: Object) -> Ref:
-    """Return a reference to an object, including its UID."""
     meta = obj.metadata
     return Ref(KIND_BY_TYPE[type(obj)], meta.name, namespace=meta.namespace, uid=meta.uid)

@@ -56,7 +56,6 @@ class Moment(msgspec.Struct, frozen=True):
         return wall is not None and abs((self.wall - wall).total_seconds()) < within_s
 
     def plus(self, delay_s: float) -> datetime:
-        """The wall time ``delay_s`` seconds from now."""
         return add_seconds(self.wall, delay_s)
 
 
@@ -91,12 +90,10 @@ def _format_time(wall: datetime, timespec: str) -> str:
 
 
 def exponential_delay_s(base_s: float, doublings: int, max_s: float) -> float:
-    """Return ``base_s * 2**doublings``, capped at ``max_s``; negative counts mean 0."""
     delay_s: float = base_s * 2 ** min(max(doublings, 0), MAX_DOUBLINGS)
     return min(delay_s, max_s)
 
 
 def earliest(*times: float | None) -> float | None:
-    """Return the earliest of the times that are not None, or None."""
     set_times = [time for time in times if time is not None]
     return min(set_times) if set_times else None

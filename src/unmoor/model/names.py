@@ -32,7 +32,7 @@ EXCLUDE_FROM_LOAD_BALANCERS = "node.kubernetes.io/exclude-from-external-load-bal
 EXCLUDE_FROM_LOAD_BALANCERS_VALUE = "karpenter"
 """The value that unmoor sets during a drain; any other value belongs to a user."""
 
-# Kubernetes annotations.
+# Kubernetes and Karpenter annotations.
 MIRROR_POD = "kubernetes.io/config.mirror"
 DO_NOT_CONSOLIDATE = "karpenter.sh/do-not-consolidate"
 POD_DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
@@ -68,7 +68,7 @@ CAPACITY_TYPE = "karpenter.sh/capacity-type"
 SPOT = "spot"
 ON_DEMAND = "on-demand"
 
-# Karpenter annotations.
+# Storage and Karpenter annotations.
 CONTROLLER_MANAGED_ATTACH = "volumes.kubernetes.io/controller-managed-attach-detach"
 """On a Node: kube-controller-manager attaches and detaches its volumes."""
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
@@ -84,7 +84,7 @@ PROVISIONER_HASH = "karpenter.sh/provisioner-hash"
 NODE_TEMPLATE_HASH = "karpenter.k8s.aws/nodetemplate-hash"
 """The same for an AWSNodeTemplate."""
 VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
-"""On a Node: mirrors its Machine's conditions (R14). Values but the next two are foreign."""
+"""On a Node: mirrors its Machine's conditions (R14). unmoor writes only the next two values."""
 DISRUPTION_EXPIRED, DISRUPTION_DRIFTED = "expired", "drifted"
 KARPENTER_MANAGED_BY = "karpenter.sh/managed-by"
 EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
@@ -145,7 +145,7 @@ SHUTDOWN_CLAIM = "shutdown"
 SHUTTING_DOWN = "unmoor.dev/shutting-down"
 """The taint that the agent sets on its Node during a shutdown."""
 SHUTDOWN_CONFIG = "unmoor.dev/shutdown-config"
-"""On a Node: JSON, the buckets of its agent and the inhibitor limit of its logind."""
+"""On a Node: JSON, its agent's grace periods by priority and logind's inhibitor limit."""
 MOVED = "unmoor.dev/moved"
 """On a Node that ``unmoor apply`` drains: JSON, the owners whose pods must be ready again."""
 PLAN = "unmoor.dev/plan"
@@ -278,7 +278,6 @@ _PREFIX = re.compile(r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*
 
 
 def normalize_label(key: str) -> str:
-    """Return the stable name of a label key; a key without an alias is returned as it is."""
     return LABEL_ALIASES.get(key, key)
 
 
@@ -288,19 +287,16 @@ def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_instance_type_label(key: str) -> bool:
-    """True for a label with which a Karpenter provider describes an instance type."""
     return _TYPE_LABEL.fullmatch(key) is not None
 
 
 def get_capacity_type(labels: Mapping[str, str]) -> str:
-    """Return a node's capacity type, falling back to the labels of node groups."""
     if CAPACITY_TYPE in labels:
         return labels[CAPACITY_TYPE]
     return ON_DEMAND if labels.items().isdisjoint(SPOT_LABELS.items()) else SPOT
 
 
 def label_domain(key: str) -> str:
-    """Return the part of a key before its first "/", "" when there is none."""
     prefix, slash, _ = key.partition("/")
     return prefix if slash else ""
 
@@ -347,7 +343,6 @@ def check_restricted_label(key: str) -> str:
 
 
 def is_restricted_tag(key: str) -> bool:
-    """True for an instance tag that is reserved for the controller."""
     return key in RESTRICTED_TAGS or key.startswith(RESTRICTED_TAG_PREFIX)
 
 
@@ -365,12 +360,10 @@ def closest_match(name: str, choices: Iterable[str]) -> str:
         return ""
     matches = []
     for candidate in choices:
-        max_distance = max(len(candidate) - 1, 0) // 5
+        limit = max(len(candidate) - 1, 0) // 5
         if name and (name in candidate or candidate in name):
             matches.append((abs(len(name) - len(candidate)), candidate))
-        elif (
-            distance := _edit_distance(name.lower(), candidate.lower(), max_distance)
-        ) <= max_distance:
+        elif (distance := _edit_distance(name.lower(), candidate.lower(), limit)) <= limit:
             matches.append((distance, candidate))
     return min(matches)[1] if matches else ""
 

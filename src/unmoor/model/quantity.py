@@ -41,7 +41,6 @@ class QuantityError(ValueError):
     """An invalid quantity. ``value`` is the input; ``hint`` describes the expected format."""
 
     def __init__(self, value: object, hint: str = _HINT) -> None:
-        """Store the input and the hint."""
         self.value = str(value)
         self.hint = hint
         super().__init__(f"{self.value!r} is not a quantity: {hint}")
@@ -82,7 +81,6 @@ def _parse(text: str) -> int:
 
 
 def _parse_exponent(text: str) -> int:
-    """Parse an exponent, clamped to the range in which it still affects the result."""
     return max(min(int(text), _MAX_EXPONENT), -_MAX_EXPONENT)
 
 
@@ -114,7 +112,6 @@ def to_whole(nano: int) -> int:
 
 
 def is_quantity(value: str | float) -> bool:
-    """True if the value parses as a quantity."""
     try:
         parse(value)
     except QuantityError:

@@ -52,14 +52,12 @@ class NodeSelectorRequirement(Struct):
     values: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        """Format as ``key operator [values]``, omitting empty parts."""
         shows_values = bool(self.values) or self.operator in {IN, NOT_IN}
         values = f" [{join_limited(sorted(self.values))}]" if shows_values else ""
         return f"{self.key} {self.operator}{values}"
 
 
 def parse_int(text: str) -> int | None:
-    """Parse a label value or bound as a 64-bit integer; None if it is not one."""
     if not _INTEGER.fullmatch(text):
         return None
     number = int(text)
@@ -110,14 +108,13 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def operator(self) -> str:
-        """The operator that describes it best; bounds are printed with it."""
+        """The closest API operator, ignoring the bounds."""
         if self.is_complement:
             return NOT_IN if self.values else EXISTS
         return IN if self.values else DOES_NOT_EXIST
 
     @property
     def is_unsatisfiable(self) -> bool:
-        """True when neither a value nor a missing label satisfies it."""
         return not self.is_complement and not self.values and not self.may_be_absent
 
     @property
@@ -136,7 +133,6 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
         return value not in self.values and self._is_within_bounds(value)
 
     def _is_within_bounds(self, value: str) -> bool:
-        """A non-integer value never satisfies a bound."""
         if self.greater_than is None and self.less_than is None:
             return True
         number = parse_int(value)
@@ -147,32 +143,28 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
         )
 
     def intersection(self, other: Requirement) -> Requirement:
-        """Return what both allow; the keys must be the same."""
         assert self.key == other.key, f"intersection of {self.key} and {other.key}"
-        may_be_absent = self.may_be_absent and other.may_be_absent
+        absent_ok = self.may_be_absent and other.may_be_absent
         if not self.is_complement or not other.is_complement:
             allowed = self.values if not self.is_complement else other.values
             both = frozenset(v for v in allowed if self.allows(v) and other.allows(v))
-            return Requirement(
-                self.key, is_complement=False, values=both, may_be_absent=may_be_absent
-            )
+            return Requirement(self.key, is_complement=False, values=both, may_be_absent=absent_ok)
         greater_than = _tighter_bound(max, self.greater_than, other.greater_than)
         less_than = _tighter_bound(min, self.less_than, other.less_than)
         if greater_than is not None and less_than is not None and less_than - greater_than <= 1:
-            return Requirement(self.key, is_complement=False, may_be_absent=may_be_absent)
+            return Requirement(self.key, is_complement=False, may_be_absent=absent_ok)
         merged = Requirement(
             self.key,
             is_complement=True,
             greater_than=greater_than,
             less_than=less_than,
-            may_be_absent=may_be_absent,
+            may_be_absent=absent_ok,
         )
         # Drop excluded values outside the bounds, so that equal sets compare equal.
         excluded = frozenset(v for v in self.values | other.values if merged.allows(v))
         return msgspec.structs.replace(merged, values=excluded)
 
     def has_intersection(self, other: Requirement) -> bool:
-        """True when some value, or a missing label, satisfies both."""
         return not self.intersection(other).is_unsatisfiable
 
     def to_api(self) -> tuple[NodeSelectorRequirement, ...]:
@@ -195,7 +187,6 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
         return NodeSelectorRequirement(key=self.key, operator=operator, values=values)
 
     def __str__(self) -> str:
-        """Format for messages: ``zone In [a, b]``, ``cpu > 3``."""
         if self.is_unsatisfiable:
             return f"{self.key} allows no value"
         if self == unconstrained(self.key):
@@ -211,7 +202,6 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
 
 
 def unconstrained(key: str) -> Requirement:
-    """Return the requirement that allows any value and a missing label."""
     return Requirement(names.normalize_label(key), is_complement=True, may_be_absent=True)
 
 
@@ -231,15 +221,12 @@ def _from_bound(key: str, operator: str, values: frozenset[str]) -> Requirement:
             return Requirement(key, is_complement=True, less_than=bound + 1)
 
 
-def _tighter_bound(
-    pick: Callable[[list[int]], int], first: int | None, second: int | None
-) -> int | None:
-    bounds = [bound for bound in (first, second) if bound is not None]
+def _tighter_bound(pick: Callable[[list[int]], int], a: int | None, b: int | None) -> int | None:
+    bounds = [bound for bound in (a, b) if bound is not None]
     return pick(bounds) if bounds else None
 
 
 UNDEFINED_LABEL_HINT = "define it in the labels or requirements of a Provisioner or NodePool"
-"""The hint for a required label that no Provisioner defines."""
 
 
 class RequirementConflict(msgspec.Struct, frozen=True):
@@ -255,7 +242,6 @@ class RequirementConflict(msgspec.Struct, frozen=True):
 
     @property
     def key(self) -> str:
-        """The conflicting label."""
         return self.required.key
 
     @property
@@ -267,13 +253,10 @@ class RequirementConflict(msgspec.Struct, frozen=True):
         return _suggest_key(self.key, self.known_keys)
 
     def __str__(self) -> str:
-        """The conflict as a sentence."""
         if self.offered is None:
-            suggestion = self.hint
+            hint = self.hint
             text = f"requires {self.required}, but the label {self.key} has no known values"
-            return (
-                f"{text} ({f'did you mean {suggestion}?' if suggestion else UNDEFINED_LABEL_HINT})"
-            )
+            return f"{text} ({f'did you mean {hint}?' if hint else UNDEFINED_LABEL_HINT})"
         return f"requires {self.required}, but {self.offered}"
 
 
@@ -294,21 +277,16 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
 
     @classmethod
     def all_of(cls, requirements: Iterable[Requirement]) -> Requirements:
-        """Return the conjunction of all."""
         merged: dict[str, Requirement] = {}
-        for requirement in requirements:
-            existing = merged.get(requirement.key)
-            merged[requirement.key] = (
-                requirement if existing is None else existing.intersection(requirement)
-            )
+        for req in requirements:
+            existing = merged.get(req.key)
+            merged[req.key] = req if existing is None else existing.intersection(req)
         return cls({key: merged[key] for key in sorted(merged)})
 
     @classmethod
     def from_api(cls, requirements: Iterable[NodeSelectorRequirement]) -> Requirements:
         """Parse the API form. Raises RequirementError for the first invalid requirement."""
-        return cls.all_of(
-            Requirement.parse(req.key, req.operator, req.values) for req in requirements
-        )
+        return cls.all_of(Requirement.parse(r.key, r.operator, r.values) for r in requirements)
 
     @classmethod
     def from_labels(cls, labels: Mapping[str, str]) -> Requirements:
@@ -316,15 +294,12 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         return cls.all_of(Requirement.parse(key, IN, (value,)) for key, value in labels.items())
 
     def __iter__(self) -> Iterator[Requirement]:
-        """Each requirement, sorted by key."""
         return iter(self.by_key.values())
 
     def __len__(self) -> int:
-        """How many labels are constrained."""
         return len(self.by_key)
 
     def __contains__(self, key: str) -> bool:
-        """True when the label (under any of its names) is constrained."""
         return names.normalize_label(key) in self.by_key
 
     def get(self, key: str) -> Requirement:
@@ -332,7 +307,6 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         return self.by_key.get(names.normalize_label(key)) or unconstrained(key)
 
     def intersection(self, other: Requirements) -> Requirements:
-        """Return what both sides allow."""
         return Requirements.all_of((*self, *other))
 
     def first_conflict(self, required: Requirements) -> RequirementConflict | None:
@@ -347,7 +321,6 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         return None
 
     def has_intersection(self, other: Requirements) -> bool:
-        """True when every label that both sides define has a non-empty intersection."""
         return self.first_conflict(other) is None
 
     def first_incompatibility(
@@ -359,21 +332,16 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         absence. Labels in ``undefined`` (the well-known ones, for a node that does not exist yet)
         may still get any value.
         """
-        for requirement in required:
-            if (
-                requirement.key not in self.by_key
-                and requirement.key not in undefined
-                and not requirement.may_be_absent
-            ):
+        for req in required:
+            if req.key not in self.by_key and req.key not in undefined and not req.may_be_absent:
                 return RequirementConflict(
-                    required=requirement, known_keys=frozenset({*self.by_key, *undefined})
+                    required=req, known_keys=frozenset({*self.by_key, *undefined})
                 )
         return self.first_conflict(required)
 
     def is_compatible(
         self, required: Requirements, *, undefined: AbstractSet[str] = frozenset()
     ) -> bool:
-        """True when ``required`` can be satisfied (see :meth:`first_incompatibility`)."""
         return self.first_incompatibility(required, undefined=undefined) is None
 
     def first_unsatisfied(self, labels: Mapping[str, str]) -> Requirement | None:
@@ -386,7 +354,6 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         return next((req for req in self if not req.allows(stable.get(req.key))), None)
 
     def allows(self, labels: Mapping[str, str]) -> bool:
-        """True when these labels satisfy every requirement."""
         return self.first_unsatisfied(labels) is None
 
     def labels(self) -> dict[str, str]:
@@ -395,9 +362,7 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
         return {key: value for key, value in only_values.items() if value is not None}
 
     def to_api(self) -> tuple[NodeSelectorRequirement, ...]:
-        """Convert to the API form, sorted by key."""
         return tuple(part for requirement in self for part in requirement.to_api())
 
     def __str__(self) -> str:
-        """Format for messages, sorted by key."""
         return join_limited(str(requirement) for requirement in self)

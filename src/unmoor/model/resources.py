@@ -27,7 +27,6 @@ MAX_AMOUNT = 2**62 - 1
 """The largest amount in either direction: the sum and difference of any two are 64-bit integers."""
 
 MILLI_CORES = 1000
-"""Millicores per core."""
 MAX_DISPLAY_DIGITS = 4
 """Byte amounts with more digits are rounded for display."""
 _IN_BYTES = (MEMORY, EPHEMERAL_STORAGE, "storage")
@@ -52,7 +51,6 @@ def parse_resources(quantities: Quantities) -> dict[str, int]:
 
 
 def add(*parts: Resources) -> dict[str, int]:
-    """Return the sum over all resources of all parts, clamped to MAX_AMOUNT."""
     return total(parts)
 
 
@@ -86,7 +84,6 @@ def clamp(amounts: Resources) -> Resources:
 
 
 def max_resources(*parts: Resources) -> dict[str, int]:
-    """Return the largest amount of each resource (init containers against containers)."""
     amounts: dict[str, int] = {}
     for part in parts:
         for name, amount in part.items():
@@ -109,20 +106,15 @@ def shortfall(request: Resources, free: Resources) -> dict[str, int]:
 
 
 def fits(request: Resources, free: Resources) -> bool:
-    """True when ``request`` fits into ``free`` (see :func:`shortfall`)."""
     return not shortfall(request, free)
 
 
 def exceeds(used: Resources, limits: Resources) -> tuple[str, ...]:
-    """Return the resources whose usage is above their limit, sorted (T371).
-
-    A resource without a limit is unlimited.
-    """
+    """Return the resources that are above their limit, sorted; no limit means unlimited (T371)."""
     return tuple(sorted(name for name, limit in limits.items() if used.get(name, 0) > limit))
 
 
 def render(amounts: Resources) -> dict[str, str]:
-    """Return the amounts as quantities, sorted by name: ``{"cpu": "1500m", "memory": "2Gi"}``."""
     return {name: render_amount(name, amounts[name]) for name in sorted(amounts)}
 
 
@@ -151,7 +143,6 @@ def humanize(name: str, amount: int, *, up: bool = False) -> str:
 
 
 def is_in_bytes(name: str) -> bool:
-    """True for memory, disks and huge pages."""
     return name in _IN_BYTES or name.startswith(_HUGE_PAGES)
 
 

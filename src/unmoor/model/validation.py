@@ -44,33 +44,28 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
 
     @property
     def cause(self) -> str:
-        """``field is 'value': problem``."""
         value = f" is {self.value!r}" if self.value else ""
         return f"{self.field}{value}: {self.problem}"
 
     def __str__(self) -> str:
-        """Format as ``object: field is 'value': problem; remedy``."""
         return f"{self.object}: {self.cause}; {self.remedy}"
 
 
 def truncate_text(text: str, max_chars: int = MAX_SHOWN_CHARS) -> str:
-    """Truncate a text to ``max_chars`` characters, appending its original length."""
     if len(text) <= max_chars:
         return text
     return f"{text[:max_chars]}... ({len(text)} characters)"
 
 
 class ErrorList:
-    """Collects the validation errors of one object, in the order of the checks."""
+    """Collects the validation errors of the object ``subject``, in the order of the checks."""
 
     def __init__(self, subject: str) -> None:
-        """``subject`` names the object in messages."""
         self._subject = subject
         self._errors: list[FieldError] = []
 
     @property
     def errors(self) -> tuple[FieldError, ...]:
-        """The errors collected so far."""
         return tuple(self._errors)
 
     def add(self, field: str, value: object, problem: str, remedy: str) -> None:
@@ -93,29 +88,24 @@ class ErrorList:
         return not problem
 
     def check_label_value(self, field: str, value: str) -> None:
-        """Check a value that becomes the value of a label or a taint."""
         problem = names.check_label_value(value)
         if problem:
             self.add(field, value, problem, "change the value")
 
     def check_min(self, field: str, value: int | None, minimum: int, remedy: str) -> None:
-        """Check a number that may be unset."""
         if value is not None and value < minimum:
             self.add(field, value, f"must be at least {minimum}", remedy)
 
     def check_max_items(self, field: str, count: int, maximum: int) -> None:
-        """Check how many entries a list or a map has."""
         if count > maximum:
             self.add(field, f"{count} entries", f"must have at most {maximum}", "remove some")
 
     def check_range(self, field: str, value: int | None, minimum: int, maximum: int) -> None:
-        """Check an optional number against an inclusive range."""
         if value is not None and not minimum <= value <= maximum:
             bound = f"at least {minimum}" if value < minimum else f"at most {maximum}"
             self.add(field, value, f"must be {bound}", f"use {minimum} to {maximum}")
 
     def check_enum(self, field: str, value: str | None, allowed: Iterable[str]) -> None:
-        """Check an optional value against the allowed ones."""
         choices = tuple(allowed)
         if value is not None and value not in choices:
             suggestion = names.closest_match(value, choices)
@@ -124,7 +114,6 @@ class ErrorList:
             self.add(field, value, "unsupported value", remedy)
 
     def check_duration(self, field: str, text: str) -> None:
-        """Check a duration, which must not be negative."""
         try:
             duration.parse(text)
         except duration.DurationError:
@@ -134,12 +123,10 @@ class ErrorList:
             self.add(field, text, "must not be negative", "use zero or more")
 
     def check_amounts(self, field: str, quantities: resources.Quantities) -> None:
-        """Check quantities by resource name, none of which may be negative."""
         for name, value in quantities.items():
             self.check_amount(f"{field}.{name}", name, value)
 
     def check_amount(self, field: str, name: str, value: str | float) -> None:
-        """Check that a quantity parses, is not negative and is below MAX_AMOUNT."""
         try:
             amount = resources.parse_amount(name, value)
         except quantity.QuantityError as error:
@@ -151,7 +138,6 @@ class ErrorList:
             self.add(field, value, "too large", "use a smaller quantity")
 
     def check_labels(self, field: str, labels: Mapping[str, str]) -> None:
-        """Check user-defined node labels."""
         self.check_max_items(field, len(labels), MAX_LABELS)
         for key, value in labels.items():
             path = f"{field}[{key}]"
@@ -191,7 +177,6 @@ class ErrorList:
         *,
         operators: tuple[str, ...] = OPERATORS,
     ) -> None:
-        """Check user-defined requirements on node labels."""
         self.check_max_items(field, len(requirements), MAX_REQUIREMENTS)
         for index, requirement in enumerate(requirements):
             path = f"{field}[{index}]"

@@ -47,18 +47,14 @@ def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> 
 
 
 def is_any_observed(view: View) -> bool:
-    """Return whether observe mode applies to anything."""
     return (
         view.identity.is_observing
         or bool(view.settings.observe)
-        or any(
-            has_observe_annotation(provisioner) for provisioner in view.all(PROVISIONERS).values()
-        )
+        or any(has_observe_annotation(p) for p in view.all(PROVISIONERS).values())
     )
 
 
 def has_observe_annotation(provisioner: Provisioner) -> bool:
-    """Return whether the provisioner is annotated for observe mode."""
     value = provisioner.metadata.annotations.get(names.OBSERVE, "")
     return value.strip().lower() not in {"", names.FALSE}
 
@@ -72,27 +68,17 @@ def with_observed_conditions(view: View, machine: Machine) -> Machine:
     )
     if observed is None or observed.result is None:
         return machine
-    computed = {
-        condition.type: condition
-        for condition in observed.result
-        if condition.type in METHOD_CONDITIONS
-    }
-    kept = tuple(
-        condition
-        for condition in machine.status.conditions
-        if condition.type not in METHOD_CONDITIONS
-    )
+    computed = {c.type: c for c in observed.result if c.type in METHOD_CONDITIONS}
+    kept = tuple(c for c in machine.status.conditions if c.type not in METHOD_CONDITIONS)
     status = msgspec.structs.replace(machine.status, conditions=(*kept, *computed.values()))
     return msgspec.structs.replace(machine, status=status)
 
 
 def is_at_observed_limit(view: View) -> bool:
-    """Return whether the limit on active observed commands is reached."""
     return len(list_active_observed(view)) >= MAX_ACTIVE_OBSERVED
 
 
 def list_active_observed(view: View) -> tuple[Disruption, ...]:
-    """Return the active observed commands, sorted by name."""
     return tuple(command for command in view.sorted(DISRUPTIONS) if command.is_active_observation)
 
 

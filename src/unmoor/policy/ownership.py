@@ -60,7 +60,6 @@ def is_managed_node(view: View, node: Node) -> bool:
 
 
 def explain_unmanaged_node(view: View, node: Node) -> str:
-    """Explain why a node is not managed, and how to change that."""
     identity = view.identity
     if not is_managed_scheme(node.provider_id, identity):
         configured = f'"{identity.scheme}"' if identity.scheme else "none"
@@ -79,7 +78,6 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
 
 
 def explain_unmanaged_machine(machine: Machine, identity: OperatorIdentity) -> str:
-    """Explain why a machine is not managed, and how to change that."""
     if not has_managed_by_annotation(machine.metadata.annotations, identity):
         return _explain_missing_annotation(f"machine {machine.name}", identity)
     if not identity.scheme:

@@ -33,18 +33,14 @@ class Pause(msgspec.Struct, frozen=True):
     parse_error: str = ""
 
     def is_expired(self, moment: Moment) -> bool:
-        """Return whether the pause has ended."""
         return self.until is not None and moment.wall >= self.until
 
     def __str__(self) -> str:
-        """``paused by ops until 2026-12-01T18:00:00Z: database migration``."""
-        message = "paused"
-        message += f" by {self.by}" if self.by else ""
-        message += f" until {rfc3339(self.until)}" if self.until is not None else ""
-        message += f": {self.reason}" if self.reason else ""
-        return message + (
-            f" ({self.parse_error}; {INVALID_TIME_REMEDY})" if self.parse_error else ""
-        )
+        text = "paused"
+        text += f" by {self.by}" if self.by else ""
+        text += f" until {rfc3339(self.until)}" if self.until is not None else ""
+        text += f": {self.reason}" if self.reason else ""
+        return text + (f" ({self.parse_error}; {INVALID_TIME_REMEDY})" if self.parse_error else "")
 
 
 def parse_pause(text: str) -> Pause | None:
@@ -69,17 +65,14 @@ def parse_pause(text: str) -> Pause | None:
 
 
 def get_cluster_pause(view: View, moment: Moment) -> Pause | None:
-    """Return the active cluster-wide pause, if any."""
     return _get_active(view.settings.paused, moment)
 
 
 def get_provisioner_pause(provisioner: Provisioner, moment: Moment) -> Pause | None:
-    """Return the provisioner's active pause, if any."""
     return _get_active(provisioner.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
 def get_node_pause(node: Node, moment: Moment) -> Pause | None:
-    """Return the node's active pause, if any."""
     return _get_active(node.metadata.annotations.get(names.PAUSED, ""), moment)
 
 

@@ -52,7 +52,6 @@ ORDINARY = PodDrainClass(True, True, True, True, "an ordinary pod")
 
 
 def describe_unreadable(key: Key, problem: str) -> str:
-    """Explain that a pod cannot be decoded, why, and how to fix it."""
     return (
         f"pod {'/'.join(key)} cannot be decoded: {problem}; it blocks its node until you correct "
         "the field (see `kubectl explain pod --recursive`) or delete the pod"
@@ -71,7 +70,6 @@ class StuckPodTimeouts(msgspec.Struct, frozen=True):
     first_seen: Mapping[str, float] | None = None
 
     def is_stuck(self, pod: Pod, moment: Moment) -> bool:
-        """Return whether the pod has been terminating for too long."""
         if not pod.is_stuck(moment.wall, self.after_s):
             return False
         if self.first_seen is None:
@@ -83,7 +81,6 @@ class StuckPodTimeouts(msgspec.Struct, frozen=True):
 def get_stuck_timeouts(
     view: View, first_seen: Mapping[str, float] | None = None
 ) -> StuckPodTimeouts:
-    """Return the timeouts from the view's settings."""
     return StuckPodTimeouts(view.settings.timing.stuck_terminating_timeout_s, first_seen)
 
 
@@ -92,15 +89,12 @@ def get_workload(view: View, pod: Pod) -> tuple[str, str]:
     owner = pod.metadata.controller
     if owner is None:
         return PODS.kind, "/".join(pod.key)
-    if owner.kind in KINDS and (
-        controller := view.get(KINDS[owner.kind], owner.name, pod.namespace)
-    ):
-        owner = controller.metadata.controller or owner
+    if owner.kind in KINDS and (parent := view.get(KINDS[owner.kind], owner.name, pod.namespace)):
+        owner = parent.metadata.controller or owner
     return owner.kind, f"{pod.namespace}/{owner.name}"
 
 
 def classify_pod(pod: Pod, moment: Moment, timeouts: StuckPodTimeouts) -> PodDrainClass:
-    """Return the pod's drain class."""
     if pod.is_static:
         return STATIC
     if pod.is_daemon:
@@ -122,28 +116,24 @@ def filter_counted(
 def filter_blocking(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
-    """Return the pods whose PDB or annotation may block voluntary disruption."""
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).may_block)
 
 
 def filter_evictable(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
-    """Return the pods that a drain evicts."""
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).is_evicted)
 
 
 def filter_awaited(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
-    """Return the pods that must be gone before a drain finishes."""
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).is_waited_for)
 
 
 def filter_stuck(
     pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
 ) -> tuple[Pod, ...]:
-    """Return the stuck terminating pods, which are reported but not waited for."""
     return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts) is STUCK)
 
 

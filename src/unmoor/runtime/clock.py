@@ -17,11 +17,9 @@ class SystemClock:
     """The ``Clock`` port on real time."""
 
     def now(self) -> Moment:
-        """Read both clocks."""
         return Moment(wall=datetime.now(UTC), mono=asyncio.get_running_loop().time())
 
     async def sleep(self, delay_s: float) -> None:
-        """Wait on the loop's clock."""
         await asyncio.sleep(max(delay_s, 0.0))
 
 

@@ -31,30 +31,25 @@ _KIND_BY_CLOUD_ERROR = {
 }
 
 
-def to_problem(error: PortError, ref: Ref | None = None) -> Problem:
-    """Translate a port error.
-
-    A 404 becomes NOT_FOUND only if its Status names ``ref`` itself.
-    """
-    match error:
-        case ApiError() if ref is not None and error.is_not_found(ref):
-            return Problem(ProblemKind.NOT_FOUND, error.message, error.code)
+def to_problem(err: PortError, ref: Ref | None = None) -> Problem:
+    """A 404 becomes NOT_FOUND only if its Status names ``ref`` itself."""
+    match err:
+        case ApiError() if ref is not None and err.is_not_found(ref):
+            return Problem(ProblemKind.NOT_FOUND, err.message, err.code)
         case ApiError():
-            kind = _KIND_BY_CODE.get(error.code, ProblemKind.FAILED)
-            if error.reason in _UNKNOWN_REASONS:
+            kind = _KIND_BY_CODE.get(err.code, ProblemKind.FAILED)
+            if err.reason in _UNKNOWN_REASONS:
                 kind = ProblemKind.UNKNOWN
-            return Problem(kind, error.message, error.code, error.retry_after_s)
+            return Problem(kind, err.message, err.code, err.retry_after_s)
         case CloudError():
-            kind = _KIND_BY_CLOUD_ERROR.get(error.kind, ProblemKind.FAILED)
-            return Problem(
-                kind, error.message, 0, error.retry_after_s, error.sold_out, error.keeps_token
-            )
+            kind = _KIND_BY_CLOUD_ERROR.get(err.kind, ProblemKind.FAILED)
+            return Problem(kind, err.message, 0, err.retry_after_s, err.sold_out, err.keeps_token)
         case _:
-            return Problem(ProblemKind.UNKNOWN, str(error) or type(error).__name__)
+            return Problem(ProblemKind.UNKNOWN, str(err) or type(err).__name__)
 
 
 def should_read_back(problem: Problem) -> bool:
-    """False after throttling or Retry-After: the server needs a rest and has changed nothing."""
+    """False after throttling or Retry-After: the server is overloaded and has changed nothing."""
     is_busy = problem.kind is ProblemKind.TOO_MANY_REQUESTS
     return not is_busy and problem.retry_after_s is None
 

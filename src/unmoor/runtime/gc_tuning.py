@@ -41,14 +41,16 @@ DISABLED_THRESHOLD = 2**31 - 1
 GROWTH_FACTOR = 2
 """A full collection runs when the heap has grown by this factor since the last one."""
 MIN_FROZEN_OBJECTS = 200_000
-"""Below this many objects, a full collection is not worth scheduling."""
+"""Below this many allocated blocks, a full collection is not worth scheduling."""
 
 
 class GcTuner:
     """Keeps full garbage collections out of passes."""
 
     def __init__(self, min_frozen: int = MIN_FROZEN_OBJECTS) -> None:
-        """``min_frozen``: how many objects may always be frozen before a full collection."""
+        """``min_frozen``: the heap size, in allocated blocks, below which no full collection
+        runs.
+        """
         self._min_frozen = min_frozen
         self._max_frozen: int | None = None
         self._lock = threading.Lock()

@@ -72,7 +72,6 @@ class LeaderElector:
         self._observed: tuple[str, float] = ("", 0.0)
 
     def may_act(self) -> bool:
-        """True while this process holds the Lease and is within its renew deadline."""
         if self._renewed_at is None:
             return False
         return self._clock.now().mono < self._renewed_at + self._times.renew_deadline_s
@@ -126,7 +125,7 @@ class LeaderElector:
             return
 
     async def _try_acquire_or_renew(self) -> bool:
-        """Return whether the Lease is held now. After an error that is unknown."""
+        """Return whether the Lease is held now. If this raises, the outcome is unknown."""
         try:
             lease = await self._api.get(self._ref)
         except ApiError as error:
@@ -139,8 +138,7 @@ class LeaderElector:
         spec = _lease_spec(lease)
         holder = spec.get("holderIdentity") or ""
         if holder == self._identity:
-            # A conflict does not mean lost leadership: others may edit labels, and only the holder
-            # counts.
+            # A conflict raises without ending leadership: others may edit the Lease's labels.
             await self._write(lease, {})
             return True
         version = str(lease["metadata"]["resourceVersion"])

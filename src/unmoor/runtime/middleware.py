@@ -13,15 +13,7 @@ import msgspec
 
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
-from unmoor.runtime.ports import (
-    ALL,
-    Api,
-    DeleteOptions,
-    ListPage,
-    PatchType,
-    Query,
-    WatchEvent,
-)
+from unmoor.runtime.ports import ALL, Api, DeleteOptions, ListPage, PatchType, Query, WatchEvent
 
 T = TypeVar("T")
 READ_VERBS = frozenset({"list", "watch", "get"})
@@ -37,7 +29,6 @@ class ApiCall(msgspec.Struct, frozen=True):
 
     @property
     def is_write(self) -> bool:
-        """True unless the verb is list, watch or get."""
         return self.verb not in READ_VERBS
 
 
@@ -45,13 +36,11 @@ class ApiMiddleware:
     """Forwards every call. Subclasses override ``_intercept``, and ``watch`` if needed."""
 
     def __init__(self, api: Api) -> None:
-        """Wrap ``api``."""
         self._api = api
 
     async def list(
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
-        """One page."""
         return await self._intercept(
             collection_call("list", resource, query),
             lambda: self._api.list(resource, query, limit=limit, continue_token=continue_token),
@@ -60,25 +49,21 @@ class ApiMiddleware:
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Changes after version ``since``."""
         async for event in self._api.watch(resource, query, since=since):
             yield event
 
     async def get(self, ref: Ref) -> JSON:
-        """One object."""
         return await self._intercept(ApiCall("get", ref), lambda: self._api.get(ref))
 
     async def create(
         self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
     ) -> JSON:
-        """POST."""
         return await self._intercept(
             ApiCall("create", ref, subresource, body),
             lambda: self._api.create(ref, body, subresource=subresource, dry_run=dry_run),
         )
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = "") -> JSON:
-        """PUT."""
         return await self._intercept(
             ApiCall("replace", ref, subresource, body),
             lambda: self._api.replace(ref, body, subresource=subresource),
@@ -93,7 +78,6 @@ class ApiMiddleware:
         subresource: str = "",
         dry_run: bool = False,
     ) -> JSON:
-        """PATCH."""
         return await self._intercept(
             ApiCall("patch", ref, subresource, body),
             lambda: self._api.patch(
@@ -102,7 +86,6 @@ class ApiMiddleware:
         )
 
     async def delete(self, ref: Ref, options: DeleteOptions = DeleteOptions()) -> JSON:
-        """DELETE."""
         return await self._intercept(
             ApiCall("delete", ref, "", options), lambda: self._api.delete(ref, options)
         )
@@ -112,5 +95,4 @@ class ApiMiddleware:
 
 
 def collection_call(verb: str, resource: Resource[Any], query: Query) -> ApiCall:
-    """Describe a request for a collection."""
     return ApiCall(verb, Ref(resource.kind, "", namespace=query.namespace))

@@ -170,8 +170,7 @@ class Operator:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self.informer.run(self.options.watched, self._watch_queries()))
                 await self.informer.wait_synced()
-                # Campaign only after the sync, so that a replica that cannot list never holds the
-                # Lease.
+                # Campaign only after the sync: a replica that cannot list must not hold the Lease.
                 self._on_leadership(self.leader is None)
                 if self.leader is not None:
                     tasks.create_task(
@@ -183,7 +182,6 @@ class Operator:
                 await self.leader.release()
 
     def _watch_queries(self) -> Mapping[str, Query]:
-        """Watch only the settings ConfigMap and the node Leases."""
         return {
             "ConfigMap": Query(
                 namespace=self.options.namespace,

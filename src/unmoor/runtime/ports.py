@@ -53,7 +53,6 @@ class ApiError(PortError):
         retry_after_s: float | None = None,
         status: JSON | None = None,
     ) -> None:
-        """Store the server's response."""
         super().__init__(f"{code} {reason}: {message}")
         self.code = code
         self.reason = reason
@@ -99,7 +98,6 @@ class CloudError(PortError):
         sold_out: tuple[OfferingName, ...] = (),
         keeps_token: bool = False,
     ) -> None:
-        """Store the cloud's response."""
         super().__init__(f"{kind}: {message}")
         self.kind = kind
         self.message = message
@@ -182,7 +180,7 @@ class Api(Protocol):
         limit: int = ...,
         continue_token: str = ...,
     ) -> ListPage[T]:
-        """One page; ``limit`` 0 means all at once, ``after`` is the previous page's ``next``."""
+        """One page; ``limit`` 0 means all. ``continue_token`` is the previous page's ``next``."""
         ...
 
     def watch(
@@ -198,7 +196,7 @@ class Api(Protocol):
     async def create(
         self, ref: Ref, body: JSON, *, subresource: str = ..., dry_run: bool = ...
     ) -> JSON:
-        """POST. With ``subresource`` ("eviction", "binding") to one of an existing object."""
+        """POST the object, or a ``subresource`` ("eviction", "binding") of an existing one."""
         ...
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = ...) -> JSON:
@@ -291,7 +289,6 @@ class SendsInterruptions(Protocol):
 
 
 def get_interruptions(cloud: object, clock: Clock) -> Interruptions | None:
-    """Return a provider's interruptions port, None if it has none."""
     return cloud.interruptions(clock) if isinstance(cloud, SendsInterruptions) else None
 
 

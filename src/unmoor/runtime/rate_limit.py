@@ -9,7 +9,6 @@ class TokenBucket:
     __slots__ = ("_burst", "_rate_per_s", "_refilled_s", "_tokens")
 
     def __init__(self, rate_per_s: float, burst: float) -> None:
-        """The rate must be positive and the burst at least 1, or callers would block forever."""
         assert rate_per_s > 0, "rate_per_s must be positive"
         assert burst >= 1, "burst must be at least 1"
         self._rate_per_s = rate_per_s
@@ -18,7 +17,6 @@ class TokenBucket:
         self._refilled_s: float | None = None
 
     def try_take(self, now_s: float) -> bool:
-        """Take one token if there is one."""
         self._refill(now_s)
         if self._tokens < 1:
             return False

@@ -115,13 +115,11 @@ class EventRecorder:
 
     @property
     def pending(self) -> int:
-        """The number of queued events."""
         return len(self._queue)
 
     def publish(
         self, event: Publish, now: datetime, repeat_after_s: float = Timing().event_dedupe_ttl_s
     ) -> None:
-        """Queue an event, unless the same one was queued less than ``repeat_after_s`` ago."""
         series = self._get_series(event, now)
         if series.last_queued is not None:
             elapsed_s = (now - series.last_queued).total_seconds()
@@ -140,7 +138,6 @@ class EventRecorder:
         self._wake.set()
 
     async def run(self) -> None:
-        """Send what was published, until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -155,7 +152,7 @@ class EventRecorder:
     # Correlation
 
     def _get_series(self, event: Publish, now: datetime) -> _Series:
-        # The effect's own rationale is not part of the event's identity.
+        # The effect's ``cause`` is not part of the event's identity.
         key = Publish(
             regarding=event.regarding,
             reason=event.reason,
@@ -176,22 +173,18 @@ class EventRecorder:
         return series
 
     def _should_combine(self, event: Publish, now: datetime) -> bool:
-        """True for a new message once this object and reason have ``max_similar`` others."""
         key = msgspec.structs.replace(event, message="")
-        aggregate = self._aggregates.get(key)
-        if (
-            aggregate is None
-            or (now - aggregate.last).total_seconds() > self._limits.similar_window_s
-        ):
-            aggregate = self._aggregates[key] = _Aggregate(now)
+        group = self._aggregates.get(key)
+        if group is None or (now - group.last).total_seconds() > self._limits.similar_window_s:
+            group = self._aggregates[key] = _Aggregate(now)
             _evict_oldest(self._aggregates, self._limits.max_objects)
         self._aggregates.move_to_end(key)
-        aggregate.last = now
-        if event.message in aggregate.messages:
+        group.last = now
+        if event.message in group.messages:
             return False
-        if len(aggregate.messages) >= self._limits.max_similar:
+        if len(group.messages) >= self._limits.max_similar:
             return True
-        aggregate.messages.add(event.message)
+        group.messages.add(event.message)
         return False
 
     def _get_bucket(self, ref: Ref) -> TokenBucket:
@@ -310,21 +303,12 @@ def _is_permanent(error: PortError) -> bool:
     return 400 <= error.code < 500 and error.code not in {408, 409, 429}  # noqa: PLR2004
 
 
-def _event_name(event: Publish, component: str) -> str:
+def _event_name(event: Publish, source: str) -> str:
     """Return a deterministic Event name that is valid for any object name."""
     ref = event.regarding
     kind = "Warning" if event.is_warning else "Normal"
-    identity = (
-        component,
-        ref.kind,
-        ref.namespace,
-        ref.name,
-        ref.uid,
-        kind,
-        event.reason,
-        event.message,
-    )
-    digest = hashlib.sha256("\0".join(identity).encode(errors="replace")).hexdigest()[:DIGEST_CHARS]
+    parts = (source, ref.kind, ref.namespace, ref.name, ref.uid, kind, event.reason, event.message)
+    digest = hashlib.sha256("\0".join(parts).encode(errors="replace")).hexdigest()[:DIGEST_CHARS]
     max_prefix = MAX_NAME_CHARS - DIGEST_CHARS - 1
     return f"{ref.name[:max_prefix].rstrip('.-')}.{digest}"
 

@@ -73,7 +73,6 @@ class Trace:
     """The most recent records of the most recently active keys."""
 
     def __init__(self, max_records: int = MAX_RECORDS) -> None:
-        """Start empty."""
         self._max_records = max_records
         self._records: OrderedDict[tuple[str, Key], deque[StepRecord]] = OrderedDict()
         self._count = 0
@@ -99,7 +98,6 @@ class Trace:
         return tuple(self._records.get((reconciler, key), ()))
 
     def all(self) -> list[StepRecord]:
-        """Return all records in chronological order."""
         records = [record for per_key in self._records.values() for record in per_key]
         return sorted(records, key=lambda r: (r.moment.mono, r.version, r.reconciler, str(r.key)))
 
@@ -147,7 +145,6 @@ def _format_outcome(outcome: EffectOutcome) -> str:
 
 
 def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each effect
-    """Return a short description of an effect."""
     match effect:
         case Patch():
             where = f"{effect.ref} {effect.subresource}".strip()

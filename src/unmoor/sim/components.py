@@ -43,7 +43,6 @@ def control_plane_controllers(
     resources: Callable[[], Iterable[Resource[Any]]],
     attacher: AttacherDelays = AttacherDelays(),
 ) -> tuple[SimController, ...]:
-    """Return the control plane components other than the API server."""
     return (
         NodeLifecycleController(ctx),
         PodGCController(ctx),

@@ -58,7 +58,6 @@ class ControllerContext:
         self.informer = Informer(api, self.store, clock, jitter=self._jitter.random)
 
     def increment(self, metric: str, **labels: str) -> None:
-        """Increment a counter."""
         pairs = ",".join(f'{label}="{value}"' for label, value in sorted(labels.items()))
         self.metrics[f"{metric}{{{pairs}}}"] += 1
 
@@ -70,7 +69,6 @@ class ControllerContext:
         return Random(f"{self._seed}/{purpose}/{subject}").uniform(shortest, longest)
 
     def random_lifetime_s(self, purpose: str, subject: str, mean_s: float) -> float:
-        """Return an exponentially distributed lifetime with the given mean."""
         return Random(f"{self._seed}/{purpose}/{subject}").expovariate(1.0 / mean_s)
 
     async def run(self, controllers: Sequence[SimController]) -> None:
@@ -116,13 +114,11 @@ class ControllerContext:
         preconditions = {"uid": ref.uid}
         if precondition == "this version":
             preconditions["resourceVersion"] = obj.metadata.resource_version
-        guarded_body = {**body, "metadata": {**body.get("metadata", {}), **preconditions}}
+        guarded = {**body, "metadata": {**body.get("metadata", {}), **preconditions}}
         try:
-            response = await self.api.patch(
-                ref, guarded_body, patch_type=how, subresource=subresource
-            )
+            response = await self.api.patch(ref, guarded, patch_type=how, subresource=subresource)
         except ApiError as error:
-            self._evict_if_not_found(ref, error)
+            self._forget_if_not_found(ref, error)
             if error.code == CONFLICT:
                 await self._refresh(ref)
             raise
@@ -134,7 +130,7 @@ class ControllerContext:
         try:
             response = await self.api.delete(ref, DeleteOptions(uid=ref.uid, grace_s=grace_s))
         except ApiError as error:
-            self._evict_if_not_found(ref, error)
+            self._forget_if_not_found(ref, error)
             if error.code == NOT_FOUND:
                 return False
             if error.code == CONFLICT:
@@ -151,9 +147,9 @@ class ControllerContext:
         try:
             self.store.ingest(ref.kind, await self.api.get(ref))
         except ApiError as error:
-            self._evict_if_not_found(ref, error)
+            self._forget_if_not_found(ref, error)
 
-    def _evict_if_not_found(self, ref: Ref, error: ApiError) -> None:
+    def _forget_if_not_found(self, ref: Ref, error: ApiError) -> None:
         if error.code == NOT_FOUND:
             self.store.forget(ref.kind, ref.key, ref.uid)
 
@@ -194,7 +190,6 @@ class SimController:
         self.store.subscribe(self._dispatch)
 
     def enqueue(self, key: Key) -> None:
-        """Sync this key as soon as possible."""
         self.queue.add(key)
         self._ready.set()
 

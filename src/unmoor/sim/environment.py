@@ -65,7 +65,7 @@ class Environment:
         manners: ServerFeatures = LENIENT,
         epoch: datetime = EPOCH,
     ) -> None:
-        """Build the cluster; nothing runs until the context is entered."""
+        """``manners`` selects the API server's optional features."""
         self.rng = Random(f"world/{seed}")
         self.epoch = epoch
         self.clock = VirtualClock(epoch)
@@ -84,7 +84,7 @@ class Environment:
         self._tasks: list[asyncio.Task[None]] = []
 
     def cast(self) -> Sequence[SimController]:
-        """Return all components except unmoor and the garbage collector, in start order."""
+        """Return the components to start, in order: all except unmoor and the garbage collector."""
         return all_components(
             self.machines, self.kubelets, self.server.resources, self._delays.attacher
         )
@@ -98,7 +98,6 @@ class Environment:
         await asyncio.gather(*self._tasks)
 
     async def __aenter__(self) -> Self:
-        """Start the components."""
         self.components = self.cast()
         self._tasks = [
             asyncio.create_task(self.ctx.run(self.components), name="controllers"),
@@ -155,7 +154,6 @@ class ControllerProcess:
 
     @property
     def is_running(self) -> bool:
-        """True if started and neither stopped nor killed."""
         return self._task is not None and not self._task.done()
 
     def raise_if_crashed(self) -> None:

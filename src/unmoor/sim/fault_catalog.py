@@ -64,7 +64,7 @@ CALL_FAULTS: dict[str, CallFault] = {
         "server_error", OFTEN, "a request fails with 500 and has no effect"
     ),
     "api-slow": CallFault("slow", OFTEN, "a response takes up to 5 s"),
-    "a watch is closed early": CallFault("watch_cut", SOMETIMES, "a watch ends"),
+    "api-watch-cut": CallFault("watch_cut", SOMETIMES, "a watch is closed early"),
     "api-watch-expired": CallFault(
         "watch_expired", (1, 3), "a watch fails with 410 Gone and must relist"
     ),
@@ -128,7 +128,6 @@ class FaultInjector:
     def __init__(
         self, names: tuple[str, ...], env: Environment, rng: Random, notify: FaultListener
     ) -> None:
-        """No faults are injected before ``run``."""
         self._names = names
         self._env = env
         self._rng = rng
@@ -139,7 +138,6 @@ class FaultInjector:
         """The unmoor process, if it runs inside the simulator."""
 
     def wrap_api(self, api: Api) -> Api:
-        """Wrap unmoor's API port with the selected faults."""
         rates = self._rates("api")
         if not rates:
             return api
@@ -149,7 +147,6 @@ class FaultInjector:
         return faulty
 
     def wrap_cloud(self, cloud: Cloud) -> Cloud:
-        """Wrap unmoor's cloud port with the selected faults."""
         rates = self._rates("cloud")
         if not rates:
             return cloud
@@ -164,7 +161,6 @@ class FaultInjector:
         return {CALL_FAULTS[name].field: CALL_FAULTS[name].ratio for name in names}
 
     def counts(self) -> dict[str, int]:
-        """Return how often each fault has occurred."""
         fields = {
             (name.partition("-")[0], fault.field): name for name, fault in CALL_FAULTS.items()
         }
@@ -196,7 +192,6 @@ class FaultInjector:
     # Handlers. Each returns True if it injected the fault.
 
     async def kill_instance(self, rng: Random) -> bool:
-        """Terminate a random instance without notice."""
         instances = self._env.server.list(kinds.INSTANCES).items
         running = [
             instance["metadata"]["name"]
@@ -223,18 +218,15 @@ class FaultInjector:
         return True
 
     async def restart_server(self, _: Random) -> bool:
-        """Close all watches and compact the event history."""
         self._notify("the API server restarts and closes all watches")
         self._env.server.compact()
         self._env.server.close_watches()
         return True
 
     async def restart_controller(self, rng: Random) -> bool:
-        """Stop unmoor gracefully and restart it after a while."""
         return await self._restart_process(rng, "unmoor is stopped", kill=False)
 
     async def kill_controller(self, rng: Random) -> bool:
-        """Kill unmoor and restart it after a while."""
         return await self._restart_process(rng, "unmoor is killed", kill=True)
 
     async def _restart_process(self, rng: Random, message: str, *, kill: bool) -> bool:
@@ -249,7 +241,6 @@ class FaultInjector:
         return True
 
     async def drop_controller_memory(self, _: Random) -> bool:
-        """Drop all of unmoor's non-essential in-memory state."""
         process = self.process
         if process is None or not process.is_running or process.controller is None:
             return False

@@ -61,7 +61,6 @@ def pod_spec(**overrides: Any) -> JSON:
 
 
 def pod_template(app: str, annotations: dict[str, str], **overrides: Any) -> JSON:
-    """Build the pod template of one app."""
     meta = {"labels": {"app": app}, "annotations": annotations}
     return {"metadata": meta, "spec": pod_spec(**overrides)}
 
@@ -73,29 +72,21 @@ def workload(resource: Resource[Any], app: str, namespace: str, pod: JSON, **spe
 
 
 def job(name: str, namespace: str, pod: JSON, completions: int) -> Manifest:
-    """Build a Job."""
-    job_template = {**pod, "spec": {**pod["spec"], "restartPolicy": "Never"}}
-    spec = {
-        "template": job_template,
-        "completions": completions,
-        "parallelism": min(completions, 2),
-    }
+    template = {**pod, "spec": {**pod["spec"], "restartPolicy": "Never"}}
+    spec = {"template": template, "completions": completions, "parallelism": min(completions, 2)}
     return manifest(kinds.JOBS, name, spec, namespace)
 
 
 def pdb(name: str, namespace: str, app: str, **spec: Any) -> Manifest:
-    """Build a PodDisruptionBudget that selects one app."""
     selector = {"matchLabels": {"app": app}}
     return manifest(kinds.PDBS, name, {"selector": selector, **spec}, namespace)
 
 
 def bare_pod(app: str, namespace: str, spec: JSON, **meta: Any) -> Manifest:
-    """Build a pod without a controller."""
     return manifest(kinds.PODS, app, spec, namespace, labels={"app": app}, **meta)
 
 
 def settings_config_map(name: str, namespace: str, data: dict[str, str]) -> Manifest:
-    """Build the settings ConfigMap."""
     ref, body = manifest(kinds.CONFIG_MAPS, name, namespace=namespace)
     return ref, {**body, "data": data}
 

@@ -41,14 +41,13 @@ class PacedLoop(asyncio.SelectorEventLoop):
     """An event loop whose clock starts at 0 and runs ``speed`` times faster than real time."""
 
     def __init__(self, speed: float = MAX_SPEED) -> None:
-        """Start at time 0. ``speed`` is simulated seconds per real second, above 0."""
+        """``speed`` must be above 0."""
         self._speed = speed
         self._base_sim_s = 0.0
         self._base_real_s = super().time()
         super().__init__(_PacedSelector(self))
 
     def time(self) -> float:
-        """Return simulated seconds since the start."""
         if self._speed == MAX_SPEED:
             return self._base_sim_s
         return self._base_sim_s + (super().time() - self._base_real_s) * self._speed
@@ -60,7 +59,6 @@ class PacedLoop(asyncio.SelectorEventLoop):
 
     @speed.setter
     def speed(self, speed: float) -> None:
-        """Set the speed from now on; it must be above 0."""
         self._base_sim_s, self._base_real_s = self.time(), super().time()
         self._speed = speed
 
@@ -70,7 +68,6 @@ class PacedLoop(asyncio.SelectorEventLoop):
 
 
 def get_running_loop() -> PacedLoop:
-    """Return the running loop, which must be a PacedLoop."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, PacedLoop), "the running event loop is not a PacedLoop"
     return loop

@@ -55,23 +55,18 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     _stopping: bool
 
     def __init__(self, on_jump: TimeJumpHook | None = None) -> None:
-        """Start at time 0. ``on_jump`` may block, to slow the run down for a viewer."""
+        """``on_jump`` may block, to slow the run down for a viewer."""
         self._virtual_s = 0.0
         self._on_jump = on_jump
         self._iterations_at_instant = 0
         super().__init__()
 
     def time(self) -> float:
-        """Return seconds since the start."""
         return self._virtual_s
 
     def call_soon(
-        self,
-        callback: Callable[[Unpack[Ts]], object],
-        *args: *Ts,
-        context: Context | None = None,
+        self, callback: Callable[[Unpack[Ts]], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
-        """Schedule a callback for the next iteration."""
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.append(handle)
         return handle
@@ -117,11 +112,8 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         return timers
 
     def _describe_tasks(self) -> str:
-        tasks = sorted(asyncio.all_tasks(self), key=lambda task: task.get_name())
-        return (
-            "; ".join(f"{task.get_name()} in {_task_location(task)}" for task in tasks)
-            or "no tasks"
-        )
+        tasks = sorted(asyncio.all_tasks(self), key=lambda t: t.get_name())
+        return "; ".join(f"{t.get_name()} in {_task_location(t)}" for t in tasks) or "no tasks"
 
 
 def _pop_timer(timers: list[asyncio.TimerHandle]) -> asyncio.TimerHandle:
@@ -146,7 +138,6 @@ class VirtualClock:
     """The simulated clock. ``skew_s`` offsets this process's wall clock from true time."""
 
     def __init__(self, epoch: datetime = EPOCH) -> None:
-        """Start at ``epoch``."""
         self._epoch = epoch
         self._last: tuple[float, float, Moment] | None = None
         self.skew_s = 0.0
@@ -166,11 +157,9 @@ class VirtualClock:
         return self._epoch + timedelta(seconds=asyncio.get_running_loop().time())
 
     async def sleep(self, delay_s: float) -> None:
-        """Sleep in virtual time."""
         await asyncio.sleep(max(delay_s, 0.0))
 
 
 def run(main: Coroutine[Any, Any, T], *, on_jump: TimeJumpHook | None = None) -> T:
-    """Run ``main`` to completion in virtual time."""
     with asyncio.Runner(loop_factory=lambda: VirtualLoop(on_jump)) as runner:
         return runner.run(main)

@@ -29,7 +29,6 @@ CORDON_OWNER = "apply"
 
 
 def is_cordoned_by_apply(node: Node) -> bool:
-    """True when ``unmoor apply`` has cordoned the node and not deleted it."""
     return node.metadata.annotations.get(names.CORDONED) == CORDON_OWNER and not node.is_deleting
 
 
@@ -71,20 +70,13 @@ def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
 
 
 def find_concurrent_drain(view: View, node: Node) -> Node | None:
-    """Return another node that a concurrent run may be draining, whoever cordoned it.
+    """Return another cordoned node that a concurrent run may be draining.
 
     Call this after annotating ``node``, so that at least one of two runs sees the other.
     """
-    others = (
-        other for other in view.sorted(NODES) if other.uid != node.uid and not other.is_deleting
-    )
+    others = (n for n in view.sorted(NODES) if n.uid != node.uid and not n.is_deleting)
     return next(
-        (
-            other
-            for other in others
-            if other.is_cordoned and names.MOVED in other.metadata.annotations
-        ),
-        None,
+        (n for n in others if n.is_cordoned and names.MOVED in n.metadata.annotations), None
     )
 
 
@@ -99,7 +91,6 @@ def read_moved_owners(node: Node) -> tuple[MovedOwner, ...]:
 
 
 def describe_skip_remedy(node: Node) -> str:
-    """Return the command that skips the wait for pods moved from this node."""
     return f"to continue without waiting: kubectl annotate node {node.name} {names.MOVED}-"
 
 

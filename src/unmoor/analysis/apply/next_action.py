@@ -116,10 +116,8 @@ def decide_next_action(
     if disruption and disruption.is_running and progress.mode is ApplyMode.CONTROLLER:
         return FollowAction(disruption.name)
     remaining = preconditions.get_remaining_nodes(view, plan, progress.command_index)
-    disruptions = preconditions.find_overlapping_disruptions(view, plan, progress.command_index)
-    if progress.mode is ApplyMode.CONTROLLER and (
-        running := [other for other in disruptions if other.is_running]
-    ):
+    related = preconditions.find_overlapping_disruptions(view, plan, progress.command_index)
+    if progress.mode is ApplyMode.CONTROLLER and (running := [d for d in related if d.is_running]):
         return WaitAction((f"disruption/{running[0].name} is running",))
     if blocker := _find_blocking_operation(view, remaining, progress.mode):
         return WaitAction((blocker,))
@@ -127,7 +125,7 @@ def decide_next_action(
     cordoned = (
         _find_cordoned_by_apply(view, nodes) if nodes and progress.mode is ApplyMode.DIRECT else ()
     )
-    if recovery := _check_workload_recovery(view, disruptions, nodes, cordoned):
+    if recovery := _check_workload_recovery(view, related, nodes, cordoned):
         return recovery
     if not nodes:
         return DoneAction(disruption.name if disruption else "")
@@ -164,9 +162,7 @@ def _find_blocking_operation(view: View, nodes: Sequence[Node], mode: ApplyMode)
 def _find_cordoned_by_apply(view: View, nodes: Sequence[Node]) -> tuple[Node, ...]:
     """Return the nodes cordoned by any apply run. Raise if one is outside this command."""
     cordoned = tuple(
-        node
-        for node in view.sorted(NODES)
-        if node.is_cordoned and direct_mode.is_cordoned_by_apply(node)
+        n for n in view.sorted(NODES) if n.is_cordoned and direct_mode.is_cordoned_by_apply(n)
     )
     for node in cordoned:
         if node not in nodes:
@@ -209,18 +205,14 @@ def _start_directly(
 ) -> ApplyAction:
     if plan.commands[progress.command_index].replacements:
         raise PreconditionError(NEEDS_CONTROLLER)
-    projection = Projection(view, moment)  # no controller writes the Machine conditions
-    command = preconditions.validate_command(
-        projection, plan, progress.command_index, nodes, moment
-    )
-    ctx = DisruptionContext(projection, moment)
+    state = Projection(view, moment)  # no controller writes the Machine conditions
+    command = preconditions.validate_command(state, plan, progress.command_index, nodes, moment)
+    ctx = DisruptionContext(state, moment)
     node = direct_mode.select_first_node(ctx, nodes)
     first = command.nodes[nodes.index(node)]
     if not progress.has_cordoned:
         direct_mode.check_eviction_order(ctx, nodes)
-        stale = tuple(
-            node for node in view.sorted(NODES) if direct_mode.build_cleanup_patch(view, node)
-        )
+        stale = tuple(n for n in view.sorted(NODES) if direct_mode.build_cleanup_patch(view, n))
         return CordonAction(tuple(nodes), stale)
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
         raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")

@@ -66,7 +66,6 @@ class PreconditionError(Exception):
     """A precondition of the plan is not met. ``is_transient``: waiting may fix it."""
 
     def __init__(self, *reasons: str, is_transient: bool = False) -> None:
-        """Each reason is a sentence."""
         super().__init__("; ".join(reasons))
         self.reasons, self.is_transient = reasons, is_transient
 
@@ -74,9 +73,7 @@ class PreconditionError(Exception):
 def check_cluster(view: View, plan: PlanDocument) -> None:
     """Raise PreconditionError unless the cluster has or had the plan's nodes, or its result."""
     refs = [ref for command in plan.commands for ref in command.node_refs]
-    disrupted_uids = {
-        node.uid for disruption in view.sorted(DISRUPTIONS) for node in disruption.spec.nodes
-    }
+    disrupted_uids = {node.uid for d in view.sorted(DISRUPTIONS) for node in d.spec.nodes}
     same_name_uids = {node.uid for ref in refs if (node := view.node(ref.name))}
     if any(ref.uid in disrupted_uids or ref.uid in same_name_uids for ref in refs):
         return
@@ -91,11 +88,7 @@ def check_cluster(view: View, plan: PlanDocument) -> None:
 def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node]:
     """Return the command's nodes that still exist. Raise if one was recreated."""
     nodes = []
-    removed = {
-        node.uid
-        for disruption in find_overlapping_disruptions(view, plan, index)
-        for node in disruption.nodes
-    }
+    removed = {n.uid for d in find_overlapping_disruptions(view, plan, index) for n in d.nodes}
     for ref in _resolve_node_refs(view, plan, index):
         if (node := view.node(ref.name)) is None:
             continue
@@ -132,16 +125,14 @@ def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disr
     return max(matching, key=lambda disruption: disruption.sort_key, default=None)
 
 
-def _resolve_node_refs(
-    view: View, plan: PlanDocument, command_index: int
-) -> Iterator[DisruptedNode]:
+def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterator[DisruptedNode]:
     """Resolve each ``replacement-N`` from the Disruption history, so no other state is needed."""
     launched = {
         replacement.name: (earlier, index)
-        for earlier, command in enumerate(plan.commands[:command_index])
+        for earlier, command in enumerate(plan.commands[:position])
         for index, replacement in enumerate(command.replacements)
     }
-    for ref in plan.commands[command_index].node_refs:
+    for ref in plan.commands[position].node_refs:
         if any(ref.name == new.name for arrival in plan.arrivals for new in arrival.launched):
             raise PreconditionError(f"{ref.name} did not exist when the plan was made; plan again")
         if ref.name not in launched:
@@ -176,9 +167,7 @@ def validate_command(
         raise PreconditionError(*open_breakers)
     draft = Disruption(spec=DisruptionSpec(method=planned.method))
     results = [revalidate_node(view, draft, node, moment) for node in nodes]
-    _raise_if_blocked(
-        [verdict for result in results if result.candidate is None for verdict in result.verdicts]
-    )
+    _raise_if_blocked([verdict for r in results if r.candidate is None for verdict in r.verdicts])
     candidates = tuple(result.candidate for result in results if result.candidate is not None)
     _raise_if_blocked(
         revalidate_budgets(view, draft, candidates, moment)
@@ -187,23 +176,21 @@ def validate_command(
     if unplanned := list(_find_unplanned_pods(plan, index, candidates)):
         raise PreconditionError(*unplanned)
     ctx = DisruptionContext(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
-    method_spec = get_method_spec(draft)
-    assert method_spec is not None, "revalidate_node rejects unknown methods"
+    spec = get_method_spec(draft)
+    assert spec is not None, "revalidate_node rejects unknown methods"
     command = Command(
-        method=method_spec.method,
+        method=spec.method,
         reason=planned.reason,
         nodes=tuple(candidate.identity for candidate in candidates),
-        plan=_simulate_placement(ctx, method_spec, candidates, planned.replacements),
+        plan=_simulate_placement(ctx, spec, candidates, planned.replacements),
         saving_usd_per_h=planned.saving_per_hour if is_whole else None,
     )
     disruption = msgspec.convert(record.commit(view, command, moment).body, Disruption)
-    if method_spec.validate is not None and (
-        failure := method_spec.validate(ctx, disruption, candidates)
-    ):
+    if spec.validate is not None and (failure := spec.validate(ctx, disruption, candidates)):
         _raise_if_blocked([failure])
     removal = Removal(candidates, command.plan, None, None)
-    rejection = backoff.check_validation_backoff(ctx, removal, method_spec.method)
-    request = Drain([ref.name for ref in command.nodes], command.plan, method_spec.is_cost_driven)
+    rejection = backoff.check_validation_backoff(ctx, removal, spec.method)
+    request = Drain([ref.name for ref in command.nodes], command.plan, spec.is_cost_driven)
     if rejection := rejection or predict_drain(ctx, request).rejection:
         raise PreconditionError(rejection.message)
     return command
@@ -264,7 +251,7 @@ def _has_sibling(pod: Pod, planned_pods: set[str]) -> bool:
 
 def _simulate_placement(
     ctx: DisruptionContext,
-    method_spec: MethodSpec,
+    spec: MethodSpec,
     candidates: Sequence[Candidate],
     planned: Sequence[PlanReplacement],
 ) -> Placement:
@@ -276,10 +263,8 @@ def _simulate_placement(
     if not outcome.is_feasible:
         raise PreconditionError(f"not all pods would schedule: {outcome.diagnosis}")
     for alternative in (
-        rolling_replacement.rank_outcomes(
-            ctx, method_spec.method, method_spec.should_disrupt, nodes, outcome
-        )
-        if method_spec.is_rolling
+        rolling_replacement.rank_outcomes(ctx, spec.method, spec.should_disrupt, nodes, outcome)
+        if spec.is_rolling
         else ()
     ):
         with suppress(PreconditionError):  # the method also falls back to the next outcome
@@ -294,34 +279,33 @@ def _match_planned_replacements(
         needs = pluralize(len(outcome.machines), "new machine")
         raise PreconditionError(f"its pods now need {needs}, but the plan has {len(planned)}")
     machines = []
-    for replacement, needed in zip(planned, outcome.machines, strict=True):
-        if replacement.provisioner != needed.provisioner:
+    for new, needed in zip(planned, outcome.machines, strict=True):
+        if new.provisioner != needed.provisioner:
             raise PreconditionError(
-                f"{replacement.name} would now be launched by provisioner {needed.provisioner}"
+                f"{new.name} would now be launched by provisioner {needed.provisioner}"
             )
-        if unavailable := set(replacement.instance_types) - set(needed.instance_types):
+        if unavailable := set(new.instance_types) - set(needed.instance_types):
             raise PreconditionError(
-                f"{replacement.name} allows instance type {min(unavailable)}, which is no longer "
-                "an option"
+                f"{new.name} allows instance type {min(unavailable)}, which is no longer an option"
             )
-        required = Requirements.from_api(replacement.requirements)
+        required = Requirements.from_api(new.requirements)
         if conflict := required.first_conflict(needed.requirements):
             raise PreconditionError(
-                f"{replacement.name} no longer matches its provisioner or pods: {conflict}"
+                f"{new.name} no longer matches its provisioner or pods: {conflict}"
             )
         required = required.intersection(needed.requirements)
-        types = simulation.get_instance_types(replacement.provisioner)
-        if not filter_available((types[name] for name in replacement.instance_types), required):
+        types = simulation.get_instance_types(new.provisioner)
+        if not filter_available((types[name] for name in new.instance_types), required):
             raise PreconditionError(
-                f"no offering of the instanceTypes of {replacement.name} meets its requirements"
+                f"no offering of the instanceTypes of {new.name} meets its requirements"
             )
         machines.append(
             replace(
                 needed,
                 requirements=required,
-                instance_types=replacement.instance_types,
-                requests=resources.parse_resources(replacement.requests),
-                price_usd_per_h=replacement.price_per_hour,
+                instance_types=new.instance_types,
+                requests=resources.parse_resources(new.requests),
+                price_usd_per_h=new.price_per_hour,
             )
         )
     return replace(outcome.plan, machines=tuple(machines))

@@ -47,10 +47,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "daemonset-does-not-fit": (Severity.ERROR, "nodes run without it, or cannot be launched"),
     "provisioner-unusable": (Severity.ERROR, "it launches no nodes, not even replacements"),
     "provisioner-annotation": (Severity.WARNING, "the setting does not have the intended effect"),
-    "provisioner-overlap": (
-        Severity.WARNING,
-        "name order decides which of them launches a node",
-    ),
+    "provisioner-overlap": (Severity.WARNING, "name order decides which of them launches a node"),
     "provisioner-shadowed": (
         Severity.INFO,
         "it launches nodes only for pods that select it by name",
@@ -104,7 +101,6 @@ class CheckContext:
     """State shared by all checks. ``evictable``: bound pods that a drain would evict."""
 
     def __init__(self, view: View, moment: Moment, progress: Callable[[str], None]) -> None:
-        """Index the nodes and pods."""
         self.view, self.moment, self.progress = view, moment, progress
         self.ctx = FocusedContext(view, moment)
         self.pods = view.sorted(PODS)
@@ -126,7 +122,6 @@ class CheckContext:
     def make_finding(
         self, rule: str, subject: str, message: str, fix: str, nodes: Iterable[str] = ()
     ) -> Finding:
-        """Return a finding, including the price of the affected nodes."""
         severity, cost = RULES[rule]
         affected = list(filter(None, map(self.view.node, sorted(set(nodes)))))
         price = self._costs.get_total_price(affected) if affected else None

@@ -23,7 +23,6 @@ _AMOUNT = re.compile(r"([0-9]{1,10})(%?)")
 
 
 def check_pdbs(cluster: CheckContext) -> Iterator[Finding]:
-    """Check each PDB against the pods that it selects."""
     selected: dict[Key, list[Pod]] = {}
     shared: dict[tuple[str, ...], list[Pod]] = {}
     for pod in (pod for pod in cluster.pods if not (pod.is_terminal or pod.is_deleting)):
@@ -40,9 +39,7 @@ def check_pdbs(cluster: CheckContext) -> Iterator[Finding]:
             f"{join_limited(others)}, and the Eviction API rejects pods with multiple PDBs"
         )
         fix = "delete all but one, or narrow their selectors"
-        yield cluster.make_finding(
-            "pdb-overlap", first, message, fix, (pod.node_name for pod in pods)
-        )
+        yield cluster.make_finding("pdb-overlap", first, message, fix, (p.node_name for p in pods))
 
 
 def _format_name(pdb: PodDisruptionBudget) -> str:
@@ -82,21 +79,17 @@ def _explain_never_allows(
     pdb: PodDisruptionBudget, pods: Sequence[Pod], replicas: int
 ) -> tuple[str, str] | None:
     """Return why the PDB allows no eviction even when all pods are ready, and the fix."""
-    min_available, max_unavailable = pdb.spec.min_available, pdb.spec.max_unavailable
+    min_available, max_down = pdb.spec.min_available, pdb.spec.max_unavailable
     fix = "set maxUnavailable to 1 or more"
-    if min_available is None and max_unavailable is None:
+    if min_available is None and max_down is None:
         return "it sets neither minAvailable nor maxUnavailable", fix
     if not isinstance(min_available, int) and all(pod.is_unmanaged for pod in pods):
         message = (
             "maxUnavailable and percentages need a replica count, but its pods have no controller"
         )
         return message, "set minAvailable to an integer"
-    if max_unavailable is not None:
-        return (
-            None
-            if _scale_amount(max_unavailable, replicas)
-            else (f"maxUnavailable is {max_unavailable}", fix)
-        )
+    if max_down is not None:
+        return None if _scale_amount(max_down, replicas) else (f"maxUnavailable is {max_down}", fix)
     if (needed := _scale_amount(min_available, replicas)) < replicas:
         return None
     message = f"minAvailable is {min_available}: it needs {needed} of {pluralize(replicas, 'pod')}"

@@ -31,13 +31,12 @@ _NAME_LABELS = frozenset({names.PROVISIONER_NAME, names.NODE_POOL})
 
 
 def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
-    """Find invalid fields, and node budgets that never allow a removal."""
-    for provisioner in cluster.view.sorted(PROVISIONERS):
-        name = provisioner.display_ref
-        nodes = [candidate.node.name for candidate in cluster.managed.get(provisioner.name, ())]
+    for pool in cluster.view.sorted(PROVISIONERS):
+        name = pool.display_ref
+        nodes = [candidate.node.name for candidate in cluster.managed.get(pool.name, ())]
         for rule, errors in (
-            ("provisioner-unusable", validate(provisioner)),
-            ("provisioner-annotation", annotation_errors.validate_annotations(provisioner)),
+            ("provisioner-unusable", validate(pool)),
+            ("provisioner-annotation", annotation_errors.validate_annotations(pool)),
         ):
             for error in errors:
                 yield cluster.make_finding(rule, name, error.cause, error.remedy, nodes)
@@ -45,14 +44,11 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
             reason
             for reason in budgets.REASONS
             if not budgets.get_next_allowed_time(
-                provisioner, reason, len(nodes) or 1, 0, cluster.moment.wall
+                pool, reason, len(nodes) or 1, 0, cluster.moment.wall
             )
         ):
             message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
-            fix = (
-                f"allow at least one node in {provisioner.terms.budgets}, or leave a gap in the "
-                "schedule"
-            )
+            fix = f"allow at least one node in {pool.terms.budgets}, or leave a gap in the schedule"
             yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
 
 
@@ -60,17 +56,12 @@ def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:
     """Yield templates of valid, user-written provisioners. Node groups are only inferred."""
     simulation = cluster.ctx.simulation
     for template in simulation.state.templates if simulation and simulation.types else ():
-        provisioner = cluster.view.provisioner(template.provisioner)
-        if (
-            provisioner
-            and not validate(provisioner)
-            and provisioner.converted_from != names.FROM_NODE_GROUP
-        ):
+        pool = cluster.view.provisioner(template.provisioner)
+        if pool and not validate(pool) and pool.converted_from != names.FROM_NODE_GROUP:
             yield template
 
 
 def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
-    """Find provisioners that cannot launch any instance type."""
     for template in _list_templates(cluster):
         name = template.terms.format_ref(template.provisioner)
         if template.problem and not template.is_config_valid:
@@ -82,8 +73,7 @@ def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
                 "provisioner-unusable", name, template.cause or template.problem, fix
             )
         if template.types and not any(
-            resources.fits(template.daemon_overhead, instance_type.allocatable)
-            for instance_type in template.types
+            resources.fits(template.daemon_overhead, it.allocatable) for it in template.types
         ):
             requests = join_limited(
                 " ".join(pair) for pair in resources.render(template.daemon_overhead).items()
@@ -97,14 +87,12 @@ def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
 
 def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
     """Find pairs that offer the same nodes to the same pods. The first has priority."""
-    for first, second in combinations(
-        (template for template in _list_templates(cluster) if template.types), 2
-    ):
-        first_reqs, second_reqs = _drop_name_requirements(first), _drop_name_requirements(second)
+    for first, second in combinations((t for t in _list_templates(cluster) if t.types), 2):
+        reqs_a, reqs_b = _drop_name_requirements(first), _drop_name_requirements(second)
         if set(map(str, first.taints)) != set(map(str, second.taints)):
             continue
-        common = first_reqs.intersection(second_reqs)
-        if not first_reqs.has_intersection(second_reqs) or not is_offered(second.types, common):
+        common = reqs_a.intersection(reqs_b)
+        if not reqs_a.has_intersection(reqs_b) or not is_offered(second.types, common):
             continue
         name = second.terms.format_ref(second.provisioner)
         other = f"{first.terms.noun} {first.provisioner}"
@@ -113,11 +101,7 @@ def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
             message += "overlapping nodes"
             fix = "give them different weights, or separate them by taints or requirements"
             yield cluster.make_finding("provisioner-overlap", name, message, fix)
-        elif (
-            not first.limits
-            and common == second_reqs
-            and _defines_custom_labels(first_reqs, second_reqs)
-        ):
+        elif not first.limits and common == reqs_b and _defines_custom_labels(reqs_a, reqs_b):
             message = (
                 f"{other} shadows it: it has a higher weight ({first.weight} vs. {second.weight}), "
                 "no limits, and allows every node that this one does"
@@ -140,32 +124,26 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
 
     A provisioner's load is the fraction of time spent on replacing its expired nodes.
     """
-    durations = [
+    past = [
         entry.duration_seconds
         for entry in history.list_entries(cluster.view)
         if entry.duration_seconds
         and entry.phase == DisruptionPhase.SUCCEEDED
         and entry.action.endswith("/replace")
     ]
-    measured_s = median(durations) if durations else None
+    measured_s = median(past) if past else None
     basis = f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
-    basis = (
-        f"based on the median of {pluralize(len(durations), 'past replacement')}"
-        if durations
-        else basis
-    )
+    basis = f"based on the median of {pluralize(len(past), 'past replacement')}" if past else basis
     rolls = {
         name: [*_estimate_replacements(nodes, measured_s)]
         for name, nodes in cluster.managed.items()
     }
-    loads = {
-        name: sum(s / max(ttl, 1) for s, ttl in times) for name, times in rolls.items() if times
-    }
-    total_load = sum(loads.values())
+    loads = {name: sum(s / max(ttl, 1) for s, ttl in roll) for name, roll in rolls.items() if roll}
+    total = sum(loads.values())
     for name, load in loads.items():
         nodes = cluster.managed[name]
         open_ratio = _get_budget_open_ratio(cluster, nodes)
-        is_main_cause = total_load > 1 and load >= 1 / len(loads)
+        is_main_cause = total > 1 and load >= 1 / len(loads)
         if not open_ratio or not (load > open_ratio or is_main_cause):
             continue
         roll_s, ttl_s = sum(s for s, _ in rolls[name]), min(ttl for _, ttl in rolls[name])
@@ -176,29 +154,22 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
         )
         message += f"; budgets allow it {open_ratio:.0%} of the time" if open_ratio < 1 else ""
         message += (
-            f"; other expirations take {total_load - load:.0%} of the time"
-            if len(loads) > 1
-            else ""
+            f"; other expirations take {total - load:.0%} of the time" if len(loads) > 1 else ""
         )
-        min_ttl_s = max(roll_s / open_ratio, ttl_s * total_load)
-        provisioner = nodes[0].provisioner
-        fix = f"raise {provisioner.terms.expiry} well above {format_duration(round(min_ttl_s))}"
+        min_ttl_s = max(roll_s / open_ratio, ttl_s * total)
+        pool = nodes[0].provisioner
+        fix = f"raise {pool.terms.expiry} well above {format_duration(round(min_ttl_s))}"
         node_names = (candidate.node.name for candidate in nodes)
-        yield cluster.make_finding(
-            "expiry-too-short", provisioner.display_ref, message, fix, node_names
-        )
+        yield cluster.make_finding("expiry-too-short", pool.display_ref, message, fix, node_names)
 
 
 def _estimate_replacements(
     nodes: Sequence[Candidate], measured_s: float | None
 ) -> Iterator[tuple[float, int]]:
     """Yield (replacement time, TTL) per expiring node. Empty nodes are deleted in one batch."""
-    for candidate in nodes:
-        if (
-            candidate.pods
-            and (ttl_s := cost.get_ttl_s(candidate.machine, candidate.provisioner)) is not None
-        ):
-            yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in candidate.pods), ttl_s
+    for node in nodes:
+        if node.pods and (ttl_s := cost.get_ttl_s(node.machine, node.provisioner)) is not None:
+            yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in node.pods), ttl_s
 
 
 def _get_budget_open_ratio(cluster: CheckContext, nodes: Sequence[Candidate]) -> float:

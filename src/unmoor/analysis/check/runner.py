@@ -39,9 +39,7 @@ def run_checks(
     slow = () if "pod-immovable" in ignored else (workloads.check_immovable_pods,)
     results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
     results += shutdowns.check_graceful_shutdown(cluster, overrides)
-    return tuple(
-        sorted((finding for finding in results if finding.rule not in ignored), key=_sort_key)
-    )
+    return tuple(sorted((f for f in results if f.rule not in ignored), key=_sort_key))
 
 
 def _sort_key(finding: Finding) -> tuple[int, str, float, str]:

@@ -34,34 +34,30 @@ def check_graceful_shutdown(
     """Find agents without a lock, phases above the limit, and pods that stop too soon."""
     short: dict[Key, str] = {}
     early: dict[Key, str] = {}
-    nodes_by_problem: dict[tuple[str, str, str], list[str]] = {}
+    affected: dict[tuple[str, str, str], list[str]] = {}
     for node in cluster.view.sorted(NODES):
-        if (
-            node_preview := shutdown_preview.preview_shutdown(cluster.view, node, overrides)
-        ) is None:
+        if (preview := shutdown_preview.preview_shutdown(cluster.view, node, overrides)) is None:
             continue
-        plan = node_preview.schedule
+        plan = preview.schedule
         if plan.exceeds_limit:
             problem = (
                 "shutdown-exceeds-limit",
                 shutdown_preview.describe_limit(plan),
                 shutdown_preview.RAISE_LIMIT_REMEDY,
             )
-            nodes_by_problem.setdefault(problem, []).append(node.name)
-        elif node_preview.error:
+            affected.setdefault(problem, []).append(node.name)
+        elif preview.error:
             fix = "run `unmoor agent --check-config` on the node"
-            nodes_by_problem.setdefault(
-                ("shutdown-agent-failed", node_preview.error, fix), []
-            ).append(node.name)
+            affected.setdefault(("shutdown-agent-failed", preview.error, fix), []).append(node.name)
         for pod in filter(_is_grace_too_short, plan.pods):
             short[pod.namespace, pod.name] = shutdown_preview.describe_shortfall(pod)
         early |= {
             plugin.key: message
             for plugin, message in shutdown_preview.find_early_csi_plugins(cluster.view, node, plan)
         }
-    for (rule, message, fix), nodes in nodes_by_problem.items():
+    for (rule, message, fix), nodes in affected.items():
         yield cluster.make_finding(rule, f"node/{nodes[0]}", message, fix, nodes)
-    fix = "raise the limit, or " * bool(nodes_by_problem) + shutdown_preview.MORE_TIME_REMEDY
+    fix = "raise the limit, or " * bool(affected) + shutdown_preview.MORE_TIME_REMEDY
     yield from _report_by_workload(cluster, "shutdown-cuts-off", short, fix)
     yield from _report_by_workload(
         cluster, "shutdown-csi-order", early, shutdown_preview.LATER_PHASE_REMEDY
@@ -90,40 +86,36 @@ def check_outages(cluster: CheckContext) -> Iterator[Finding]:
     for node in cluster.view.sorted(NODES):
         if (state := outage.get_outage_state(node)) is None:
             continue
-        subject, message = f"node/{node.name}", f"it {state.description}"
+        ref, message = f"node/{node.name}", f"it {state.description}"
         if state.outcome == outage.READY_BUT_TAINTED.outcome:
-            yield cluster.make_finding("ready-but-out-of-service", subject, message, state.remedy)
+            yield cluster.make_finding("ready-but-out-of-service", ref, message, state.remedy)
         elif since := _get_stale_taint_time(cluster, node):
             message = (
                 f"it is Ready, but has had the taint {node_patches.TAINT.key} since "
                 f"{rfc3339(since)}"
             )
             fix = "start its agent, or run `unmoor agent --uninstall` on the node"
-            yield cluster.make_finding("shutdown-marks-left", subject, message, fix)
+            yield cluster.make_finding("shutdown-marks-left", ref, message, fix)
         elif state.outcome == outage.LOST.outcome:
             pods = cluster.view.pods_on(node.name)
             if stuck := ["/".join(pod.key) for pod in pods if pod.is_stuck(cluster.moment.wall, 0)]:
                 message += f"; terminating past the grace period: {format_items(stuck, 'pod')}"
-                yield cluster.make_finding(
-                    "pods-stuck-on-lost-node", subject, message, state.remedy
-                )
+                yield cluster.make_finding("pods-stuck-on-lost-node", ref, message, state.remedy)
             else:
-                yield cluster.make_finding("node-lost", subject, message, state.remedy)
+                yield cluster.make_finding("node-lost", ref, message, state.remedy)
         elif state.outcome == outage.OUT_OF_SERVICE.outcome:
             fix = f"repair it, and start it after its pods and volumes are gone; {state.remedy}"
-            yield cluster.make_finding("node-out-of-service", subject, message, fix)
+            yield cluster.make_finding("node-out-of-service", ref, message, fix)
 
 
 def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:
     """Return when a Ready node was tainted, if its shutdown and reboot should be over by now."""
-    condition, agent = (
+    cond, agent = (
         find_condition(node.status.conditions, node_patches.CONDITION),
         agent_annotation.read_agent_annotation(node),
     )
     since = (
-        condition.last_transition_time
-        if condition and node.is_ready and node.has_shutdown_taint
-        else None
+        cond.last_transition_time if cond and node.is_ready and node.has_shutdown_taint else None
     )
     phases_s = agent.config.requested_s if agent else 0
     limit_s = phases_s + cluster.view.settings.timing.reboot_timeout_s
@@ -131,7 +123,6 @@ def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:
 
 
 def check_leftover_pods(cluster: CheckContext) -> Iterator[Finding]:
-    """Find workloads with many pods that a shutdown terminated or rejected."""
     max_pods = max(MAX_LEFTOVER_PODS, cluster.view.settings.shutdown_pod_history_limit or 0)
     for name, pods in cluster.group_by_workload(filter(is_ended_by_shutdown, cluster.pods)).items():
         if len(pods) > max_pods:

@@ -31,7 +31,6 @@ MAX_DIAGNOSED_PODS = 200_000
 
 
 def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:
-    """Find pods without a controller."""
     for pod in (pod for pod in cluster.evictable if pod.is_unmanaged):
         message = f"it runs on {pod.node_name} and has no controller to recreate it"
         fix = "run it from a Deployment, StatefulSet or Job"
@@ -51,11 +50,7 @@ def check_cordon_tolerations(cluster: CheckContext) -> Iterator[Finding]:
 def check_grace_periods(cluster: CheckContext) -> Iterator[Finding]:
     """Find pods whose grace period exceeds a deadline of their node."""
     nodes = cluster.view.sorted(NODES)
-    limits = {
-        node.name: min(deadlines)
-        for node in nodes
-        if (deadlines := [*_list_deadlines(cluster, node)])
-    }
+    limits = {node.name: min(ends) for node in nodes if (ends := [*_list_deadlines(cluster, node)])}
     limited = (pod for pod in cluster.evictable if pod.node_name in limits)
     late = (pod for pod in limited if pod.grace_s > limits[pod.node_name][0])
     for name, pods in cluster.group_by_workload(late).items():
@@ -112,37 +107,27 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
 
 def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
     """Find pods that fit on no other node, existing or new."""
-    simulation = cluster.ctx.simulation
-    if simulation is None:
+    sim = cluster.ctx.simulation
+    if sim is None:
         return
-    nodes = [
-        candidate for group in cluster.managed.values() for candidate in group if candidate.pods
-    ]
+    nodes = [c for group in cluster.managed.values() for c in group if c.pods]
     stuck: list[Pod] = []
     for index, candidate in enumerate(nodes):
         cluster.progress(f"simulating the removal of node {index + 1:,} of {len(nodes):,}")
-        unschedulable = simulation.simulate_removal([candidate.node.name]).unschedulable
+        unschedulable = sim.simulate_removal([candidate.node.name]).unschedulable
         stuck += [pod for pod in candidate.pods if pod.key in unschedulable]
     for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
         cluster.progress(f"explaining {name}")
         message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
         if index * len(cluster.pods) < MAX_DIAGNOSED_PODS:
-            failures = simulation.simulate_removal([pods[0].node_name]).plan.unschedulable[
-                pods[0].key
-            ]
-            closest = (
-                str(failure)
-                for failure in failures
-                if failure.destination == failures[0].destination
-            )
+            failures = sim.simulate_removal([pods[0].node_name]).plan.unschedulable[pods[0].key]
+            closest = (str(f) for f in failures if f.destination == failures[0].destination)
             message += f"; closest: {join_limited(closest, '; ')}"
         fix = (
             "relax the constraint, or allow new nodes that meet it; see "
             f"unmoor explain pod/{'/'.join(pods[0].key)}"
         )
-        yield cluster.make_finding(
-            "pod-immovable", name, message, fix, (pod.node_name for pod in pods)
-        )
+        yield cluster.make_finding("pod-immovable", name, message, fix, (p.node_name for p in pods))
 
 
 def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
@@ -165,27 +150,22 @@ def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_daemon_sets(cluster: CheckContext) -> Iterator[Finding]:
-    """Find DaemonSets that do not fit on a node that should run them."""
     simulation = cluster.ctx.simulation
     if simulation is None:
         return
     all_daemons = daemon_overhead.DaemonSetTracker(cluster.view).all
     shortfalls: dict[str, dict[str, str]] = {}
-    for state_node in simulation.state.nodes:
-        if not (
-            state_node.daemon_reserved and state_node.is_initialized and state_node.allocatable
-        ):
+    for node in simulation.state.nodes:
+        if not (node.daemon_reserved and node.is_initialized and node.allocatable):
             continue
-        free = resources.add(simulation.get_load(state_node.name).free, state_node.daemon_reserved)
+        free = resources.add(simulation.get_load(node.name).free, node.daemon_reserved)
         for daemon in daemon_overhead.matching_daemon_sets(
-            all_daemons, state_node.name, state_node.labels, state_node.taints
+            all_daemons, node.name, node.labels, node.taints
         ):
             # If an older, smaller pod of the DaemonSet runs here, only the difference must fit.
-            needed = daemon_overhead.missing_daemon_requests([daemon], state_node.pods)
+            needed = daemon_overhead.missing_daemon_requests([daemon], node.pods)
             if failures := filters.filter_resources(needed, free):
-                shortfalls.setdefault(daemon.uid, {})[state_node.name] = join_limited(
-                    map(str, failures)
-                )
+                shortfalls.setdefault(daemon.uid, {})[node.name] = join_limited(map(str, failures))
     for daemon_set in cluster.view.sorted(DAEMON_SETS):
         if nodes := shortfalls.get(daemon_set.uid):
             first, name = min(nodes), f"daemonset/{'/'.join(daemon_set.key)}"

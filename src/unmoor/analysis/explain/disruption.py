@@ -27,7 +27,7 @@ _PHASES = {
 
 
 def explain_disruption(view: View, moment: Moment, command: Disruption) -> Explanation:
-    """Explain a command. The outcome is its phase, in lower case."""
+    """The outcome is the command's phase, in lower case."""
     entry, ctx = history.build_entry(command), DisruptionContext(view, moment)
     present = [(view.node(ref.name), ref.uid) for ref in command.nodes if command.is_running]
     sections = (
@@ -73,11 +73,11 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
         result = (
             GateResult.REFUSE if command.phase is DisruptionPhase.CANCELLED else GateResult.PASS
         )
-        description = status.message or f"it {_describe_state(command)}"
-        yield GateCheck(str(command.phase), result, description, since=status.finished_at)
+        text = status.message or f"it {_describe_state(command)}"
+        yield GateCheck(str(command.phase), result, text, since=status.finished_at)
         return
     result = GateResult.PASS
-    for phase, description in _PHASES.items():
+    for phase, text in _PHASES.items():
         if phase is command.phase:
             verdicts = orchestration.reconcile(view, command, None, moment).verdicts
             message = join_limited((verdict.cause or verdict.message for verdict in verdicts), "; ")
@@ -85,16 +85,11 @@ def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[Ga
             reason = str(verdicts[0].reason) if verdicts else ""
             until = _get_phase_deadline(view, command)
             yield GateCheck(
-                str(phase),
-                GateResult.REFUSE,
-                message or description,
-                reason,
-                since=since,
-                until=until,
+                str(phase), GateResult.REFUSE, message or text, reason, since=since, until=until
             )
             result = GateResult.SKIP
         elif phase is not DisruptionPhase.LAUNCHING or command.spec.replacements:
-            yield GateCheck(str(phase), result, description)
+            yield GateCheck(str(phase), result, text)
 
 
 def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
@@ -109,23 +104,16 @@ def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
 def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
     for ref in command.spec.nodes:
         node = view.node(ref.name)
-        if exclusion := command.status.excluded.get(ref.name):
+        if cause := command.status.excluded.get(ref.name):
             yield GateCheck(
-                "excluded",
-                GateResult.REFUSE,
-                f"{ref.name}: {exclusion.message}",
-                str(exclusion.reason),
+                "excluded", GateResult.REFUSE, f"{ref.name}: {cause.message}", str(cause.reason)
             )
         else:
             state = "deleted" if node is None or node.uid != ref.uid else "still present"
             yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
-    for replacement in command.spec.replacements:
-        machine, state = view.machine(replacement.name), "does not exist"
+    for spec in command.spec.replacements:
+        machine, state = view.machine(spec.name), "does not exist"
         if machine is not None:
             state = "is ready" if machine.is_initialized else "is starting"
-        instance_type = (machine.instance_type if machine else "") or format_names(
-            replacement.instance_types
-        )
-        yield GateCheck(
-            "replacement", GateResult.INFO, f"{replacement.name} ({instance_type}) {state}"
-        )
+        type_name = (machine.instance_type if machine else "") or format_names(spec.instance_types)
+        yield GateCheck("replacement", GateResult.INFO, f"{spec.name} ({type_name}) {state}")

@@ -20,7 +20,6 @@ from unmoor.policy.verdict import Reason
 
 
 def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
-    """Describe how many evictions the PDBs of these pods allow."""
     pdbs = {pdb.key: pdb for pod in selected for pdb in drain.get_pdbs(view, pod)}
     message = join_limited(
         f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
@@ -30,7 +29,6 @@ def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
 
 
 def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
-    """Return whether the pod's PDBs allow its eviction now."""
     pdbs = drain.get_pdbs(view, pod)
     if not drain.is_blocked_by_pdbs(pod, pdbs):
         return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
@@ -42,7 +40,6 @@ def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
 
 
 def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
-    """Return what the drain of a deleted node is still waiting for."""
     return GateSection(f"Drain of {node.name}", tuple(_drain_gates(ctx, node)))
 
 
@@ -62,12 +59,10 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         until=deadline.at if plan.waiting else None,
     )
     left_s = deadline.get_remaining_s(ctx.moment.wall)
-    if priority_owner := eviction_order.apply_eviction_order(
+    if owner := eviction_order.apply_eviction_order(
         view, node, plan, ctx.moment, left_s
     ).waiting_for:
-        yield GateCheck(
-            "eviction order", GateResult.REFUSE, describe_eviction_priority(priority_owner)
-        )
+        yield GateCheck("eviction order", GateResult.REFUSE, describe_eviction_priority(owner))
     for pod in plan.waiting:
         if pod.is_deleting:
             yield GateCheck("terminating", GateResult.INFO, "/".join(pod.key), until=pod.stops_by)

@@ -26,7 +26,6 @@ class FocusedContext(DisruptionContext):
     """The controller's DisruptionContext, restricted to some nodes."""
 
     def __init__(self, view: View, moment: Moment, nodes: Iterable[Node] = ()) -> None:
-        """Evaluate only ``nodes``."""
         super().__init__(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
         self._names = frozenset(node.name for node in nodes)
 
@@ -39,9 +38,7 @@ class FocusedContext(DisruptionContext):
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
         """Name the pods only; their destinations are listed separately."""
-        return (
-            f"unschedulable: {format_names(tuple('/'.join(key) for key in outcome.unschedulable))}"
-        )
+        return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
 
 
 class _ProjectedCache(CandidateCache):

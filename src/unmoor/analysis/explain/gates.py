@@ -127,7 +127,6 @@ def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
 
 
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
-    """Convert a verdict to the result of the gate called ``name``."""
     return GateCheck(
         name=name,
         result=GateResult.REFUSE if verdict.is_refusal else GateResult.PASS,

@@ -50,19 +50,16 @@ _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
     """Explain a node. Outcomes: removable, waiting, stays, stays-alone, leaving, unmanaged."""
-    explanation = explain_in_context(FocusedContext(view, moment, [node]), node)
+    report = explain_in_context(FocusedContext(view, moment, [node]), node)
     if (state := outage.get_outage_state(node)) is None:
-        return explanation
-    because = (*outage.explain_node_outage(view, moment, node), *explanation.because)
+        return report
+    because = (*outage.explain_node_outage(view, moment, node), *report.because)
     return replace(
-        explanation,
-        answer=f"Node {node.name} {state.description}. {explanation.answer}",
-        because=because,
+        report, answer=f"Node {node.name} {state.description}. {report.answer}", because=because
     )
 
 
 def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
-    """Explain a node, given a context that is focused on it."""
     cluster, common = gates.build_cluster_section(ctx), _build_common_section(ctx, node)
     explanation = Explanation(
         object=f"node/{node.name}",
@@ -75,17 +72,10 @@ def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
     candidate = ctx.candidate_cache.candidates.get(node.name)
     if candidate is None:
         return _explain_ineligible(ctx, node, explanation)
-    proposals = [
-        (method_spec, method_spec.propose(ctx)) for method_spec in methods_registry.METHODS
-    ]
-    sections = [
-        _build_method_section(ctx, candidate, method_spec, proposal)
-        for method_spec, proposal in proposals
-    ]
+    proposals = [(spec, spec.propose(ctx)) for spec in methods_registry.METHODS]
+    sections = [_build_method_section(ctx, candidate, spec, p) for spec, p in proposals]
     explanation = replace(explanation, sections=(cluster, common, *sections))
-    command = next(
-        (proposal.command for _, proposal in proposals if proposal.command is not None), None
-    )
+    command = next((p.command for _, p in proposals if p.command is not None), None)
     if command is None:
         return _explain_blocked(ctx, node, explanation, sections)
     saving = command.saving_usd_per_h
@@ -115,7 +105,6 @@ def _always_disrupt(candidate: Candidate, _: Moment) -> Verdict:
 
 
 def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
-    """Return the gates that apply to every method."""
     failures = _evaluate_node(ctx, node, Method.LIFECYCLE, _always_disrupt).verdicts
     pdb_summary = eviction.describe_allowed_evictions(
         ctx.view, ctx.candidate_cache.get_counted_pods(node.name)
@@ -140,50 +129,44 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     return GateSection("Node (all methods)", (*eligibility, *protections))
 
 
-def _explain_ineligible(
-    ctx: DisruptionContext, node: Node, explanation: Explanation
-) -> Explanation:
-    reasons = {gate.reason for gate in explanation.because}
+def _explain_ineligible(ctx: DisruptionContext, node: Node, report: Explanation) -> Explanation:
+    reasons = {gate.reason for gate in report.because}
     if node.is_deleting:
         drain = eviction.build_drain_section(ctx, node)
-        because = (*explanation.because, *drain.failures)
-        explanation = replace(explanation, because=because, sections=(*explanation.sections, drain))
+        because = (*report.because, *drain.failures)
+        report = replace(report, because=because, sections=(*report.sections, drain))
     if node.is_deleting or reasons & {Reason.BEING_DELETED, Reason.IN_DISRUPTION}:
         suffix = f": see unmoor explain disruption/{node.disruption}" if node.disruption else "."
         return replace(
-            explanation, outcome="leaving", answer=f"Node {node.name} is being removed{suffix}"
+            report, outcome="leaving", answer=f"Node {node.name} is being removed{suffix}"
         )
     if reasons & {Reason.NOT_MANAGED, Reason.NO_MACHINE}:
         answer = f"Node {node.name} stays: unmoor does not manage it."
-        return replace(explanation, outcome="unmanaged", answer=answer)
-    return explanation
+        return replace(report, outcome="unmanaged", answer=answer)
+    return report
 
 
 def _build_method_section(
     ctx: DisruptionContext,
     candidate: Candidate,
-    method_spec: methods_registry.MethodSpec,
+    spec: methods_registry.MethodSpec,
     proposal: Proposal,
 ) -> GateSection:
-    checks = tuple(_method_gates(ctx, candidate, method_spec, proposal))
-    return GateSection(f"Method: {method_spec.method}", checks, str(method_spec.method))
+    checks = tuple(_method_gates(ctx, candidate, spec, proposal))
+    return GateSection(f"Method: {spec.method}", checks, str(spec.method))
 
 
 def _method_gates(
     ctx: DisruptionContext,
     candidate: Candidate,
-    method_spec: methods_registry.MethodSpec,
+    spec: methods_registry.MethodSpec,
     proposal: Proposal,
 ) -> Iterator[GateCheck]:
-    node, trigger = candidate.node, method_spec.should_disrupt(candidate, ctx.moment)
+    node, trigger = candidate.node, spec.should_disrupt(candidate, ctx.moment)
     yield gates.build_gate(ctx, node, gates.TRIGGER, trigger)
     if trigger.is_refusal:
         return
-    failures = [
-        verdict
-        for verdict in proposal.verdicts
-        if verdict.subject == object_ref(node) and verdict.is_refusal
-    ]
+    failures = [v for v in proposal.verdicts if v.subject == object_ref(node) and v.is_refusal]
     known_reasons = {
         reason for spec in (*gates.PROTECTION, *gates.PER_METHOD) for reason in spec.reasons
     }
@@ -191,19 +174,14 @@ def _method_gates(
     yield from (gates.build_gate(ctx, node, "safeguard", verdict) for verdict in unlisted)
     is_reached = (
         not unlisted
-        and _evaluate_node(ctx, node, method_spec.method, method_spec.should_disrupt).candidate
-        is not None
+        and _evaluate_node(ctx, node, spec.method, spec.should_disrupt).candidate is not None
     )
-    budget = gates.build_budget_gate(
-        ctx, candidate.provisioner, method_spec.budget_reason(candidate)
-    )
-    pass_messages = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(
-        ctx.view, proposal.command
-    )
+    budget = gates.build_budget_gate(ctx, candidate.provisioner, spec.budget_reason(candidate))
+    passes = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(ctx.view, proposal.command)
     specs = [
-        spec._replace(pass_message=pass_messages.get(spec.name, spec.pass_message))
-        for spec in gates.PER_METHOD
-        if method_spec.is_cost_driven or spec.name != gates.SAVING
+        gate._replace(pass_message=passes.get(gate.name, gate.pass_message))
+        for gate in gates.PER_METHOD
+        if spec.is_cost_driven or gate.name != gates.SAVING
     ]
     for gate in gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=True, is_reached=is_reached
@@ -230,40 +208,29 @@ def _describe_plan(view: View, plan: SchedulingResult) -> str:
     existing = len(plan.placements) - sum(len(machine.pods) for machine in plan.machines)
     parts = [f"{pluralize(existing, 'pod')} would move to existing nodes"] if existing else []
     parts += [
-        (
-            f"{pluralize(len(machine.pods), 'pod')} would need "
-            f"{placement.describe_machine(view, machine)}"
-        )
-        for machine in plan.machines
+        (f"{pluralize(len(m.pods), 'pod')} would need {placement.describe_machine(view, m)}")
+        for m in plan.machines
     ]
     return join_limited(parts) or "no pod would need rescheduling"
 
 
 def _explain_blocked(
-    ctx: DisruptionContext, node: Node, explanation: Explanation, sections: Sequence[GateSection]
+    ctx: DisruptionContext, node: Node, report: Explanation, sections: Sequence[GateSection]
 ) -> Explanation:
     triggered = [section for section in sections if section.gates[0].result is GateResult.PASS]
     method_failures = [
-        replace(gate, name=section.method)
-        for section in triggered or sections
-        for gate in section.failures
+        replace(gate, name=s.method) for s in triggered or sections for gate in s.failures
     ]
     if not triggered:
         answer = f"Node {node.name} stays: no disruption method applies to it now."
-        return replace(explanation, answer=answer, because=(*method_failures, *explanation.because))
+        return replace(report, answer=answer, because=(*method_failures, *report.because))
     failed_gates = {gate.name for section in triggered for gate in section.failures}
-    blockers = join_limited(sorted(failed_gates | {gate.name for gate in explanation.because}))
+    blockers = join_limited(sorted(failed_gates | {gate.name for gate in report.because}))
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
-    explanation = replace(
-        explanation, answer=answer, because=(*explanation.because, *method_failures)
-    )
-    multi_node_methods = {
-        str(method_spec.method)
-        for method_spec in methods_registry.METHODS
-        if method_spec.is_cost_driven
-    }
+    report = replace(report, answer=answer, because=(*report.because, *method_failures))
+    multi_node = {str(spec.method) for spec in methods_registry.METHODS if spec.is_cost_driven}
     if any(
-        section.method in multi_node_methods
+        section.method in multi_node
         and gate.name == gates.PLACEMENT
         and gate.result is not GateResult.SKIP
         for section in triggered
@@ -273,20 +240,18 @@ def _explain_blocked(
             f"Node {node.name} stays, unless multi-node consolidation can remove it (unmoor plan "
             "checks that)."
         )
-        explanation = replace(explanation, outcome="stays-alone", answer=answer)
+        report = replace(report, outcome="stays-alone", answer=answer)
     if not failed_gates & _SIMULATED_GATES or ctx.simulation is None:
-        return explanation
+        return report
     plan = ctx.simulation.simulate_removal([node.name]).plan
-    max_detailed = MAX_DETAILED_PODS if len(ctx.view.all(PODS)) <= MAX_PODS_FOR_DETAILS else 0
+    limit = MAX_DETAILED_PODS if len(ctx.view.all(PODS)) <= MAX_PODS_FOR_DETAILS else 0
     detailed = (
         placement.explain_unschedulable(ctx.view, plan, key)
-        for key in islice(plan.unschedulable, max_detailed)
+        for key in islice(plan.unschedulable, limit)
     )
-    others = (
-        UnschedulablePod("/".join(key)) for key in islice(plan.unschedulable, max_detailed, None)
-    )
+    others = (UnschedulablePod("/".join(key)) for key in islice(plan.unschedulable, limit, None))
     return replace(
-        explanation, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
+        report, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
     )
 
 

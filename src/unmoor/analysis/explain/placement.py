@@ -16,7 +16,6 @@ MAX_DESTINATIONS = 3
 
 
 def describe_machine(view: View, machine: NewMachine) -> str:
-    """Describe a planned machine by its cheapest instance type."""
     price = format_usd_per_h(machine.price_usd_per_h)
     noun = view.pool_terms(machine.provisioner).noun
     return f"a new {machine.instance_types[0]} ({price}) of {noun} {machine.provisioner}"
@@ -36,16 +35,12 @@ def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> Unsch
         "the controller's plans come from the bin packing solver"
     )
     nodes, offers = plan.unschedulable.destinations(key)
-    closest = sorted(
-        nodes, key=lambda failures: (rank_failures(failures), rank_limit_failures(failures))
-    )
+    closest = sorted(nodes, key=lambda fs: (rank_failures(fs), rank_limit_failures(fs)))
     destinations = (
         *(_build_destination("node", failures) for failures in closest[:MAX_DESTINATIONS]),
         *(
-            _build_destination(
-                f"a new node of {view.pool_terms(failures[0].destination).noun}", failures
-            )
-            for failures in offers[:MAX_DESTINATIONS]
+            _build_destination(f"a new node of {view.pool_terms(offer[0].destination).noun}", offer)
+            for offer in offers[:MAX_DESTINATIONS]
         ),
     )
     failure_counts = Counter(
@@ -58,8 +53,5 @@ def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> Unsch
 
 def _build_destination(kind: str, failures: FilterFailures) -> RejectedDestination:
     where = failures[0].destination
-    missing = (
-        UnmetConstraint(str(failure.constraint), failure.subject, str(failure), failure.shortfall)
-        for failure in failures
-    )
+    missing = (UnmetConstraint(str(f.constraint), f.subject, str(f), f.shortfall) for f in failures)
     return RejectedDestination(f"{kind} {where}" if where else "any node", tuple(missing))

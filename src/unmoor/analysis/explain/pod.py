@@ -47,10 +47,8 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
         return _build_explanation(
             view, pod, "orphaned", [GateCheck("node", GateResult.REFUSE, pod.node_name)]
         )
-    if outage_gates := outage.explain_pod_outage(view, moment, node, pod):
-        return replace(
-            _build_explanation(view, pod, "stuck", []), because=outage_gates, sections=()
-        )
+    if because := outage.explain_pod_outage(view, moment, node, pod):
+        return replace(_build_explanation(view, pod, "stuck", []), because=because, sections=())
     ctx = FocusedContext(view, moment, [node])
     node_summary = explain_in_context(ctx, node).answer
     drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
@@ -137,9 +135,7 @@ def _build_explanation(
     name, owner = "/".join(pod.key), pod.metadata.controller
     section = GateSection("Pod", tuple(checks))
     used = sorted(PodUsageCache().for_pod(pod).used.items())
-    requests = (
-        f"{key} {resources.humanize(key, amount)}" for key, amount in used if key != resources.PODS
-    )
+    requests = (f"{key} {resources.humanize(key, n)}" for key, n in used if key != resources.PODS)
     return Explanation(
         object=f"pod/{name}",
         outcome=outcome,

@@ -41,9 +41,7 @@ def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) ->
         launching,
         GateSection("Removing nodes", (*_disruption_gates(ctx, provisioner),)),
     )
-    method_sections = [
-        _build_method_section(ctx, nodes, method_spec) for method_spec in methods_registry.METHODS
-    ]
+    method_sections = [_build_method_section(ctx, nodes, spec) for spec in methods_registry.METHODS]
     eligible = join_limited(
         f"{gate.evidence['nodes']} for {section.method}"
         for section in method_sections
@@ -82,9 +80,7 @@ def build_limits_gate(template: MachineTemplate) -> GateCheck:
         for name, limit in sorted(template.limits.items())
     )
     if min(
-        (remaining.check(instance_type.capacity) for instance_type in template.types),
-        key=rank_limit_failures,
-        default=(),
+        (remaining.check(it.capacity) for it in template.types), key=rank_limit_failures, default=()
     ):
         message = f"no allowed instance type fits within its limits: {used} in use"
         return GateCheck(
@@ -93,24 +89,18 @@ def build_limits_gate(template: MachineTemplate) -> GateCheck:
     return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
 
 
-def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[GateCheck]:
-    if errors := validate(provisioner):
+def _launch_gates(ctx: DisruptionContext, pool: Provisioner) -> Iterator[GateCheck]:
+    if errors := validate(pool):
         reason = str(Reason.PROVISIONER_INVALID)
-        yield from (
-            GateCheck("configuration", GateResult.REFUSE, str(error), reason) for error in errors
-        )
+        yield from (GateCheck("configuration", GateResult.REFUSE, str(e), reason) for e in errors)
         return
     yield GateCheck("configuration", GateResult.PASS, "it is valid")
     templates = ctx.simulation.state.templates if ctx.simulation else ()
-    template = next(
-        (template for template in templates if template.provisioner == provisioner.name), None
-    )
+    template = next((template for template in templates if template.provisioner == pool.name), None)
     if template is None:
-        message = (
-            "it is being deleted" if provisioner.is_deleting else "no instance types are known"
-        )
+        message = "it is being deleted" if pool.is_deleting else "no instance types are known"
         yield GateCheck(
-            "deletion", GateResult.REFUSE, message, since=provisioner.metadata.deletion_timestamp
+            "deletion", GateResult.REFUSE, message, since=pool.metadata.deletion_timestamp
         )
         return
     yield GateCheck(
@@ -125,27 +115,23 @@ def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[
     yield build_limits_gate(template)
 
 
-def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[GateCheck]:
+def _disruption_gates(ctx: DisruptionContext, pool: Provisioner) -> Iterator[GateCheck]:
     yield from (
         GateCheck("annotation", GateResult.INFO, str(error))
-        for error in annotation_errors.validate_annotations(provisioner)
+        for error in annotation_errors.validate_annotations(pool)
     )
     pauses = {
-        f"remove the annotation {names.PAUSED}": pause.get_provisioner_pause(
-            provisioner, ctx.moment
-        ),
+        f"remove the annotation {names.PAUSED}": pause.get_provisioner_pause(pool, ctx.moment),
         f"remove the setting {pause.SETTING}": pause.get_cluster_pause(ctx.view, ctx.moment),
     }
     yield from [
-        GateCheck(
-            "pause", GateResult.REFUSE, str(active), str(Reason.PAUSED), remedy, until=active.until
-        )
-        for remedy, active in pauses.items()
-        if active is not None
+        GateCheck("pause", GateResult.REFUSE, str(p), str(Reason.PAUSED), remedy, until=p.until)
+        for remedy, p in pauses.items()
+        if p is not None
     ] or [GateCheck("pause", GateResult.PASS, "it is not paused")]
     observed = (
-        observe_mode.get_observe_reason(ctx.view, method_spec.method, provisioner)
-        for method_spec in methods_registry.METHODS
+        observe_mode.get_observe_reason(ctx.view, spec.method, pool)
+        for spec in methods_registry.METHODS
     )
     for message in dict.fromkeys(filter(None, observed)):
         reason = Reason.OBSERVED
@@ -154,22 +140,20 @@ def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Itera
             GateResult.REFUSE,
             message,
             str(reason),
-            gates.get_remedy(reason, provisioner.terms),
+            gates.get_remedy(reason, pool.terms),
         )
-    for budget_reason in budgets.REASONS:
-        yield replace(
-            gates.build_budget_gate(ctx, provisioner, budget_reason), name=f"budget {budget_reason}"
-        )
+    for kind in budgets.REASONS:
+        yield replace(gates.build_budget_gate(ctx, pool, kind), name=f"budget {kind}")
 
 
 def _build_method_section(
-    ctx: DisruptionContext, nodes: Sequence[Node], method_spec: methods_registry.MethodSpec
+    ctx: DisruptionContext, nodes: Sequence[Node], spec: methods_registry.MethodSpec
 ) -> GateSection:
     """Return one gate per reason, represented by the node for which it expires first."""
     nodes_by_name = {node.name: node for node in nodes}
     groups: dict[Reason, dict[str, GateCheck]] = {}
     for result in candidates.scan_nodes(
-        ctx.view, method_spec.method, method_spec.should_disrupt, ctx.moment, ctx.candidate_cache
+        ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
     ).results:
         for verdict in result.verdicts:
             if (node := nodes_by_name.get(verdict.subject.name)) is not None:
@@ -177,9 +161,7 @@ def _build_method_section(
                 groups.setdefault(verdict.reason, {}).setdefault(node.name, gate)
     checks = []
     for group in sorted(groups.values(), key=len, reverse=True):
-        order = tuple(
-            name for _, name in sorted((g.until or MAX_TIME, n) for n, g in group.items())
-        )
+        order = tuple(n for _, n in sorted((g.until or MAX_TIME, n) for n, g in group.items()))
         first = group[order[0]]
         checks.append(
             replace(
@@ -190,4 +172,4 @@ def _build_method_section(
                 evidence={"nodes": len(order), "names": ",".join(order)},
             )
         )
-    return GateSection(f"Method: {method_spec.method}", tuple(checks), str(method_spec.method))
+    return GateSection(f"Method: {spec.method}", tuple(checks), str(spec.method))

@@ -43,7 +43,6 @@ class GateSection(ReportStruct):
 
     @property
     def failures(self) -> tuple[GateCheck, ...]:
-        """The gates that failed."""
         return tuple(gate for gate in self.gates if gate.result is GateResult.REFUSE)
 
 

@@ -63,23 +63,18 @@ def explain_shutdown(
 
 
 def _explain_graceful(view: View, node: Node, overrides: ShutdownOverrides) -> ShutdownExplanation:
-    subject, node_preview = (
-        f"node/{node.name}",
-        shutdown_preview.preview_shutdown(view, node, overrides),
-    )
-    if node_preview is None:
+    ref, preview = (f"node/{node.name}", shutdown_preview.preview_shutdown(view, node, overrides))
+    if preview is None:
         answer = f"The shutdown configuration of node {node.name} is unknown."
-        return ShutdownExplanation(subject, "unknown", answer, (_UNKNOWN,))
-    plan, problems = node_preview.schedule, tuple(_find_problems(view, node, node_preview))
+        return ShutdownExplanation(ref, "unknown", answer, (_UNKNOWN,))
+    plan, problems = preview.schedule, tuple(_find_problems(view, node, preview))
     facts = {"configured by": "the command line" if overrides.config else names.SHUTDOWN_CONFIG}
-    if node_preview.error or not plan.phases:
+    if preview.error or not plan.phases:
         answer = f"A shutdown of node {node.name} is not delayed: its pods get no grace period."
-        return ShutdownExplanation(subject, "inactive", answer, problems or (_INACTIVE,), facts)
+        return ShutdownExplanation(ref, "inactive", answer, problems or (_INACTIVE,), facts)
     facts["limit"] = shutdown_preview.describe_limit(plan)
-    if node_preview.skipped_pods:
-        facts["not stopped"] = (
-            f"{join_limited(node_preview.skipped_pods)} (static, or the agent's own)"
-        )
+    if preview.skipped_pods:
+        facts["not stopped"] = f"{join_limited(preview.skipped_pods)} (static, or the agent's own)"
     cut_off = sum(bool(shutdown_preview.describe_shortfall(pod)) for pod in plan.pods)
     answer = (
         f"A shutdown of node {node.name} stops {pluralize(len(plan.pods), 'pod')} in up to "
@@ -88,11 +83,11 @@ def _explain_graceful(view: View, node: Node, overrides: ShutdownOverrides) -> S
     if any(shutdown_preview.find_early_csi_plugins(view, node, plan)):
         answer += " A CSI node plugin stops too early."
     outcome = "at-risk" if problems else "graceful"
-    return ShutdownExplanation(subject, outcome, answer, problems, facts, schedule=plan)
+    return ShutdownExplanation(ref, outcome, answer, problems, facts, schedule=plan)
 
 
-def _find_problems(view: View, node: Node, node_preview: ShutdownPreview) -> Iterator[GateCheck]:
-    plan = node_preview.schedule
+def _find_problems(view: View, node: Node, preview: ShutdownPreview) -> Iterator[GateCheck]:
+    plan = preview.schedule
     if plan.exceeds_limit:
         yield GateCheck(
             "limit",
@@ -100,9 +95,9 @@ def _find_problems(view: View, node: Node, node_preview: ShutdownPreview) -> Ite
             shutdown_preview.describe_limit(plan),
             remedy=shutdown_preview.RAISE_LIMIT_REMEDY,
         )
-    if node_preview.error:
+    if preview.error:
         remedy = "run `unmoor agent --check-config` on the node"
-        yield GateCheck("agent", GateResult.REFUSE, node_preview.error, remedy=remedy)
+        yield GateCheck("agent", GateResult.REFUSE, preview.error, remedy=remedy)
         return
     for number, phase in enumerate(plan.phases, start=1):
         if grace_periods := [pod.own_grace_s or 0 for pod in phase.pods if pod.is_shortened]:

@@ -28,7 +28,6 @@ def get_exhausted_since(pdb: PodDisruptionBudget | None) -> datetime | None:
 
 
 def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> datetime | None:
-    """Return when the state that the verdict reports began."""
     view, candidate = ctx.view, ctx.candidate_cache.candidates.get(node.name)
     if cause := view.disruption(str(verdict.evidence.get("disruption", ""))):
         return cause.status.finished_at
@@ -43,13 +42,12 @@ def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> date
     }
     if candidate is not None:
         machine = candidate.machine
-        empty_since = machine.since(MACHINE_EMPTY)
+        since = machine.since(MACHINE_EMPTY)
         times |= {
             Reason.EXPIRED: _get_expiry(ctx, candidate),
             Reason.DRIFTED: machine.since(MACHINE_DRIFTED),
-            Reason.EMPTY_FOR_TTL: empty_since,
-            Reason.TTL_RUNNING: empty_since
-            or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
+            Reason.EMPTY_FOR_TTL: since,
+            Reason.TTL_RUNNING: since or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
         }
     return times.get(verdict.reason)
 
@@ -68,16 +66,10 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
         case Reason.PAUSED:
             return _get_pause_end(ctx, candidate)
         case Reason.BUDGET_EXHAUSTED:
-            method_spec = next(
-                spec for spec in methods_registry.METHODS if spec.method is verdict.method
-            )
+            spec = next(spec for spec in methods_registry.METHODS if spec.method is verdict.method)
             nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
             return budgets.get_next_allowed_time(
-                provisioner,
-                method_spec.budget_reason(candidate),
-                nodes,
-                disrupting,
-                ctx.moment.wall,
+                provisioner, spec.budget_reason(candidate), nodes, disrupting, ctx.moment.wall
             )
         case _:
             until = verdict.evidence.get("until")

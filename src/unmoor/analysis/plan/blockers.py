@@ -84,15 +84,11 @@ def rank_blockers(
     blocked, edits = _collect_causes(projection, planner.verdicts)
     unblocked = _find_unblocked_nodes(blocked)
     prices = {node.name: projection.get_price(node) for node in projection.sorted(kinds.NODES)}
-    max_savings = {
-        cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()
-    }
+    upper = {cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()}
     passes, blockers = MAX_NODE_PASSES // max(len(prices), 1), list[PlanBlocker]()
     # Settings block many nodes and need many passes, so they are evaluated last.
-    for cause in sorted(
-        blocked, key=lambda key: (key.kind == SETTING_KIND, -(max_savings[key] or 0), key)
-    ):
-        saving, is_simulated = max_savings[cause], not unblocked[cause]
+    for cause in sorted(blocked, key=lambda c: (c.kind == SETTING_KIND, -(upper[c] or 0), c)):
+        saving, is_simulated = upper[cause], not unblocked[cause]
         progress(f"blocker {len(blockers) + 1} of {len(blocked)}: {cause.kind} {cause.name}")
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
         if exact is not None:
@@ -101,17 +97,14 @@ def rank_blockers(
             steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
             scope = replace(planner.scope, deleted=(), steps=steps)
             # That cooldown ends for all nodes; a narrower search would find other commands.
-            if not (
-                is_workload_cooldown := planner.is_complete
-                and cause.name == cooldown.WORKLOAD_SETTING
-            ):
+            if not (is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING):
                 scope = replace(scope, nodes=frozenset(unblocked[cause]))
             no_cooldown = _override_setting(cooldown.WORKLOAD_SETTING, 0.0)
             continuation = Planner(
                 _apply_edits(projection, [no_cooldown, *edits[cause]]),
                 scope,
                 planner.caches,
-                is_scored=is_workload_cooldown,
+                is_scored=is_cooling,
             )
             savings = [command.saving_per_hour for command in continuation]
             passes -= len(savings) + 1
@@ -127,17 +120,14 @@ def rank_blockers(
 def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
     """Return the nodes with no other blocker. A disabled method does not block the others."""
     is_blocking = {cause: cause.reason is not Reason.NOT_CONFIGURED for cause in blocked}
-    blocker_counts = Counter(
-        name for cause in blocked if is_blocking[cause] for name in blocked[cause]
-    )
+    counts = Counter(name for cause in blocked if is_blocking[cause] for name in blocked[cause])
     return {
-        cause: [name for name in nodes if blocker_counts[name] == int(is_blocking[cause])]
+        cause: [name for name in nodes if counts[name] == int(is_blocking[cause])]
         for cause, nodes in blocked.items()
     }
 
 
 def is_cooldown(blocker: PlanBlocker) -> bool:
-    """Return whether the blocker is a cooldown, which expires without user action."""
     return blocker.kind == SETTING_KIND and blocker.name in {
         cooldown.WORKLOAD_SETTING,
         cooldown.INSTANCE_TYPE_SETTING,
@@ -177,9 +167,9 @@ def _collect_causes(
     projection: Projection, verdicts: tuple[Verdict, ...]
 ) -> tuple[dict[_Cause, dict[str, None]], dict[_Cause, list[_Edit]]]:
     """Return, per cause, the nodes that it blocks and the edits that remove it."""
-    verdicts_by_node: dict[str, list[Verdict]] = {}
+    by_node: dict[str, list[Verdict]] = {}
     for verdict in verdicts:
-        verdicts_by_node.setdefault(verdict.subject.name, []).append(verdict)
+        by_node.setdefault(verdict.subject.name, []).append(verdict)
     blocked: dict[_Cause, dict[str, None]] = {}
     edits: dict[_Cause, list[_Edit]] = {}
     timeouts = pods.get_stuck_timeouts(projection)
@@ -188,16 +178,16 @@ def _collect_causes(
             projection.machine_for_node(node),
             projection.provisioner(node.provisioner_name),
         )
-        if machine is None or provisioner is None or node.name not in verdicts_by_node:
+        if machine is None or provisioner is None or node.name not in by_node:
             continue
         blocking = pods.filter_blocking(projection.pods_on(node.name), projection.moment, timeouts)
         candidate = Candidate(node, machine, provisioner, blocking)
-        reasons = {verdict.reason for verdict in verdicts_by_node[node.name]}
+        reasons = {verdict.reason for verdict in by_node[node.name]}
         for cause, edit in (
             *_pod_causes(projection, candidate),
             *_annotation_causes(projection, candidate),
-            *_pool_limit_causes(projection, verdicts_by_node[node.name]),
-            *_setting_causes(provisioner, verdicts_by_node[node.name]),
+            *_pool_limit_causes(projection, by_node[node.name]),
+            *_setting_causes(provisioner, by_node[node.name]),
         ):
             if cause.reason in reasons:
                 blocked.setdefault(cause, {})[node.name] = None
@@ -205,14 +195,14 @@ def _collect_causes(
     return blocked, edits
 
 
-def _pod_causes(projection: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
-    get_pdbs = partial(drain.get_pdbs, projection)
+def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+    get_pdbs = partial(drain.get_pdbs, view)
     deadlocked = pdb_deadlock.find_deadlocked_pdbs(candidate.pods, get_pdbs)
     too_strict = pdb_deadlock.find_too_strict_pdbs(
         filter(pods.tolerates_cordon, candidate.pods), get_pdbs
     )
     for pod in candidate.pods:
-        for index, pdb in enumerate(drain.get_pdbs(projection, pod)):
+        for index, pdb in enumerate(drain.get_pdbs(view, pod)):
             if index:
                 details = (Reason.MULTIPLE_PDBS, "make sure that only one PDB selects these pods")
             elif drain.is_pdb_exhausted(pdb, pod) or pdb in deadlocked:
@@ -229,17 +219,15 @@ def _pod_causes(projection: Projection, candidate: Candidate) -> Iterator[tuple[
                 continue
             yield _Cause(kinds.PDBS.kind, "/".join(pdb.key), *details), _delete_object(pdb)
     for protected in do_not_disrupt.find_protected_pods(
-        projection, candidate, candidate.pods, projection.moment
+        view, candidate, candidate.pods, view.moment
     ):
         remedy = f"remove the pod annotation {protected.annotation}"
-        cause = _Cause(*pods.get_workload(projection, protected.pod), Reason.DO_NOT_EVICT, remedy)
+        cause = _Cause(*pods.get_workload(view, protected.pod), Reason.DO_NOT_EVICT, remedy)
         yield cause, _remove_annotations(protected.pod, *do_not_disrupt.POD_ANNOTATIONS)
 
 
-def _annotation_causes(
-    projection: Projection, candidate: Candidate
-) -> Iterator[tuple[_Cause, _Edit]]:
-    node, provisioner, moment = candidate.node, candidate.provisioner, projection.moment
+def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+    node, pool, moment = candidate.node, candidate.provisioner, view.moment
     for obj, reason, key, is_set in (
         (
             node,
@@ -249,21 +237,11 @@ def _annotation_causes(
         ),
         (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
         (node, Reason.PAUSED, names.PAUSED, pause.get_node_pause(node, moment)),
-        (
-            provisioner,
-            Reason.PAUSED,
-            names.PAUSED,
-            pause.get_provisioner_pause(provisioner, moment),
-        ),
-        (
-            provisioner,
-            Reason.OBSERVED,
-            names.OBSERVE,
-            observe_mode.has_observe_annotation(provisioner),
-        ),
+        (pool, Reason.PAUSED, names.PAUSED, pause.get_provisioner_pause(pool, moment)),
+        (pool, Reason.OBSERVED, names.OBSERVE, observe_mode.has_observe_annotation(pool)),
     ):
         if is_set:
-            kind = kinds.NODES.kind if obj is node else provisioner.terms.kind
+            kind = kinds.NODES.kind if obj is node else pool.terms.kind
             yield (
                 _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
                 _remove_annotations(obj, key),
@@ -272,22 +250,18 @@ def _annotation_causes(
         (Reason.BUDGET_EXHAUSTED, names.BUDGETS, "raise its budgets, or wait for their schedule"),
         (Reason.TTL_RUNNING, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
     ):
-        if key in provisioner.metadata.annotations:
-            cause = _Cause(provisioner.terms.kind, provisioner.name, reason, remedy)
-            if reason is Reason.TTL_RUNNING and provisioner.ttl_after_empty_s:
-                yield cause, _clear_empty_ttl(provisioner)  # WhenEmpty is converted to this TTL
+        if key in pool.metadata.annotations:
+            cause = _Cause(pool.terms.kind, pool.name, reason, remedy)
+            if reason is Reason.TTL_RUNNING and pool.ttl_after_empty_s:
+                yield cause, _clear_empty_ttl(pool)  # WhenEmpty is converted to this TTL
             else:
-                yield cause, _remove_annotations(provisioner, key)
+                yield cause, _remove_annotations(pool, key)
 
 
-def _pool_limit_causes(
-    projection: Projection, verdicts: list[Verdict]
-) -> Iterator[tuple[_Cause, _Edit]]:
+def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
     """The pool in a verdict may be the replacement's rather than the node's."""
-    for evidence in (
-        verdict.evidence for verdict in verdicts if verdict.reason is Reason.POOL_LIMIT
-    ):
-        if pool := projection.provisioner(str(evidence["pool"])):
+    for evidence in (v.evidence for v in verdicts if v.reason is Reason.POOL_LIMIT):
+        if pool := view.provisioner(str(evidence["pool"])):
             key = str(evidence["bound"])
             cause = _Cause(
                 pool.terms.kind, pool.name, Reason.POOL_LIMIT, f"relax its {POOL_LIMIT_NAMES[key]}"
@@ -295,18 +269,14 @@ def _pool_limit_causes(
             yield cause, _remove_annotations(pool, key)
 
 
-def _setting_causes(
-    provisioner: Provisioner, verdicts: list[Verdict]
-) -> Iterator[tuple[_Cause, _Edit]]:
-    if not provisioner.is_consolidation_enabled:
+def _setting_causes(pool: Provisioner, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
+    if not pool.is_consolidation_enabled:
         spec = replace(
-            provisioner.spec,
-            consolidation=Consolidation(enabled=True),
-            ttl_seconds_after_empty=None,
+            pool.spec, consolidation=Consolidation(enabled=True), ttl_seconds_after_empty=None
         )
-        remedy = _describe_consolidation_remedy(provisioner)
-        cause = _Cause(provisioner.terms.kind, provisioner.name, Reason.NOT_CONFIGURED, remedy)
-        yield cause, lambda projection: projection.put(replace(provisioner, spec=spec))
+        remedy = _describe_consolidation_remedy(pool)
+        cause = _Cause(pool.terms.kind, pool.name, Reason.NOT_CONFIGURED, remedy)
+        yield cause, lambda projection: projection.put(replace(pool, spec=spec))
     for verdict in verdicts:
         if (key := str(verdict.evidence.get("setting"))) in BLOCKING_SETTINGS:
             value, remedy = BLOCKING_SETTINGS[key]

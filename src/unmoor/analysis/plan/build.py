@@ -89,9 +89,7 @@ def _build_baseline(
 
 def _count_unscheduled_pods(planner: Planner, commands: list[schema.PlanCommand]) -> int:
     """Count pods that are still pending or were evicted without a destination."""
-    lost = sum(
-        risk.kind is schema.RiskKind.UNSCHEDULABLE for command in commands for risk in command.risks
-    )
+    lost = sum(risk.kind is schema.RiskKind.UNSCHEDULABLE for c in commands for risk in c.risks)
     return lost + len(
         pending_pods.get_pending_pods(planner.projection, planner.projection.moment).unschedulable
     )
@@ -128,9 +126,7 @@ def _describe_remaining_rollout(planner: Planner, commands: list[schema.PlanComm
     if planner.is_complete or not commands or _is_cost_driven(commands[-1]):
         return ""
     method = commands[-1].method
-    remaining = sum(
-        verdict.method == method and not verdict.is_refusal for verdict in planner.verdicts
-    )
+    remaining = sum(v.method == method and not v.is_refusal for v in planner.verdicts)
     each_s = mean(command.duration_seconds for command in commands if command.method == method)
     message = f"{method} would replace {pluralize(remaining, 'more node')}"
     minutes = ceil(remaining * each_s / 60)
@@ -146,13 +142,11 @@ def _build_nodes(
     }
     skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
     for verdict in planner.verdicts:
-        skip_reason = schema.PlanSkipReason(
-            str(verdict.method), str(verdict.reason), verdict.message
-        )
+        skip = schema.PlanSkipReason(str(verdict.method), str(verdict.reason), verdict.message)
         if not verdict.is_refusal:
             message = "it is a candidate, but the plan ends before reaching it"
-            skip_reason = replace(skip_reason, reason=str(Reason.NEXT_COMMAND), message=message)
-        skip_reasons.setdefault(verdict.subject.name, []).append(skip_reason)
+            skip = replace(skip, reason=str(Reason.NEXT_COMMAND), message=message)
+        skip_reasons.setdefault(verdict.subject.name, []).append(skip)
     arrivals = planner.scale_up.arrivals
     arrives = {new.name: arrival.before_command for arrival in arrivals for new in arrival.launched}
     nominated: dict[str, list[Pod]] = {}
@@ -189,10 +183,8 @@ def _build_node(
         cpu=allocatable.get(cpu, 0),
         memory=allocatable.get(memory, 0),
         pods=tuple(
-            schema.PlanPod(
-                "/".join(pod.key), used.get(cpu, 0), used.get(memory, 0), pod.is_of_its_node
-            )
-            for pod, used in usages
+            schema.PlanPod("/".join(p.key), used.get(cpu, 0), used.get(memory, 0), p.is_of_its_node)
+            for p, used in usages
         ),
     )
 

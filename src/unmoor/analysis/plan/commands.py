@@ -45,7 +45,6 @@ def round_hourly(usd: float | None) -> float | None:
 
 
 def to_monthly(usd_per_h: float | None) -> float | None:
-    """Convert an hourly amount to a monthly one, rounded to the cent."""
     return None if usd_per_h is None else round(usd_per_h * HOURS_PER_MONTH, 2) + 0.0
 
 
@@ -103,12 +102,12 @@ def execute_and_describe(
 
 
 def _describe_replacements(
-    projection: Projection, command: Command, launched: Mapping[str, Node]
+    view: Projection, command: Command, launched: Mapping[str, Node]
 ) -> Iterator[schema.PlanReplacement]:
     for machine in command.replacements:
         node = launched[machine.name]
         yield describe_replacement(
-            projection, node, machine.instance_types, machine.requirements, machine.requests
+            view, node, machine.instance_types, machine.requirements, machine.requests
         )
 
 
@@ -158,10 +157,10 @@ def describe_replacement(
 def _get_node_budget_use(
     projection: Projection, command: Command, candidates: Sequence[Candidate]
 ) -> Iterator[BudgetUse]:
-    for method_spec in select_methods({command.method}):
+    for spec in select_methods({command.method}):
         used = Counter(candidate.provisioner.name for candidate in candidates)
         remaining = budget_accounting.get_allowed_disruptions(
-            DisruptionContext(projection, projection.moment), candidates, method_spec.budget_reason
+            DisruptionContext(projection, projection.moment), candidates, spec.budget_reason
         )
         for name, allowed in sorted(remaining.items()):
             yield BudgetUse(projection.pool_terms(name).kind, name, used[name], allowed)
@@ -175,18 +174,17 @@ def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[Bud
 
 
 def _estimate_duration_s(
-    projection: Projection, command: Command, grace_s: Sequence[float], budgets: Iterable[BudgetUse]
+    view: Projection, command: Command, grace_s: Sequence[float], budgets: Iterable[BudgetUse]
 ) -> int:
     """Assume that pods use their full grace period, and each PDB batch adds one pod start."""
     delay_s = sum(
-        method_spec.validation_delay_s(projection.settings.timing)
-        for method_spec in select_methods({command.method})
+        spec.validation_delay_s(view.settings.timing) for spec in select_methods({command.method})
     )
     batches = max((ceil(budget.used / max(budget.allowed, 1)) for budget in budgets), default=1)
     drain_s = max(grace_s) + batches * POD_START_S if grace_s else 0
-    drain_s = max(drain_s, projection.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
+    drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
     launch_s = LAUNCH_S if command.replacements else 0
-    return ceil(delay_s + launch_s + projection.settings.load_balancer_wait_s + drain_s)
+    return ceil(delay_s + launch_s + view.settings.load_balancer_wait_s + drain_s)
 
 
 def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> float:
@@ -196,26 +194,23 @@ def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> floa
 
 
 def _find_risks(
-    projection: Projection, command: Command, node: Node, pod: Pod
+    view: Projection, command: Command, node: Node, pod: Pod
 ) -> Iterator[tuple[RiskKind, str]]:
     owner = pod.metadata.controller
     if owner is None:
         message = "it has no controller, so it is not recreated after eviction"
-        yield (
-            RiskKind.BARE_POD,
-            "; ".join((message, *_describe_deadlocks(projection, command, pod))),
-        )
+        yield (RiskKind.BARE_POD, "; ".join((message, *_describe_deadlocks(view, command, pod))))
     elif pod.key not in command.plan.placements:
         yield (
             RiskKind.UNSCHEDULABLE,
             "it fits on no existing or new node, so its replacement stays Pending",
         )
-    elif not _has_ready_sibling(projection, pod, owner.uid):
+    elif not _has_ready_sibling(view, pod, owner.uid):
         message = (
             f"the only ready pod of {owner.kind} {owner.name}, which is down while the pod moves"
         )
         yield RiskKind.SINGLE_REPLICA, message
-    if (grace_s := _get_effective_grace_s(projection, node, pod)) < pod.grace_s:
+    if (grace_s := _get_effective_grace_s(view, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"
         yield RiskKind.CUT_OFF, message

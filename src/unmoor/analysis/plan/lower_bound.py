@@ -130,10 +130,7 @@ def _classify_nodes(
         for verdict in result.verdicts
         if verdict.reason in PERMANENT_BLOCKERS
     }
-    return {
-        state_node.name: _classify_node(ctx, state_node, prices, unremovable)
-        for state_node in state.nodes
-    }
+    return {node.name: _classify_node(ctx, node, prices, unremovable) for node in state.nodes}
 
 
 def _classify_node(

@@ -64,16 +64,14 @@ class PlacementPredictor:
             return command
         launched = projection.execute(command, 0) if command.replacements else {}
         variants = {
-            launched[machine.name].name: _build_variants(
-                projection, simulation, machine, launched[machine.name]
-            )
-            for machine in command.replacements
+            launched[m.name].name: _build_variants(projection, simulation, m, launched[m.name])
+            for m in command.replacements
         }
         method_specs = select_methods({command.method})
         request = Drain(
             [ref.name for ref in command.nodes],
             command.plan,
-            is_cost_driven=any(method_spec.is_cost_driven for method_spec in method_specs),
+            is_cost_driven=any(spec.is_cost_driven for spec in method_specs),
             has_command=bool(method_specs),
             tainted=self._tainted,
             launched=projection.launched,
@@ -88,23 +86,18 @@ class PlacementPredictor:
         placements = {pod: machines.get(to, to) for pod, to in placed.placements.items()}
         return replace(command, plan=replace(placed, placements=placements))
 
-    def _apply_soft_taints(self, projection: Projection, command: Command) -> None:
+    def _apply_soft_taints(self, view: Projection, command: Command) -> None:
         """Compute the soft-tainted nodes for this command, preferring those already tainted."""
-        if not (projection.settings.soft_taints and select_methods({command.method})):
+        if not (view.settings.soft_taints and select_methods({command.method})):
             return
-        for node in projection.sorted(kinds.NODES):
+        for node in view.sorted(kinds.NODES):
             if node.has_soft_taint != (node.name in self._tainted):
-                others = tuple(
-                    existing for existing in node.spec.taints if not taint.is_soft_taint(existing)
-                )
+                others = tuple(t for t in node.spec.taints if not taint.is_soft_taint(t))
                 taints = others if node.has_soft_taint else (*others, taint.SOFT_TAINT)
-                projection.put(replace(node, spec=replace(node.spec, taints=taints)))
-        disruption = msgspec.convert(
-            record.commit(projection, command, projection.moment).body, Disruption
-        )
+                view.put(replace(node, spec=replace(node.spec, taints=taints)))
+        disruption = msgspec.convert(record.commit(view, command, view.moment).body, Disruption)
         self._tainted = {
-            node.name
-            for node in soft_taint.select_nodes_to_taint(projection, disruption, projection.moment)
+            node.name for node in soft_taint.select_nodes_to_taint(view, disruption, view.moment)
         }
 
 
@@ -120,8 +113,6 @@ def _build_variants(
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
         variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
-        state_node = build_state_node(NodeSources(variant, None, ()), daemons).state_node
-        variants.append(
-            replace(state_node, volume_limits=template.volume_limits.for_type(types[name]))
-        )
+        built = build_state_node(NodeSources(variant, None, ()), daemons).state_node
+        variants.append(replace(built, volume_limits=template.volume_limits.for_type(types[name])))
     return variants

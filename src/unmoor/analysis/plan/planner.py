@@ -71,7 +71,7 @@ class Planner:
         *,
         is_scored: bool = True,
     ) -> None:
-        """Create a planner. ``caches`` may come from a planner for a similar cluster.
+        """``caches`` may come from a planner for a similar cluster.
 
         With ``is_scored``, moved pods are placed by default scoring; otherwise they are bin packed.
         """
@@ -88,7 +88,6 @@ class Planner:
         self._nominations: dict[Key, str] = {}
 
     def __iter__(self) -> Iterator[schema.PlanCommand]:
-        """Yield each command after applying it."""
         projection, started = self.projection, self.projection.moment
         steps = self.scope.steps
         if steps is None:
@@ -104,18 +103,15 @@ class Planner:
                 return
             start_s = projection.moment.mono - started.mono
             is_estimate = bool(index or self.scale_up.arrivals)
-            described = commands.execute_and_describe(
+            step = commands.execute_and_describe(
                 projection, command, start_s, is_estimate=is_estimate
             )
-            risks = (
-                *commands.find_pending_risks(described, self._predictor.unschedulable),
-                *described.risks,
-            )
+            risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
             reserved, evict_first = (
-                _build_reservations(self._nominations, command, described),
+                _build_reservations(self._nominations, command, step),
                 self._predictor.evict_first,
             )
-            yield replace(described, risks=risks, reserved=reserved, evict_first=evict_first)
+            yield replace(step, risks=risks, reserved=reserved, evict_first=evict_first)
         self._stop(
             f"stopped after {pluralize(steps, 'command')}; raise --steps to look for more savings"
         )
@@ -168,17 +164,11 @@ class Planner:
         ctx = self._new_context()
         scans = (
             candidates.scan_nodes(
-                ctx.view,
-                method_spec.method,
-                method_spec.should_disrupt,
-                ctx.moment,
-                ctx.candidate_cache,
+                ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
             )
-            for method_spec in methods_registry.select_methods(self.scope.methods)
+            for spec in methods_registry.select_methods(self.scope.methods)
         )
-        self.verdicts = tuple(
-            verdict for scan in scans for result in scan.results for verdict in result.verdicts
-        )
+        self.verdicts = tuple(v for scan in scans for r in scan.results for v in r.verdicts)
         self.end_reason = reason
 
     def _build_deletion(self) -> Command:
@@ -224,16 +214,9 @@ def _get_next_pass_s(
     ctx: DisruptionContext, verdicts: tuple[Verdict, ...], arrival_s: float
 ) -> float:
     """Return seconds until the first pass after a timer or a launch ends, else infinity."""
-    delays = [
-        float(verdict.evidence["left_s"])
-        for verdict in verdicts
-        if verdict.reason is Reason.TTL_RUNNING
-    ]
+    delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_RUNNING]
     if any(verdict.reason is Reason.NOT_WORTH_IT for verdict in verdicts):
-        delays += [
-            (cooldown.until - ctx.moment.wall).total_seconds()
-            for cooldown in get_workload_cooldowns(ctx)
-        ]
+        delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]
     if arrival_s < inf:
         delays.append(arrival_s)
     poll_s = max(ctx.view.settings.timing.disruption_interval_s, 1.0)

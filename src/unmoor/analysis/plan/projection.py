@@ -58,7 +58,6 @@ class PlanCaches:
     """
 
     def __init__(self) -> None:
-        """Start empty."""
         builder = ClusterStateBuilder()
         self.usage = SchedulerPodCache()
         self.simulator = SimulationCache(builder, self.usage)
@@ -100,11 +99,9 @@ class Projection(View):
             self.update_conditions(disruption_conditions.CHECKS)
 
     def put(self, obj: Object) -> None:
-        """Add or replace an object."""
         self._put(obj)
 
     def drop(self, obj: Object) -> None:
-        """Remove an object."""
         self._drop(kinds.KIND_BY_TYPE[type(obj)], obj.key)
 
     def annotate(self, obj: Object, annotations: Mapping[str, str | None]) -> None:
@@ -125,11 +122,9 @@ class Projection(View):
         self, sources: Iterable[Callable[..., disruption_conditions.ConditionResult]]
     ) -> None:
         """Update Machine conditions. Replacements are skipped, or a short TTL would loop."""
-        for provisioner in self.sorted(kinds.PROVISIONERS):
-            for machine in (
-                () if validate(provisioner) else self.list_original_machines(provisioner.name)
-            ):
-                updates = [compute(self, machine, provisioner, self.moment) for compute in sources]
+        for pool in self.sorted(kinds.PROVISIONERS):
+            for machine in () if validate(pool) else self.list_original_machines(pool.name):
+                updates = [compute(self, machine, pool, self.moment) for compute in sources]
                 self.set_conditions(machine, updates)
 
     def list_original_machines(self, provisioner: str) -> list[Machine]:
@@ -144,7 +139,6 @@ class Projection(View):
     def set_conditions(
         self, machine: Machine, updates: list[disruption_conditions.ConditionResult]
     ) -> None:
-        """Apply condition updates to a machine, setting or removing each condition."""
         if (after := disruption_conditions.apply_results(machine, updates, self.moment)) != machine:
             self.put(after)
 
@@ -155,9 +149,7 @@ class Projection(View):
         purpose = machine_template.MachinePurpose(
             command.method, replaced_types=replaced_types(self, disruption)
         )
-        launched = {
-            machine.name: self._launch(machine, purpose) for machine in command.replacements
-        }
+        launched = {new.name: self._launch(new, purpose) for new in command.replacements}
         for ref in command.nodes:
             for pod in self.pods_on(ref.name):
                 if (to := command.plan.placements.get(pod.key)) is None:
@@ -181,9 +173,7 @@ class Projection(View):
 
     def _finish_running(self) -> None:
         """Treat the nodes of running commands as deleted, so that their pods are placed first."""
-        running = [
-            disruption for disruption in self.sorted(kinds.DISRUPTIONS) if disruption.is_running
-        ]
+        running = [d for d in self.sorted(kinds.DISRUPTIONS) if d.is_running]
         disrupting = {node.uid for disruption in running for node in disruption.nodes}
         for node in self.sorted(kinds.NODES):
             if not node.is_deleting and (node.disruption or node.uid in disrupting):
@@ -249,9 +239,7 @@ class Projection(View):
             machine.name if machine.name in self.created_machines else self._next_name(NEW_PREFIX)
         )
         pool_class = node_classes.for_machine(self, machine)
-        choice = predict_launch(
-            pool_class.resolve(self._types[type_name] for type_name in types), requirements
-        )
+        choice = predict_launch(pool_class.resolve(self._types[n] for n in types), requirements)
         self._add_csi_node(name, machine.provisioner_name, pool_class, choice.type)
         labels = {**machine.metadata.labels, **choice.node_labels(name)}
         provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
@@ -282,15 +270,10 @@ class Projection(View):
 
     def initialize(self, machine: Machine, node: Node) -> Node:
         """Make a machine's node ready, with its labels and devices, without startup taints."""
-        transient = {
-            *names.EPHEMERAL_TAINTS,
-            *(taint.identity for taint in machine.spec.startup_taints),
-        }
+        transient = {*names.EPHEMERAL_TAINTS, *(t.identity for t in machine.spec.startup_taints)}
         taints = tuple(taint for taint in node.spec.taints if taint.identity not in transient)
-        lifecycle_labels = {names.REGISTERED: names.TRUE, names.INITIALIZED: names.TRUE}
-        labels = (
-            names.with_aliases(machine.metadata.labels) | node.metadata.labels | lifecycle_labels
-        )
+        lifecycle = {names.REGISTERED: names.TRUE, names.INITIALIZED: names.TRUE}
+        labels = names.with_aliases(machine.metadata.labels) | node.metadata.labels | lifecycle
         status = replace(node.status, conditions=(conditions.true(READY),))
         with suppress(QuantityError):
             reported = resources.parse_resources(status.allocatable)
@@ -299,9 +282,7 @@ class Projection(View):
             )
             status = replace(status, allocatable=dict(resources.render(allocatable)))
         node = replace(
-            with_meta(node, labels=labels),
-            spec=replace(node.spec, taints=taints),
-            status=status,
+            with_meta(node, labels=labels), spec=replace(node.spec, taints=taints), status=status
         )
         self.put(node)
         self.put(machine)

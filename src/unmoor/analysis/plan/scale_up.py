@@ -58,7 +58,6 @@ class ScaleUpSimulator:
     """Simulates the cloud, the scheduler and provisioning, and records the ``arrivals``."""
 
     def __init__(self, projection: Projection, caches: PlanCaches) -> None:
-        """Record when each in-flight machine is expected to be ready."""
         self.arrivals: list[PlanScaleUp] = []
         self._projection = projection
         self._memory = caches.provisioning
@@ -66,14 +65,11 @@ class ScaleUpSimulator:
         self._types = tuple(offerings.get_types_by_name(projection).values())
         self._launches_per_pod = Counter[Key]()
         self._ready_at = {
-            machine.name: at
-            for machine in projection.sorted(MACHINES)
-            if (
-                at := get_ready_at(machine, projection.moment)
-                or get_ready_at(machine, projection.read_at)
-            )
+            m.name: at
+            for m in projection.sorted(MACHINES)
+            if (at := get_ready_at(m, projection.moment) or get_ready_at(m, projection.read_at))
             is not None
-            and is_managed_machine(machine, projection.identity)
+            and is_managed_machine(m, projection.identity)
         }
 
     @property
@@ -135,10 +131,7 @@ class ScaleUpSimulator:
             annotations = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
             machine = with_meta(machine, annotations=annotations)
         resolved = node_classes.for_machine(projection, machine).resolve(self._types)
-        if types := [
-            instance_type.name
-            for instance_type in filter_instance_types(resolved, requirements, requests)
-        ]:
+        if types := [it.name for it in filter_instance_types(resolved, requirements, requests)]:
             node = projection.launch_node(machine, types, requirements)
             yield commands.describe_replacement(projection, node, (), reported, requests)
 
@@ -151,9 +144,7 @@ class ScaleUpSimulator:
         view, plan = projection.freeze(), None
         state = build_cluster_state(view, pending_set, self._types, self._memory, projection.moment)
         ready_nodes = {state_node.name for state_node in state.nodes if state_node.is_up}
-        if (
-            len(ready_nodes) > MAX_FULLY_SCORED_NODES
-        ):  # too many to filter every pod against every node
+        if len(ready_nodes) > MAX_FULLY_SCORED_NODES:  # too many to score for every pod
             plan = self._plan_provisioning()
             pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in ready_nodes)
         bound = self._bind(pending, state) if pending else []

@@ -229,7 +229,6 @@ class PlanNode(ReportStruct):
 
     @property
     def is_new(self) -> bool:
-        """Whether the node is launched during the plan."""
         return self.added_by is not None or self.arrives_before is not None
 
 
@@ -283,8 +282,6 @@ def with_digest(plan: PlanDocument) -> PlanDocument:
     The digest detects edits and corruption. It is not a signature.
     """
     # Decoding turns 0 into 0.0 in float fields, as it will for the reader.
-    normalized = msgspec.json.decode(
-        msgspec.json.encode(replace(plan, digest="")), type=PlanDocument
-    )
-    text = msgspec.json.encode(normalized, order="sorted")
+    copy = msgspec.json.decode(msgspec.json.encode(replace(plan, digest="")), type=PlanDocument)
+    text = msgspec.json.encode(copy, order="sorted")
     return replace(plan, digest=f"sha256:{hashlib.sha256(text).hexdigest()}")

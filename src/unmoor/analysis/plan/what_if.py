@@ -123,9 +123,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
 def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
     """Return the PDB with the status that the disruption controller would write."""
     spec, status, subject = pdb.spec, pdb.status, f"pdb/{'/'.join(pdb.key)}"
-    amounts = [
-        amount for amount in (spec.min_available, spec.max_unavailable) if amount is not None
-    ]
+    amounts = [n for n in (spec.min_available, spec.max_unavailable) if n is not None]
     if len(amounts) != 1:
         raise WhatIfError(
             f"{subject}: exactly one of spec.minAvailable and spec.maxUnavailable must be set; "
@@ -142,23 +140,19 @@ def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
     )
 
 
-def _set_settings(projection: Projection, data: dict[str, str]) -> None:
+def _set_settings(view: Projection, data: dict[str, str]) -> None:
     for key in data:
         if key not in settings.ACCEPTED_KEYS:
             require_choice("setting", key, settings.BY_KEY)
-    meta = ObjectMeta(
-        name=projection.identity.settings_name, namespace=projection.identity.namespace
-    )
-    config_map = projection.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(
-        metadata=meta
-    )
+    meta = ObjectMeta(name=view.identity.settings_name, namespace=view.identity.namespace)
+    config_map = view.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(metadata=meta)
     before, after = config_map.data, aliases.override(config_map.data, data)
-    projection.put(replace(config_map, data=after))
-    projection.settings, errors = settings.read(after)
+    view.put(replace(config_map, data=after))
+    view.settings, errors = settings.read(after)
     for error in errors:
         if error not in settings.read(before)[1]:
             raise WhatIfError(str(error))
-    projection.backfill_hashes()  # drift may have been switched on
+    view.backfill_hashes()  # drift may have been switched on
 
 
 def _validate(obj: Any) -> None:
@@ -185,9 +179,7 @@ def with_field(old: Any, path: str, text: str, subject: str) -> Any:
 
 def _set_path(body: Any, type_info: inspect.Type, steps: list[str], value: Any) -> Any:
     if isinstance(type_info, inspect.UnionType):
-        type_info = next(
-            member for member in type_info.types if not isinstance(member, inspect.NoneType)
-        )
+        type_info = next(t for t in type_info.types if not isinstance(t, inspect.NoneType))
     if not steps:
         return _check_fields(type_info, value)
     step, *remaining = steps
@@ -227,9 +219,7 @@ def set_image(projection: Projection, text: str) -> list[str]:
     template, _, image = text.rpartition("=")
     if not image:
         raise WhatIfError(f'"{text}": use IMAGE or TEMPLATE=IMAGE, as in default=ami-0abc')
-    template_names = {
-        pool.name: get_template_name(pool) for pool in projection.sorted(kinds.PROVISIONERS)
-    }
+    template_names = {p.name: get_template_name(p) for p in projection.sorted(kinds.PROVISIONERS)}
     if template:
         require_choice("node template in use", template, set(template_names.values()) - {""})
     condition = conditions.true(MACHINE_DRIFTED, DriftReason.IMAGE, f"image -> {image}")

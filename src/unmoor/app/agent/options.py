@@ -36,7 +36,6 @@ class AgentOptions(ConfigOptions, frozen=True, kw_only=True):
 
     @property
     def state_directory(self) -> Path:
-        """The directory of the state file."""
         return self.host_root / "var/lib/unmoor"
 
 

@@ -51,7 +51,6 @@ class AgentTelemetry:
     """Implements the ``Telemetry`` port: the kubelet's two gauges and the log (R24)."""
 
     def __init__(self) -> None:
-        """Both gauges start at 0."""
         self._registry, self._deduplicator = CollectorRegistry(), Deduplicator(DEDUPE_HISTORY)
         self._start, self._end = (
             Gauge(
@@ -76,7 +75,6 @@ class AgentTelemetry:
             getattr(log, line.level)(line.message, **fields)
 
     async def scrape(self) -> bytes:
-        """Return the body of ``/metrics``."""
         return generate_latest(self._registry)
 
 
@@ -142,7 +140,7 @@ async def run(
 
 
 async def uninstall(options: AgentOptions) -> list[str]:
-    """Remove the drop-in, the state file and the agent's Node changes; return what went."""
+    """Remove the drop-in, the state file and the agent's Node changes; list what was removed."""
     if INHIBITOR_NAME in await _list_lock_holders(options):
         raise Failure("an agent is running: first run `systemctl disable --now unmoor-agent`")
     drop_ins, state = DropIns(options.host_root), StateFile(options.state_directory).path

@@ -45,10 +45,9 @@ RBAC_REMEDY = (
 class ConfigCheckReport(msgspec.Struct, kw_only=True, rename="camel"):
     """The result of a configuration check.
 
-    ``schedule`` uses the limit in force once the agent has started, and is None if the agent is
-    inactive. ``current_limit_s`` is None if logind was unreachable. The last of ``files`` wins.
-    ``drop_in_path`` is the drop-in that the agent would write. ``skipped_pods`` is None if pods
-    could not be listed.
+    ``schedule`` uses the limit in force once the agent has started; None if the agent is inactive.
+    ``current_limit_s`` is None if logind was unreachable, ``skipped_pods`` if listing pods failed.
+    The last of ``files`` wins. ``drop_in_path`` is what the agent would write.
     """
 
     node: str
@@ -113,9 +112,7 @@ async def _list_pods(options: AgentOptions, report: ConfigCheckReport) -> list[P
         else:
             report.warnings.append(f"pods were not checked: {str(error) or 'timed out'}")
         return []
-    report.warnings += [
-        f"cannot decode {broken.ref}: {broken.problem}" for broken in page.undecodable
-    ]
+    report.warnings += [f"cannot decode {item.ref}: {item.problem}" for item in page.undecodable]
     pods, report.skipped_pods = [], []
     for pod in page.items:
         if is_terminated_by_agent(pod, options.own_pod):
@@ -134,7 +131,6 @@ async def _dry_run_cordon(api: Api, node: Ref) -> None:
 
 
 def format_report(report: ConfigCheckReport) -> Iterator[str]:
-    """Yield the report as lines of text."""
     if report.schedule is not None:
         yield from _format_phases(report, report.schedule)
         yield from _format_limits(report, report.schedule)
@@ -176,10 +172,7 @@ def _format_phases(report: ConfigCheckReport, planned: ShutdownSchedule) -> Iter
 def _format_limits(report: ConfigCheckReport, planned: ShutdownSchedule) -> Iterator[str]:
     current = "unknown" if report.current_limit_s is None else f"{report.current_limit_s:g}s"
     yield f"\nThe phases need {planned.requested_s}s; logind's {KEY} is {current}."
-    for assignment in report.files:
-        yield (
-            f"  {assignment.path}: "
-            f"{assignment.limit_s:g}s{' (wins)' if assignment is report.files[-1] else ''}"
-        )
+    for file in report.files:
+        yield (f"  {file.path}: {file.limit_s:g}s{' (wins)' if file is report.files[-1] else ''}")
     if report.drop_in_path:
         yield f"The agent will write {report.drop_in_path}; the limit is then {planned.limit_s:g}s."

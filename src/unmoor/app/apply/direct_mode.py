@@ -55,8 +55,8 @@ class NodeRemover:
         """Cordon a node, and mark the cordon as owned unless the node was already cordoned."""
         await self._retry_on_conflict(
             node,
-            lambda current: self._patch(
-                current, effects.cordon(current, claim=direct_mode.CORDON_OWNER).body
+            lambda live: self._patch(
+                live, effects.cordon(live, claim=direct_mode.CORDON_OWNER).body
             ),
         )
         self._target.report(f"cordoned node {node.name}")
@@ -95,10 +95,7 @@ class NodeRemover:
         """Remove stale annotations of earlier runs; a failure becomes a note."""
         try:
             await self._retry_on_conflict(
-                node,
-                lambda current: self._patch(
-                    current, direct_mode.build_cleanup_patch(view, current)
-                ),
+                node, lambda live: self._patch(live, direct_mode.build_cleanup_patch(view, live))
             )
         except (PortError, Failure) as error:
             self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
@@ -107,14 +104,14 @@ class NodeRemover:
         """Drain and delete a node. ``moved`` is recorded first, so that a later run can resume."""
         await self._record_moved_owners(node, moved)
         if moved and (
-            other_node := direct_mode.find_concurrent_drain(
+            other := direct_mode.find_concurrent_drain(
                 (await self._target.take_snapshot()).store, node
             )
         ):
             await self._record_moved_owners(node, ())
             raise PreconditionError(
-                f"another `unmoor apply` is draining node {other_node.name}: wait for it to finish",
-                direct_mode.describe_skip_remedy(other_node),
+                f"another `unmoor apply` is draining node {other.name}: wait for it to finish",
+                direct_mode.describe_skip_remedy(other),
             )
         await self._drain(node, machine)
         if moved:  # keep the node as a fallback until the moved pods are ready
@@ -124,8 +121,7 @@ class NodeRemover:
 
     async def _record_moved_owners(self, node: Node, moved: Sequence[MovedOwner]) -> None:
         await self._retry_on_conflict(
-            node,
-            lambda current: self._patch(current, direct_mode.build_moved_patch(current, moved)),
+            node, lambda live: self._patch(live, direct_mode.build_moved_patch(live, moved))
         )
 
     async def _drain(self, node: Node, machine: Machine) -> None:
@@ -152,28 +148,26 @@ class NodeRemover:
     async def _delete(self, node: Node, machine: Machine) -> None:
         """Delete a drained node, unless it is uncordoned, protected or has pods again."""
 
-        async def write(current: Node) -> None:
-            page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={current.name}"))
+        async def write(live: Node) -> None:
+            page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={live.name}"))
             if reason := direct_mode.check_deletion_blocked(
-                current, machine, None if page.undecodable else page.items
+                live, machine, None if page.undecodable else page.items
             ):
                 raise Failure(reason)
             # Report first: the response may be lost, and only the Node identifies the instance.
-            self._target.report(f"deleting the Node; {describe_instance_fate(current)}")
+            self._target.report(f"deleting the Node; {describe_instance_fate(live)}")
             preconditions = DeleteOptions(
-                uid=current.uid, resource_version=current.metadata.resource_version
+                uid=live.uid, resource_version=live.metadata.resource_version
             )
-            prefix = f"if `kubectl get node {current.name}` shows that the deletion succeeded: "
-            note = prefix + describe_instance_fate(current)
+            prefix = f"if `kubectl get node {live.name}` shows that the deletion succeeded: "
+            note = prefix + describe_instance_fate(live)
             try:
-                await self._target.api.delete(object_ref(current), preconditions)
-                note = describe_instance_fate(current)
+                await self._target.api.delete(object_ref(live), preconditions)
+                note = describe_instance_fate(live)
             except ApiError as error:
                 if is_rejection(error):
                     note = (
-                        describe_instance_fate(current)
-                        if error.is_not_found(object_ref(current))
-                        else ""
+                        describe_instance_fate(live) if error.is_not_found(object_ref(live)) else ""
                     )
                 raise
             finally:

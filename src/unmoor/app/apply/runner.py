@@ -140,10 +140,10 @@ class PlanRunner:
             except PortError as error:
                 result.state, result.reasons = ApplyState.FAILED, (str(error),)
             except TimeoutError:
-                timeout_message = f"timed out after {format_duration(timeout_s)} (--timeout)"
+                message = f"timed out after {format_duration(timeout_s)} (--timeout)"
                 result.state, result.reasons = (
                     ApplyState.FAILED,
-                    (timeout_message, self._target.last_message),
+                    (message, self._target.last_message),
                 )
             if result.has_stopped:
                 return
@@ -207,7 +207,6 @@ class PlanRunner:
         ClusterSnapshot,
         AwaitRecoveryAction | FollowAction | CordonAction | RemoveAction | DoneAction,
     ]:
-        """Re-read the cluster until the next action is not a wait."""
         backoff, since_s = self._target.backoff(), 0.0
         while True:
             waited_s = await anext(backoff)

@@ -41,12 +41,10 @@ class _LazyGroup(click.Group):
     """A group that imports commands on demand."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """List the commands, most important first."""
         del ctx
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import one command."""
         del ctx
         if cmd_name not in COMMANDS:
             return None

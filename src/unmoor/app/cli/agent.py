@@ -95,22 +95,20 @@ def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) ->
     if check_config and uninstall:
         raise click.UsageError("--check-config and --uninstall are mutually exclusive")
     configure_logging(level=kwargs.pop("log_level"), log_format=kwargs.pop("log_format"))
-    agent_options = options.AgentOptions(**kwargs)
-    parsed = options.load_config(agent_options)
+    opts = options.AgentOptions(**kwargs)
+    parsed = options.load_config(opts)
     if uninstall:
-        removed = asyncio.run(process.uninstall(agent_options))
+        removed = asyncio.run(process.uninstall(opts))
         _print_result(output, {"removed": removed}, [f"removed {item}" for item in removed])
     elif check_config:
-        result = asyncio.run(report.check_agent_config(agent_options, parsed))
+        result = asyncio.run(report.check_agent_config(opts, parsed))
         _print_result(output, msgspec.to_builtins(result), list(report.format_report(result)))
         raise click.exceptions.Exit(1 if result.errors else 0)
     elif parsed.errors:
         raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
     else:
         try:
-            asyncio.run(
-                process.run(agent_options, parsed, lambda bound: print_ports(output, bound))
-            )
+            asyncio.run(process.run(opts, parsed, lambda bound: print_ports(output, bound)))
         except probes.ListenError as error:
             raise Failure(str(error)) from None
 

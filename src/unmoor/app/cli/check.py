@@ -74,13 +74,13 @@ def check(
         snapshot = read_snapshot(source)
         all_findings = run_checks(snapshot.store, snapshot.moment, ignore, progress, overrides)
     findings = [
-        item
-        for item in all_findings
-        if not any(fnmatchcase(f"{item.rule}:{item.object}", pattern) for pattern in ignore)
+        f
+        for f in all_findings
+        if not any(fnmatchcase(f"{f.rule}:{f.object}", pattern) for pattern in ignore)
     ]
-    is_failing = any(_LEVELS.index(item.severity) <= _LEVELS.index(fail_on) for item in findings)
+    is_failing = any(_LEVELS.index(f.severity) <= _LEVELS.index(fail_on) for f in findings)
     is_incomplete = not snapshot.is_safe and fail_on != "never"
-    counts = {level: sum(item.severity == level for item in findings) for level in _LEVELS[1:]}
+    counts = {level: sum(f.severity == level for f in findings) for level in _LEVELS[1:]}
     report = {"findings": findings, "counts": counts, "passed": not (is_failing or is_incomplete)}
     reports.print_report(
         snapshot, output, report, reports.format_findings(findings, show_all=shows_all)

@@ -40,7 +40,6 @@ _OPTIONS = (
 
 
 def controller_manager_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options to a command."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command

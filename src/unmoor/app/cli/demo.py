@@ -108,10 +108,10 @@ def _run_deprovisioning_demo(
     from unmoor.app.manifests.reader import ManifestReport, read_manifests  # noqa: PLC0415 - heavy
     from unmoor.sim import virtual_time  # noqa: PLC0415
 
-    manifest_report = ManifestReport()
-    objects = read_manifests(folder or find_example("shop"), report=manifest_report)
+    report = ManifestReport()
+    objects = read_manifests(folder or find_example("shop"), report=report)
     catalog, price_warning = pricing.load_catalog(options["prices"], keep_rest=options["keep_rest"])
-    for warning in filter(None, (manifest_report.warning, price_warning)):
+    for warning in filter(None, (report.warning, price_warning)):
         click.echo(f"unmoor: {warning}", err=True)
 
     async def run_demo() -> DemoResult:
@@ -119,7 +119,7 @@ def _run_deprovisioning_demo(
             objects,
             catalog=catalog,
             seed=seed,
-            manifest_report=manifest_report,
+            manifest_report=report,
             on_entry=printer.print_entry,
             on_stage=printer.print_title,
         ).run()

@@ -136,8 +136,6 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
 
 
 class _DrainSession:
-    """Drains the nodes of one invocation and tracks their results."""
-
     def __init__(self, options: DrainCliOptions) -> None:
         self._options = options
         self._current: NodeDrainer | None = None
@@ -153,9 +151,7 @@ class _DrainSession:
             raise
         finally:
             current = self._current
-            if current is not None and current.node not in {
-                result.node for result in self._results
-            }:
+            if current is not None and current.node not in {r.node for r in self._results}:
                 self._results.append(current.current_result())
             if self._options.output == "json" and self._results:
                 print_json(self._summary())
@@ -249,9 +245,7 @@ class _DrainSession:
 
     def _next_steps(self, last: DrainResult) -> tuple[str, ...]:
         name = last.node
-        is_own_cordon = (
-            last.is_cordoned or self._may_have_written
-        )  # otherwise a user may own the cordon
+        is_own_cordon = last.is_cordoned or self._may_have_written  # else it may be a user's
         advice = f"resume, or `kubectl uncordon {name}` to cancel" if is_own_cordon else "retry"
         return (f"run `unmoor drain {name}` to {advice}", *self._describe_other_nodes())
 

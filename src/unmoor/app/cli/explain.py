@@ -120,7 +120,7 @@ def _resolve_object(
     if problem := view.decode_errors(resource).get((namespace, name)):
         raise Failure(f"cannot decode {kind_arg}/{full_name}: {problem}")
     all_names = sorted("/".join(filter(None, key)) for key in view.all(resource))
-    suggestions = [candidate for candidate in all_names if name in candidate] or get_close_matches(
+    suggestions = [n for n in all_names if name in n] or get_close_matches(
         full_name, all_names[:MAX_SUGGESTION_CANDIDATES]
     )
     available = format_names((*all_names,)) or "none"

@@ -32,9 +32,7 @@ def history(since: float | None, node: str, source: SourceOptions, output: str) 
 
     snapshot = read_snapshot(source)
     start = None if since is None else snapshot.moment.plus(-since)
-    entries = [
-        entry for entry in list_entries(snapshot.store, start) if not node or node in entry.nodes
-    ]
+    entries = [e for e in list_entries(snapshot.store, start) if not node or node in e.nodes]
     totals = sum_entries(entries)
     report = {"commands": entries, "totals": totals}
     reports.print_report(snapshot, output, report, reports.format_history(entries, totals))

@@ -86,7 +86,6 @@ def price_options(function: F) -> F:
 
 
 def cluster_options(function: F) -> F:
-    """Add ``--kubeconfig`` and ``--context``."""
     function = click.option(
         "--context",
         default="",
@@ -104,7 +103,6 @@ def cluster_options(function: F) -> F:
 
 
 def log_options(function: F) -> F:
-    """Add ``--log-level`` and ``--log-format``."""
     function = click.option(
         "--log-format", type=click.Choice(["json", "text"]), default="json", show_default=True
     )(function)
@@ -170,7 +168,6 @@ class DurationParam(click.ParamType[float]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """Parse a duration, rejecting negative ones."""
         from unmoor.model import duration  # noqa: PLC0415  # keeps --help fast
 
         if isinstance(value, int | float):
@@ -194,7 +191,6 @@ class FiniteRange(click.FloatRange):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """Parse a finite number."""
         number = float(super().convert(value, param, ctx))
         if not isfinite(number):
             self.fail(f"{value!r} is not a finite number", param, ctx)
@@ -203,7 +199,6 @@ class FiniteRange(click.FloatRange):
 
 @contextmanager
 def handle_expected_errors() -> Iterator[None]:
-    """Convert expected errors into a :class:`Failure`."""
     try:
         yield
     except (click.ClickException, click.exceptions.Exit, click.Abort):

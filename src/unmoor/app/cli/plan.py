@@ -32,8 +32,6 @@ from unmoor.policy.methods.registry import METHODS
 
 
 class _PlanOptions(NamedTuple):
-    """The options that select what to plan."""
-
     steps: int | None
     methods: tuple[str, ...]
     provisioners: tuple[str, ...]

@@ -171,7 +171,6 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
 
 
 def print_ports(output: str, bound: BoundPorts) -> None:
-    """Print the bound ports to stdout."""
     if output == "json":
         print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port})
     else:

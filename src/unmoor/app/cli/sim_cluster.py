@@ -141,7 +141,5 @@ def _print_kinds() -> None:
     from unmoor.sim.clusters.profile import NODE_FEATURES, ClusterFeature  # noqa: PLC0415
 
     for is_node_kind, title in ((False, "Workloads"), (True, "Nodes")):
-        names = ", ".join(
-            kind for kind in ClusterFeature if (kind in NODE_FEATURES) == is_node_kind
-        )
+        names = ", ".join(k for k in ClusterFeature if (k in NODE_FEATURES) == is_node_kind)
         click.echo(f"{title}: {names}")

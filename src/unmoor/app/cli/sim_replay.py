@@ -126,11 +126,8 @@ def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
     yield f"\nViolations: {len(report.violations) or 'none'}"
     for kind in report.violation_counts:
-        if violations := [violation for violation in report.violations if violation.kind is kind]:
+        if violations := [v for v in report.violations if v.kind is kind]:
             yield f"  {kind}: {len(violations):,}"
-            for violation in violations[:MAX_EXAMPLES_SHOWN]:
-                yield (
-                    f"    {timedelta(seconds=violation.at_seconds)}  {violation.pod}: "
-                    f"{violation.message}"
-                )
+            for v in violations[:MAX_EXAMPLES_SHOWN]:
+                yield (f"    {timedelta(seconds=v.at_seconds)}  {v.pod}: {v.message}")
     yield from (f"note: {line}" for line in report.warnings)

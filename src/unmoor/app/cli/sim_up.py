@@ -149,9 +149,7 @@ def up(
 
     configure_logging(level="error", log_format="text")
     kubeconfig: Path = kwargs.pop("kubeconfig")
-    objects = _read_objects(
-        load, (manifest_report := ManifestReport()), is_empty=kwargs.pop("empty")
-    )
+    objects = _read_objects(load, (report := ManifestReport()), is_empty=kwargs.pop("empty"))
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     catalog, price_warning = pricing.load_catalog(prices, keep_rest=keep_rest)
     _warn(price_warning)
@@ -159,7 +157,7 @@ def up(
         faults=_parse_faults(faults, has_controller=not kwargs["no_controller"]),
         cluster=(cluster := infer_cluster_name(objects, DEFAULT_CLUSTER)),
         objects=_add_instances(objects, cluster),
-        manifest_report=manifest_report,
+        manifest_report=report,
         catalog=catalog,
         controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
         has_controller=not kwargs.pop("no_controller"),
@@ -176,7 +174,6 @@ def up(
 
 
 def _serve(options: SandboxOptions, printer: SandboxPrinter, kubeconfig: Path) -> None:
-    """Run the cluster until a signal arrives."""
     from unmoor.app import signals  # noqa: PLC0415 - heavy
     from unmoor.app.sandbox.cluster import Sandbox  # noqa: PLC0415
     from unmoor.app.sandbox.kubeconfig import KubeconfigFile, claim_kubeconfig  # noqa: PLC0415
@@ -229,10 +226,9 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
         body["metadata"].get("annotations") or {} for ref, body in objects if ref.kind == "Machine"
     ]
     if annotations and not any(names.MANAGED_BY in keys for keys in annotations):
-        adopt_command = f"kubectl annotate machines --all {names.MANAGED_BY}={cluster}"
+        command = f"kubectl annotate machines --all {names.MANAGED_BY}={cluster}"
         click.echo(
-            f"unmoor: no Machine is managed by unmoor; to adopt them, run `{adopt_command}`",
-            err=True,
+            f"unmoor: no Machine is managed by unmoor; to adopt them, run `{command}`", err=True
         )
     return all_objects
 
@@ -253,19 +249,17 @@ def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]
         faults = fault_catalog.resolve_faults(requested)
     except KeyError as error:
         unknown = str(error.args[0])
-        valid_names = (*fault_catalog.FAULT_DESCRIPTIONS, *fault_catalog.GROUPS, fault_catalog.ALL)
-        suggestion = (
-            names.closest_match(unknown, valid_names) if len(unknown) >= MIN_HINT_CHARS else ""
-        )
+        valid = (*fault_catalog.FAULT_DESCRIPTIONS, *fault_catalog.GROUPS, fault_catalog.ALL)
+        suggestion = names.closest_match(unknown, valid) if len(unknown) >= MIN_HINT_CHARS else ""
         hint = f"did you mean {suggestion}? See" if suggestion else "see"
         raise click.UsageError(
             f"--faults: unknown fault {unknown!r}: {hint} `unmoor sim up --faults {HELP}`"
         ) from None
     if not has_controller and (
-        controller_faults := [name for name in faults if fault_catalog.targets_controller(name)]
+        conflicts := [name for name in faults if fault_catalog.targets_controller(name)]
     ):
         raise click.UsageError(
-            f"--faults: {controller_faults[0]} targets the controller, which --no-controller "
+            f"--faults: {conflicts[0]} targets the controller, which --no-controller "
             "disables: remove one of the two"
         )
     return faults
@@ -283,9 +277,6 @@ def _print_faults() -> None:
     )
 
 
-# Output formats.
-
-
 def _make_printer(output: str, prices: str) -> SandboxPrinter:
     from rich.console import Console  # noqa: PLC0415
 
@@ -300,31 +291,23 @@ def _format_price_flags(prices: str, *, keep_rest: bool) -> str:
 
 
 class _QuietPrinter:
-    """Prints nothing."""
+    def print_started(self, info: SandboxInfo) -> None: ...
 
-    def print_started(self, info: SandboxInfo) -> None:
-        """Print nothing."""
+    def print_entry(self, entry: TimelineEntry, at: datetime) -> None: ...
 
-    def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
-        """Print nothing."""
-
-    def print_summary(self, summary: SandboxSummary) -> None:
-        """Print nothing."""
+    def print_summary(self, summary: SandboxSummary) -> None: ...
 
 
 class _JsonPrinter:
-    """Prints one JSON object per line; ``event`` is up, line or down."""
+    """Prints one JSON object per line, with the cost fields at the top level."""
 
     def print_started(self, info: SandboxInfo) -> None:
-        """Print an ``up`` event."""
         self._print("up", info)
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
-        """Print a ``line`` event."""
         self._print("line", entry, time=at.isoformat(timespec="milliseconds"))
 
     def print_summary(self, summary: SandboxSummary) -> None:
-        """Print a ``down`` event, with the cost fields at the top level."""
         self._print("down", summary)
 
     def _print(self, event: str, payload: Any, **extra: str) -> None:
@@ -336,14 +319,11 @@ class _JsonPrinter:
 
 
 class _TextPrinter:
-    """Prints human-readable text."""
-
     def __init__(self, console: Console, prices: str) -> None:
         """``prices`` holds the price flags to suggest for a separate ``unmoor run``."""
         self._console, self._prices = console, prices
 
     def print_started(self, info: SandboxInfo) -> None:
-        """Print the nodes and how to connect."""
         echo = partial(self._console.print, soft_wrap=True)
         echo(f"A simulated Kubernetes cluster is up: {info.server}\n")
         if not info.nodes:
@@ -364,21 +344,19 @@ class _TextPrinter:
         else:
             echo(
                 "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
-                f"--cloud simulated --kubeconfig {path}{self._prices}\n",
+                f"--cloud simulated --kubeconfig {path}{self._prices}\n"
             )
         echo(f"Prices: {info.prices}.")
         echo("Node templates are optional: any providerRef is accepted.")
         echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
 
     def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
-        """Print one timeline entry."""
         from unmoor.app.cli import timeline_format  # noqa: PLC0415
 
         del at
         timeline_format.print_entry(self._console, entry)
 
     def print_summary(self, summary: SandboxSummary) -> None:
-        """Print the summary."""
         echo = partial(self._console.print, soft_wrap=True)
         minutes, seconds = divmod(round(summary.duration_s), 60)
         uptime = f"{minutes} min {seconds} s" if minutes else f"{seconds} s"

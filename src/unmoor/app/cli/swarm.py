@@ -43,7 +43,6 @@ class SeedRangeParam(click.ParamType[range]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> range:
-        """Parse a range."""
         if isinstance(value, range):
             return value
         match = re.fullmatch(r"([0-9]{1,12})(?:-([0-9]{1,12}))?", value)
@@ -154,8 +153,8 @@ def _require_full_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> No
     from unmoor.sim.swarm import coverage  # noqa: PLC0415  # keeps --help fast
 
     if missing := coverage.uncovered_points(covered, shutdowns=shutdowns):
-        source_files = "sim/swarm/shutdown/scenario.py" if shutdowns else "sim/swarm/scenario.py"
-        remedy = f"run more seeds, or raise the probability in {source_files}"
+        file = "sim/swarm/shutdown/scenario.py" if shutdowns else "sim/swarm/scenario.py"
+        remedy = f"run more seeds, or raise the probability in {file}"
         raise Failure(f"no seed covered {', '.join(missing)}: {remedy}")
 
 
@@ -175,7 +174,7 @@ def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Ite
 
 
 def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
-    """Simulate one seed on the simulated cloud; runs in a worker process."""
+    """Runs in a worker process."""
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415  # keeps --help fast
     from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415
     from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415

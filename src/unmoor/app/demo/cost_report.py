@@ -72,7 +72,6 @@ class CostTracker:
     """Accumulates the cost of running machines."""
 
     def __init__(self) -> None:
-        """Start with no machines."""
         self.running: dict[str, tuple[float, float | None]] = {}
         """The start time and hourly price of each running machine."""
         self._spent_usd = 0.0
@@ -80,7 +79,6 @@ class CostTracker:
         self._unpriced_spent = 0
 
     def start(self, machine: str, at_s: float, usd_per_h: float | None) -> None:
-        """Start billing a machine."""
         if machine in self.running:
             return
         self.running[machine] = (at_s, usd_per_h)
@@ -88,7 +86,6 @@ class CostTracker:
             self._record_unpriced(machine)
 
     def stop(self, machine: str, at_s: float) -> None:
-        """Stop billing a machine."""
         since, usd_per_h = self.running.pop(machine, (at_s, None))
         self._spent_usd += (at_s - since) * (usd_per_h or 0.0) / SECONDS_PER_HOUR
 
@@ -100,7 +97,6 @@ class CostTracker:
             self.start(machine, at_s, usd_per_h)
 
     def hourly_cost(self) -> CostSum:
-        """Return the hourly cost of all running machines."""
         prices = [price for _, price in self.running.values()]
         known_prices = [price for price in prices if price is not None]
         return CostSum(sum(known_prices), len(prices) - len(known_prices))

@@ -14,7 +14,6 @@ class PdbViolationTracker:
     """Collects violations. Call ``check`` whenever a pod or a PDB changes."""
 
     def __init__(self) -> None:
-        """Start with no violations."""
         self.violations: list[str] = []
         self._was_healthy: set[str] = set()
 

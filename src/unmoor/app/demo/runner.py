@@ -113,7 +113,7 @@ class Demo:
         on_entry: Callable[[TimelineEntry], None],
         on_stage: Callable[[str], None],
     ) -> None:
-        """Build the environment; requires a virtual-time event loop."""
+        """Requires a virtual-time event loop."""
         self._objects = objects
         self._manifest_report = manifest_report
         self._prices = catalog.prices
@@ -133,7 +133,6 @@ class Demo:
         self._counts_before_stage: Counter[str] = Counter()
 
     async def run(self) -> DemoResult:
-        """Run all stages in virtual time."""
         async with self._env as env:
             informer = Informer(env.api, self._store, env.clock, jitter=Random(0).random)
             self._store.subscribe(self._on_change)
@@ -246,7 +245,6 @@ class Demo:
             self._timeline.add("cluster", text, is_warning=True)
 
     def _is_stuck(self) -> bool:
-        """Return True if nothing has changed for a while and no machine is in flight."""
         return self._timeline.at_s - self._changed_at >= STUCK_S and self._are_all_initialized()
 
     def _check_scheduling(self) -> list[DemoCheck]:
@@ -325,9 +323,7 @@ class Demo:
         return self._is_idle() and not (has_finishing_pods or has_empty_nodes)
 
     def _is_idle(self) -> bool:
-        is_running = any(
-            disruption.is_running for disruption in self._store.sorted(kinds.DISRUPTIONS)
-        )
+        is_running = any(d.is_running for d in self._store.sorted(kinds.DISRUPTIONS))
         return self._timeline.at_s - self._changed_at >= QUIET_S and not is_running
 
     # Stage 4: consolidation.
@@ -354,8 +350,7 @@ class Demo:
         return [
             DemoCheck("every command has finished", is_done),
             DemoCheck(
-                "consolidation reduced the cost",
-                summary.commands > before.commands and has_fallen,
+                "consolidation reduced the cost", summary.commands > before.commands and has_fallen
             ),
         ]
 
@@ -432,10 +427,10 @@ class Demo:
     def _run_final_checks(self) -> list[DemoCheck]:
         self._next_stage("Summary")
         store = self._store
-        annotated_nodes = [
+        annotated = [
             n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
         ]
-        cordoned = [n.name for n in annotated_nodes if n.is_cordoned]
+        cordoned = [n.name for n in annotated if n.is_cordoned]
         provider_ids = {machine.provider_id for machine in store.sorted(kinds.MACHINES)}
         leaked = [
             instance.name

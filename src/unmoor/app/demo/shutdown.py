@@ -51,12 +51,7 @@ class ShutdownDemo:
     def __init__(
         self, seed: int, on_entry: Callable[[TimelineEntry], None], on_stage: Callable[[str], None]
     ) -> None:
-        """Build the environment."""
-        types = {
-            instance_type.name: instance_type
-            for instance_type in ec2_types()
-            if instance_type.name == INSTANCE_TYPE
-        }
+        types = {t.name: t for t in ec2_types() if t.name == INSTANCE_TYPE}
         self._env = Environment(
             seed,
             cloud=lambda api: SimulatedCloud(api, tuple(types.values())),

@@ -36,7 +36,6 @@ class ConsolidationSummary(msgspec.Struct, frozen=True, kw_only=True):
     moved_pods: int = 0
 
     def __str__(self) -> str:
-        """Format the summary as one line."""
         verb = "saves" if self.commands == 1 else "save"
         effect = (
             f"{verb} {format_usd_per_h(self.usd_per_h)} and moved "
@@ -64,17 +63,12 @@ def is_cost_saving(command: Disruption) -> bool:
 
 
 def summarize_consolidation(view: View) -> ConsolidationSummary:
-    """Sum up the cost-saving commands that succeeded."""
-    succeeded = [
-        command
-        for command in view.sorted(DISRUPTIONS)
-        if command.phase is DisruptionPhase.SUCCEEDED
-    ]
-    commands = [command for command in succeeded if is_cost_saving(command)]
+    succeeded = [c for c in view.sorted(DISRUPTIONS) if c.phase is DisruptionPhase.SUCCEEDED]
+    commands = [c for c in succeeded if is_cost_saving(c)]
     return ConsolidationSummary(
         commands=len(commands),
-        usd_per_h=round_usd(sum(float(command.spec.saving_per_hour) for command in commands)),
-        moved_pods=sum(command.spec.moved_pods for command in commands),
+        usd_per_h=round_usd(sum(float(c.spec.saving_per_hour) for c in commands)),
+        moved_pods=sum(c.spec.moved_pods for c in commands),
     )
 
 
@@ -125,7 +119,6 @@ class MethodSummary(msgspec.Struct, frozen=True, kw_only=True):
     moved_pods: int = 0
 
     def __str__(self) -> str:
-        """Format the summary as one line."""
         nodes, pods = pluralize(self.nodes, "node"), pluralize(self.moved_pods, "pod")
         effect = f"removed {nodes} and moved {pods}"
         return f"{self.method}: {pluralize(self.commands, 'command')} {effect}"
@@ -171,15 +164,13 @@ def find_outdated_instances(view: View, images: dict[str, str]) -> list[str]:
 def summarize_other_methods(view: View) -> tuple[MethodSummary, ...]:
     """Sum up, by method, the successful commands that were not chosen to reduce cost."""
     succeeded = [
-        command
-        for command in view.sorted(kinds.DISRUPTIONS)
-        if command.phase is DisruptionPhase.SUCCEEDED and not is_cost_saving(command)
+        c
+        for c in view.sorted(kinds.DISRUPTIONS)
+        if c.phase is DisruptionPhase.SUCCEEDED and not is_cost_saving(c)
     ]
     return tuple(
-        _summarize_method(
-            method, [command for command in succeeded if command.spec.method == method]
-        )
-        for method in sorted({command.spec.method for command in succeeded})
+        _summarize_method(method, [c for c in succeeded if c.spec.method == method])
+        for method in sorted({c.spec.method for c in succeeded})
     )
 
 

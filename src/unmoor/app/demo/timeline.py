@@ -63,13 +63,9 @@ class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def unschedulable_message(pod: Pod) -> str:
     """Return the scheduler's message for an unschedulable pod, or "" for any other pod."""
-    condition = find_condition(pod.status.conditions, "PodScheduled")
+    cond = find_condition(pod.status.conditions, "PodScheduled")
     is_pending = not pod.node_name and not pod.is_deleting
-    return (
-        condition.message
-        if is_pending and condition is not None and condition.status == "False"
-        else ""
-    )
+    return cond.message if is_pending and cond is not None and cond.status == "False" else ""
 
 
 class Timeline:
@@ -104,7 +100,6 @@ class Timeline:
         return self._clock.now().mono
 
     def add(self, actor: str, text: str, *, is_warning: bool = False) -> None:
-        """Add an entry."""
         self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_warning))
 
     def highlight(self, actor: str, text: str) -> None:
@@ -119,7 +114,6 @@ class Timeline:
     # Changes in the cluster.
 
     def on_change(self, old: Any | None, new: Any | None) -> None:
-        """Handle a change to an object."""
         match new or old:
             case Node():
                 self._on_node_change(old, new)
@@ -243,7 +237,6 @@ class Timeline:
             self._report_unneeded_machines(pod, is_gone=new is None)
 
     def report_unschedulable(self, pod: Pod) -> None:
-        """Report that a pod is unschedulable, and why."""
         message = unschedulable_message(pod)
         self._is_new_reason(pod, message)
         self.add("cluster", f"pod {pod.namespace}/{pod.name} is unschedulable: {message}")
@@ -258,9 +251,7 @@ class Timeline:
 
         Each joining node briefly fails for reasons of its own, so reasons come and go.
         """
-        parts = [
-            _NODE_COUNT_PREFIX.sub("", reason) for reason in message.removesuffix(".").split(", ")
-        ]
+        parts = [_NODE_COUNT_PREFIX.sub("", part) for part in message.removesuffix(".").split(", ")]
         key = _workload_key(pod)
         return bool(
             self._scheduling_failures.filter_new(key, parts, now_s=self.at_s, repeat_s=math.inf)
@@ -318,7 +309,6 @@ class Timeline:
     # Steps of the controller.
 
     def on_step(self, record: StepRecord) -> None:
-        """Handle the record of one controller step."""
         if record.crash:
             self.counts["crashes"] += 1
             if record.crash not in self._crashes:

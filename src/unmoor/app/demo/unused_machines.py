@@ -17,7 +17,6 @@ class UnusedMachineTracker:
     """Follows each machine that unmoor creates until it runs its first pod."""
 
     def __init__(self) -> None:
-        """Start with no machines."""
         self._expected: dict[str, set[Key]] = {}
         """The pods still expected on each machine that has not run a pod yet."""
         self._node_by_machine: dict[str, str] = {}
@@ -28,7 +27,6 @@ class UnusedMachineTracker:
         self._bound: set[Key] = set()
 
     def machine_created(self, machine: str) -> None:
-        """Start tracking a machine."""
         self._expected.setdefault(machine, set())
 
     def is_awaiting_pods(self, machine: str) -> bool:
@@ -49,11 +47,9 @@ class UnusedMachineTracker:
         return pod in self._nominated
 
     def clear_nomination(self, pod: Key) -> None:
-        """Drop the pod's nomination."""
         self._nominated.discard(pod)
 
     def machine_registered(self, machine: str, node: str) -> None:
-        """Record that the machine has registered as this node."""
         self._node_by_machine[machine] = node
         if node in self._used_nodes:
             self._expected.pop(machine, None)
@@ -63,9 +59,7 @@ class UnusedMachineTracker:
         self._bound.add(pod)
         if node not in self._used_nodes:
             self._used_nodes.add(node)
-            for machine in [
-                name for name, node_name in self._node_by_machine.items() if node_name == node
-            ]:
+            for machine in [name for name, host in self._node_by_machine.items() if host == node]:
                 self._expected.pop(machine, None)
         return self._stop_expecting(pod)
 
@@ -76,7 +70,6 @@ class UnusedMachineTracker:
         return self._stop_expecting(pod)
 
     def machine_deleted(self, machine: str) -> None:
-        """Record a machine deletion."""
         is_expected = self._expected.pop(machine, None) is not None
         if self._node_by_machine.pop(machine, None) is not None and is_expected:
             self._deleted_unused[machine] = None
@@ -84,7 +77,6 @@ class UnusedMachineTracker:
                 del self._deleted_unused[next(iter(self._deleted_unused))]
 
     def node_deleted(self, node: str) -> None:
-        """Record a node deletion."""
         self._used_nodes.discard(node)
 
     @property

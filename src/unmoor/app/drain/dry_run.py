@@ -134,9 +134,7 @@ async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDry
 
 
 def _describe_warnings(pod: Pod) -> list[str]:
-    return [
-        drain_warnings.SINGLE_POD_MESSAGES[caveat] for caveat in drain_warnings.get_warnings(pod)
-    ]
+    return [drain_warnings.SINGLE_POD_MESSAGES[w] for w in drain_warnings.get_warnings(pod)]
 
 
 async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:

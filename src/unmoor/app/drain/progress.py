@@ -52,10 +52,7 @@ class DrainPrinter(Protocol):
 
 
 class _StatelessPrinter:
-    """Base for printers without setup or teardown."""
-
     def __enter__(self) -> Self:
-        """Do nothing."""
         return self
 
     def __exit__(
@@ -63,19 +60,16 @@ class _StatelessPrinter:
         kind: type[BaseException] | None,
         error: BaseException | None,
         traceback: TracebackType | None,
-    ) -> None:
-        """Do nothing."""
+    ) -> None: ...
 
 
 class LinePrinter(_StatelessPrinter):
     """Prints a line per event, for non-interactive output."""
 
     def print_event(self, event: DrainEvent) -> None:
-        """Print the event with its time."""
         click.echo(format_event(event))
 
     def print_result(self, result: DrainResult) -> None:
-        """Print the outcome."""
         click.echo(format_result(result))
 
 
@@ -95,7 +89,6 @@ class LiveTablePrinter:
     """Shows a live table of the remaining pods on a terminal."""
 
     def __init__(self) -> None:
-        """Set up the console without drawing."""
         from rich.console import Console  # noqa: PLC0415 - `unmoor --help` must not import it
         from rich.live import Live  # noqa: PLC0415
 
@@ -104,7 +97,6 @@ class LiveTablePrinter:
         self._rows: dict[str, DrainEvent] = {}
 
     def __enter__(self) -> Self:
-        """Start the live display."""
         self._live.start()
         return self
 
@@ -114,7 +106,6 @@ class LiveTablePrinter:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Stop the live display."""
         self._live.stop()
 
     def print_event(self, event: DrainEvent) -> None:
@@ -128,7 +119,6 @@ class LiveTablePrinter:
         self._draw()
 
     def print_result(self, result: DrainResult) -> None:
-        """Print the result and clear the table."""
         self._rows.clear()
         self._draw()
         self._console.print(format_result(result), markup=False)
@@ -152,7 +142,6 @@ class LiveTablePrinter:
 
 
 def format_event(event: DrainEvent) -> str:
-    """Format one event as a line."""
     subject = f"pod/{event.pod}" if event.pod else f"node/{event.node}"
     if event.state == "note":
         return f"{event.at:%H:%M:%S} {subject}: {event.message}"
@@ -165,7 +154,6 @@ def format_event(event: DrainEvent) -> str:
 
 
 def format_result(result: DrainResult) -> str:
-    """Format the result of a drain as a line."""
     if result.is_drained:
         summary = (
             f"node/{result.node} drained: {pluralize(result.moved, 'pod')} in "

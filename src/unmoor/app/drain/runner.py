@@ -74,7 +74,7 @@ class DrainResult(msgspec.Struct, frozen=True, kw_only=True):
     abandoned: tuple[str, ...] = msgspec.field(default=(), name="given_up")
     """Pods that are still on the node and that the drain stopped waiting for."""
     blockers: tuple[str, ...] = ()
-    """Messages that explain why the node is not drained."""
+    """Why the node is not drained."""
     warnings: dict[DrainWarning, tuple[str, ...]] = msgspec.field(default={}, name="caveats")
     """Pods (namespace/name) whose eviction may surprise the user, by kind of warning."""
     duration_s: float = msgspec.field(name="took_s")
@@ -178,7 +178,7 @@ class NodeDrainer:
             await loop.run((self._build_reconciler(deadline),))
 
     def _build_reconciler(self, deadline: DrainDeadline) -> Reconciler:
-        wakes = tuple(
+        watches = tuple(
             WatchSpec(resource.kind, lambda _view, _old, _new: (self.node,))
             for resource in (NODES, PODS, PDBS)
         )
@@ -190,12 +190,10 @@ class NodeDrainer:
                 return Step()
             return reconcile(view, key, memory, moment)
 
-        return Reconciler(name="drain", step=step, watches=wakes)
+        return Reconciler(name="drain", step=step, watches=watches)
 
     def _on_watch_error(self, resource: Resource[Any], problem: str) -> None:
-        if (
-            problem != self._monitored_api.last_error
-        ):  # an unreachable server is reported once, not per kind
+        if problem != self._monitored_api.last_error:  # report an outage once, not per kind
             self._emit_note_once(resource.kind, f"cannot watch {resource.plural}: {problem}")
 
     # Progress reporting.

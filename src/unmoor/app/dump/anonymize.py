@@ -47,20 +47,16 @@ class Pseudonyms:
 
     Names are replaced word by word, so composed names (``namespace/name``, an ephemeral PVC) still
     match. A pseudonym is the word's rank among all words, so hashing guesses cannot reverse it.
-
-    Works in two passes: until :meth:`assign`, each method records its input and returns it
-    unchanged.
+    Until :meth:`assign`, each method records its input and returns it unchanged.
     """
 
     def __init__(self) -> None:
-        """Start the first pass."""
         self._names: dict[str, str] = {}
         self._uids: dict[str, str] = {}
         self._addresses: dict[str, str] = {}
         self._is_assigned = False
 
     def name(self, text: str) -> str:
-        """Return the pseudonym of any text."""
         return self._look_up(self._names, text)
 
     def uid(self, text: str) -> str:
@@ -108,7 +104,6 @@ def match_shutdown_message(text: object) -> str:
 
 
 def anonymize_shutdown_annotation(key: str, value: str, rename: Callable[[str], str]) -> str:
-    """Anonymize the value of one of ``SHUTDOWN_ANNOTATIONS``."""
     node = Node(metadata=ObjectMeta(name="", annotations={key: value}))
     if agent := agent_annotation.read_agent_annotation(node):
         error = agent.error and _WITHHELD
@@ -214,9 +209,7 @@ class Anonymizer:
 
         The labels of the instance ``types`` are kept, or requirements would no longer select them.
         """
-        self._instance_type_labels = {
-            key for instance_type in types for key in instance_type.labels
-        }
+        self._instance_type_labels = {key for t in types for key in t.labels}
         self._pseudonyms = Pseudonyms()
         self._numeric_keys: set[str] = set()
         self._stateful_pods = {
@@ -272,11 +265,7 @@ class Anonymizer:
         if kind == "PriorityClass" and name in _KEPT_VALUES["priorityClassName"]:
             result["metadata"]["name"] = name
         if kind in {"Pod", "Node"} and (conditions := result.get("status", {}).get("conditions")):
-            conditions[:] = [
-                condition
-                for condition in conditions
-                if _STANDARD_CONDITION.fullmatch(condition["type"])
-            ]
+            conditions[:] = [c for c in conditions if _STANDARD_CONDITION.fullmatch(c["type"])]
         # Storage driver names are kept, although these fields hold object names elsewhere.
         if kind == "StorageClass":
             result["provisioner"] = body.get("provisioner", "")
@@ -369,9 +358,7 @@ class Anonymizer:
 
     def _annotations(self, annotations: JSON) -> JSON:
         kept = (
-            key
-            for key, value in annotations.items()
-            if key != names.STATIC_FIELDS and value is not None
+            key for key, v in annotations.items() if key != names.STATIC_FIELDS and v is not None
         )
         return {key: self._annotation(key, str(annotations[key])) for key in kept}
 
@@ -391,11 +378,7 @@ class Anonymizer:
             "aws.clusterName": self.anonymize_name,
             "unmoor.paused": _anonymize_pause,
         }
-        return {
-            key: identifying.get(key, str)(value)
-            for key, value in data.items()
-            if value is not None
-        }
+        return {key: identifying.get(key, str)(v) for key, v in data.items() if v is not None}
 
 
 @cache

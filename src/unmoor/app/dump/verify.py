@@ -30,7 +30,6 @@ class VerificationResult(NamedTuple):
     plan: str
 
     def __str__(self) -> str:
-        """Describe what was compared."""
         if not self.commands:
             return "no node can be removed, so only object counts were compared"
         compared = pluralize(self.commands, "command")
@@ -78,14 +77,12 @@ def compare_plans(
 
 
 def _enable_consolidation(projection: Projection) -> None:
-    for provisioner in projection.sorted(kinds.PROVISIONERS):
+    for pool in projection.sorted(kinds.PROVISIONERS):
         spec = replace(
-            provisioner.spec,
-            consolidation=Consolidation(enabled=True),
-            ttl_seconds_after_empty=None,
+            pool.spec, consolidation=Consolidation(enabled=True), ttl_seconds_after_empty=None
         )
         projection.annotate(
-            replace(provisioner, spec=spec), {names.BUDGETS: None, names.CONSOLIDATE_AFTER: None}
+            replace(pool, spec=spec), {names.BUDGETS: None, names.CONSOLIDATE_AFTER: None}
         )
 
 
@@ -131,13 +128,7 @@ def _comparable_commands(
         yield (
             command.method,
             sorted(map(rename_node, command.nodes)),
-            [
-                (replacement.instance_types, replacement.zone, replacement.capacity_type)
-                for replacement in command.replacements
-            ],
-            {
-                tuple(map(rename, move.pod.split("/", 1))): rename_node(move.to)
-                for move in command.moves
-            },
+            [(r.instance_types, r.zone, r.capacity_type) for r in command.replacements],
+            {tuple(map(rename, m.pod.split("/", 1))): rename_node(m.to) for m in command.moves},
             command.saving_per_hour,
         )

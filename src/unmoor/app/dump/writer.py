@@ -76,13 +76,11 @@ def _pruned_objects(inventory: Inventory, activity: str) -> Iterator[JSON]:
 def _changed_hashes(inventory: Inventory, anonymizer: Anonymizer | None) -> dict[str, str]:
     """Map old drift hashes to new ones, so that pruning or renaming does not cause drift."""
     hashes = {}
-    for kind, compute_hash in _HASH_FUNCTIONS.items():
+    for kind, hash_of in _HASH_FUNCTIONS.items():
         for obj in inventory.sorted(INPUT_KINDS[kind]):
             body = prune_object(inventory, kind, obj)
             body = anonymizer.anonymize_object(body) if anonymizer else body
-            hashes[compute_hash(obj)] = compute_hash(
-                msgspec.convert(without_nulls(body), type(obj))
-            )
+            hashes[hash_of(obj)] = hash_of(msgspec.convert(without_nulls(body), type(obj)))
     return {old: new for old, new in hashes.items() if old != new}
 
 
@@ -100,17 +98,15 @@ def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHe
     name = anonymizer.anonymize_name
     return replace(
         header,
-        skipped=tuple(
-            SkippedInput("", "", "", WITHHELD, entry.is_safe) for entry in inventory.skipped
-        ),
+        skipped=tuple(SkippedInput("", "", "", WITHHELD, e.is_safe) for e in inventory.skipped),
         broken=tuple(
             Undecodable(
-                Ref(entry.ref.kind, name(entry.ref.name), name(entry.ref.namespace)),
+                Ref(e.ref.kind, name(e.ref.name), name(e.ref.namespace)),
                 "",
                 WITHHELD,
-                node=name(entry.node),
+                node=name(e.node),
             )
-            for entry in inventory.broken
+            for e in inventory.broken
         ),
         settings=tuple(map(name, inventory.settings_key)),
     )

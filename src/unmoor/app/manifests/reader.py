@@ -78,15 +78,13 @@ class ManifestReport(msgspec.Struct):
         return f"skipped kinds that the cluster does not serve: {kinds}"
 
     def describe(self, ref: Ref) -> str:
-        """Format an object reference with its source file."""
         return f"{self.files[ref]}: {ref}" if ref in self.files else str(ref)
 
 
 def read_manifests(*paths: Path, report: ManifestReport | None = None) -> ManifestList:
-    """Read all objects from files, directories (not recursively) or ``-`` for stdin.
+    """Read files, directories (not recursively) or ``-`` for stdin, in creation order.
 
-    Objects are returned in creation order. ``report`` receives the skipped kinds and the source
-    files.
+    ``report`` receives the skipped kinds and the source files.
     """
     served, documents = dict(SERVED_KINDS), []
     report = ManifestReport() if report is None else report
@@ -192,32 +190,26 @@ class ValueCounter(msgspec.Struct):
     values: int = 0
 
 
-def _check_json_compatible(
-    value: Any, location: str, counter: ValueCounter, depth: int = 0
-) -> None:
+def _check_json_compatible(value: Any, where: str, counter: ValueCounter, depth: int = 0) -> None:
     """Reject values that JSON cannot represent, and excessive depth or size."""
     counter.values += 1
     if depth > MAX_DEPTH or counter.values > MAX_VALUES:
-        raise Failure(f"{location} is too deep or too large: split it, and use aliases sparingly")
+        raise Failure(f"{where} is too deep or too large: split it, and use aliases sparingly")
     if isinstance(value, dict):
         for key, inner in value.items():
             if not isinstance(key, str):
-                raise Failure(
-                    f"{location}: key {truncate_text(repr(key))} is not a string: quote it"
-                )
-            _check_json_compatible(inner, location, counter, depth + 1)
+                raise Failure(f"{where}: key {truncate_text(repr(key))} is not a string: quote it")
+            _check_json_compatible(inner, where, counter, depth + 1)
     elif isinstance(value, list):
         for inner in value:
-            _check_json_compatible(inner, location, counter, depth + 1)
+            _check_json_compatible(inner, where, counter, depth + 1)
     elif not (value is None or isinstance(value, str | int | float)) or value in INFINITIES:
-        raise Failure(
-            f"{location}: {truncate_text(repr(value))} is not a valid JSON value: quote it"
-        )
+        raise Failure(f"{where}: {truncate_text(repr(value))} is not a valid JSON value: quote it")
     elif value != value:  # noqa: PLR0124 - not a number
-        raise Failure(f"{location}: nan is not a valid JSON number: quote it")
+        raise Failure(f"{where}: nan is not a valid JSON number: quote it")
 
 
-def _expand_list(document: Any, location: str) -> list[Any]:
+def _expand_list(document: Any, where: str) -> list[Any]:
     if document is None:
         return []
     kind = document.get("kind") if isinstance(document, dict) else None
@@ -228,7 +220,7 @@ def _expand_list(document: Any, location: str) -> list[Any]:
     items = document.get("items")
     if not isinstance(items, list):
         raise Failure(
-            f"{location}: items of a {kind} is {truncate_text(repr(items))}: expected a list"
+            f"{where}: items of a {kind} is {truncate_text(repr(items))}: expected a list"
         )
     if kind == LIST:
         return items
@@ -265,23 +257,19 @@ def _is_unserved(body: Any, served: dict[str, Resource[Any]]) -> bool:
 
 def _suggest_kind(kind: str, version: str) -> str:
     """Return the served kind of this apiVersion that ``kind`` is a typo of, or ""."""
-    similar = [
-        resource for resource in SERVED_KINDS.values() if abs(len(resource.kind) - len(kind)) <= 1
-    ]
-    return names.closest_match(
-        kind, (resource.kind for resource in similar if resource.api_version == version)
-    )
+    similar = [r for r in SERVED_KINDS.values() if abs(len(r.kind) - len(kind)) <= 1]
+    return names.closest_match(kind, (r.kind for r in similar if r.api_version == version))
 
 
-def _resolve_resource(body: Any, location: str, served: dict[str, Resource[Any]]) -> Resource[Any]:
+def _resolve_resource(body: Any, where: str, served: dict[str, Resource[Any]]) -> Resource[Any]:
     if not isinstance(body, dict):
-        raise Failure(f"{location}: expected an object with a kind, got {type(body).__name__}")
+        raise Failure(f"{where}: expected an object with a kind, got {type(body).__name__}")
     kind = body.get("kind")
     if not kind:
-        raise Failure(f"{location} is not a Kubernetes object: add a kind, or remove it")
+        raise Failure(f"{where} is not a Kubernetes object: add a kind, or remove it")
     if not isinstance(kind, str):
         raise Failure(
-            f"{location}: kind {truncate_text(repr(kind))} is not a string: expected a name such "
+            f"{where}: kind {truncate_text(repr(kind))} is not a string: expected a name such "
             "as Pod"
         )
     resource = served.get(kind)
@@ -289,7 +277,7 @@ def _resolve_resource(body: Any, location: str, served: dict[str, Resource[Any]]
         version = str(body.get("apiVersion"))
         suggestion = _suggest_kind(kind, version)
         raise Failure(
-            f"{location}: unknown kind {truncate_text(repr(kind))} in {version}: did you mean "
+            f"{where}: unknown kind {truncate_text(repr(kind))} in {version}: did you mean "
             f"{suggestion}?"
         )
     return resource

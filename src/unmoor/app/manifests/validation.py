@@ -142,9 +142,7 @@ def _describe_field_type(properties: JSON, field: str) -> str:
 
 
 def _describe_types(allowed_types: Iterable[str]) -> str:
-    return " or ".join(
-        f"{'an' if type_name[0] in 'aio' else 'a'} {type_name}" for type_name in allowed_types
-    )
+    return " or ".join(f"{'an' if name[0] in 'aio' else 'a'} {name}" for name in allowed_types)
 
 
 def _unknown_field_error(path: str, field: str, properties: Iterable[str]) -> str:

@@ -20,34 +20,27 @@ class MeteredCloud:
     """Forwards every call unchanged and records its duration."""
 
     def __init__(self, cloud: Cloud, metrics: Metrics, clock: Clock) -> None:
-        """Wrap ``cloud``."""
         self.scheme = cloud.scheme
         self._cloud = cloud
         self._metrics = metrics
         self._clock = clock
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        """Launch an instance."""
         return await self._measure("Create", self._cloud.create(request))
 
     async def get(self, provider_id: str) -> CloudInstance:
-        """Get one instance."""
         return await self._measure("Get", self._cloud.get(provider_id))
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
-        """List the instances of one cluster."""
         return await self._measure("List", self._cloud.list(cluster))
 
     async def terminate(self, provider_id: str) -> None:
-        """Terminate an instance."""
         await self._measure("Delete", self._cloud.terminate(provider_id))
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
-        """List the instance types."""
         return await self._measure("GetInstanceTypes", self._cloud.instance_types())
 
     async def discover(self, terms: SelectorTerms) -> Selection:
-        """Resolve a node template's selectors."""
         return await self._measure("Discover", self._cloud.discover(terms))
 
     async def _measure(self, method: str, call: Awaitable[T]) -> T:

@@ -95,7 +95,6 @@ def format_outcome(outcome: EffectOutcome, view: View | None = None) -> Iterator
 
 
 def format_pending_pods(record: StepRecord) -> LogLine | None:
-    """Return a line if the step found pending pods, else None."""
     for sample in record.step.metrics:
         if sample.name == QUEUE_DEPTH and sample.value:
             return "info", "found provisionable pods", {"pods": int(sample.value)}
@@ -154,7 +153,7 @@ def _deletion_level_and_verb(effect: Delete) -> tuple[str, str]:
 
 
 def _format_patch(effect: Patch, view: View | None) -> LogLine:
-    kind, object_fields = effect.ref.kind.lower(), _object_fields(effect, effect.ref)
+    kind, fields = effect.ref.kind.lower(), _object_fields(effect, effect.ref)
     spec, meta = effect.body.get("spec") or {}, effect.body.get("metadata") or {}
     sample_names = {sample.name for sample in effect.metrics}
     if "machines_launched" in sample_names:
@@ -162,21 +161,18 @@ def _format_patch(effect: Patch, view: View | None) -> LogLine:
         return (
             "info",
             "launched machine",
-            {
-                "machine": effect.ref.name,
-                **_launch_fields(effect, machine),
-            },
+            {"machine": effect.ref.name, **_launch_fields(effect, machine)},
         )
     for sample_name, message in _MILESTONES.items():
         if sample_name in sample_names:
-            return "debug", message, object_fields
+            return "debug", message, fields
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
-        return "info", f"{verb} {kind}", object_fields
+        return "info", f"{verb} {kind}", fields
     if "finalizers" in meta and names.TERMINATION_FINALIZER not in meta["finalizers"]:
-        return "info", f"removed finalizer from {kind}", object_fields
+        return "info", f"removed finalizer from {kind}", fields
     summary = f"updated status of {kind}" if effect.subresource == "status" else f"patched {kind}"
-    return "debug", summary, object_fields
+    return "debug", summary, fields
 
 
 _MILESTONES = {

@@ -52,11 +52,7 @@ class Deduplicator:
     """
 
     def __init__(self, history: int = 0) -> None:
-        """``history`` is the number of earlier messages to keep per key.
-
-        With it, alternating messages are reported once each. Without it, each switch counts as a
-        change.
-        """
+        """With a ``history`` of earlier messages per key, alternating ones are reported once."""
         self._history = history
         self._entries: OrderedDict[Hashable, dict[str, float]] = OrderedDict()
 
@@ -66,14 +62,12 @@ class Deduplicator:
         """Record the current messages of ``key``; return those not reported in ``repeat_s``."""
         previous = self._entries.get(key, {})
         new = [
-            message
-            for message in messages
-            if message not in previous or now_s - previous[message] >= repeat_s
+            text for text in messages if text not in previous or now_s - previous[text] >= repeat_s
         ]
-        current = {message: now_s if message in new else previous[message] for message in messages}
-        others = [message for message in previous if message not in current]
+        current = {text: now_s if text in new else previous[text] for text in messages}
+        others = [text for text in previous if text not in current]
         kept = others[max(len(others) - self._history, 0) :]
-        self._entries[key] = {message: previous[message] for message in kept} | current
+        self._entries[key] = {text: previous[text] for text in kept} | current
         self._entries.move_to_end(key)
         while len(self._entries) > MAX_DEDUPE_KEYS:
             self._entries.popitem(last=False)
@@ -157,7 +151,6 @@ class LogObserver:
     """
 
     def __init__(self, clock: Clock) -> None:
-        """Log through the global structlog configuration."""
         self.trace: Trace | None = None
         self.view: View | None = None
         self._clock = clock
@@ -169,7 +162,6 @@ class LogObserver:
         self._problems = Deduplicator(DEDUPE_HISTORY)
 
     def __call__(self, record: StepRecord) -> None:
-        """Log the effects, failures and verdicts of one step."""
         if record.crash:
             self._log_crash(record)
             return
@@ -186,10 +178,7 @@ class LogObserver:
             self._write(*log_messages.format_verdict(verdict), record.reconciler)
 
     def log_informer_error(self, resource: Resource[Any], problem: str) -> None:
-        """Log an invalid object or a failed watch.
-
-        During an outage, each kind is logged periodically, not on every retry.
-        """
+        """Log an invalid object or a failed watch; in an outage, not on every retry."""
         if isinstance(problem, InvalidObjectMessage):
             if self._should_log(problem, problem, self._dedupe_interval_s):
                 self._log.error("invalid object", kind=resource.kind, error=problem)
@@ -202,7 +191,6 @@ class LogObserver:
             self._log.warning("clock skew detected", problem=problem)
 
     def log_lease_error(self, problem: str) -> None:
-        """Log a failure to acquire or renew the leader lease."""
         if self._should_log("lease", problem, ERROR_REPEAT_INTERVAL_S):
             self._log.warning("failed to acquire or renew the leader lease", error=problem)
 

@@ -65,7 +65,6 @@ class Metrics:
     """
 
     def __init__(self, clock: Clock) -> None:
-        """Start at zero."""
         self.view: View | None = None
         self.worker_counts: Callable[[], Mapping[str, tuple[int, int]]] = dict
         disable_created_metrics()  # type: ignore[no-untyped-call]
@@ -73,19 +72,12 @@ class Metrics:
         self._registry = CollectorRegistry()
         self._state_collector = StateMetricsCollector(NAMESPACE)
         self._registry.register(self._state_collector)
-        recorded = [
-            definition for definition in KARPENTER_METRICS if definition not in STATE_METRICS
-        ]
-        self._families = {
-            definition.name: self._register(NAMESPACE, definition) for definition in recorded
-        }
+        recorded = [d for d in KARPENTER_METRICS if d not in STATE_METRICS]
+        self._families = {d.name: self._register(NAMESPACE, d) for d in recorded}
         self._families |= {
-            definition.name: self._register("controller_runtime", definition)
-            for definition in CONTROLLER_RUNTIME_METRICS
+            d.name: self._register("controller_runtime", d) for d in CONTROLLER_RUNTIME_METRICS
         }
-        self._families |= {
-            definition.name: self._register("unmoor", definition) for definition in UNMOOR_METRICS
-        }
+        self._families |= {d.name: self._register("unmoor", d) for d in UNMOOR_METRICS}
         self._unsuffixed_counters = {
             family.name.encode()
             for family in self._families.values()
@@ -93,7 +85,6 @@ class Metrics:
         }
 
     def __call__(self, record: StepRecord) -> None:
-        """Record one step."""
         duration_s = self._clock.now().mono - record.moment.mono
         failed = bool(record.crash) or any(outcome.problem for outcome in record.outcomes)
         controller = {"controller": record.reconciler}
@@ -214,8 +205,6 @@ class _Family:
 
 
 class _LibraryMetric(_Family):
-    """A prometheus-client gauge or histogram."""
-
     def __init__(self, name: str, definition: MetricDefinition, metric: Gauge | Histogram) -> None:
         super().__init__(name, definition)
         self._metric = metric
@@ -231,9 +220,7 @@ class _LibraryMetric(_Family):
         if not isinstance(self._metric, Gauge):
             return
         selector = labels.items()
-        for key in [
-            series for series in self._seen if selector <= self._label_dict(series).items()
-        ]:
+        for key in [s for s in self._seen if selector <= self._label_dict(s).items()]:
             self._metric.remove(*key)
             self._seen.remove(key)
 
@@ -288,7 +275,6 @@ class _Summary(_Family, Collector):
             observed.latest.append((now_s, value))
 
     def expire(self, now_s: float) -> None:
-        """Drop the observations that are older than the window."""
         with self._lock:
             for observed in self._observed.values():
                 while observed.latest and observed.latest[0][0] < now_s - WINDOW_S:
@@ -300,11 +286,9 @@ class _Summary(_Family, Collector):
             for key, observed in sorted(self._observed.items()):
                 labels = self._label_dict(key)
                 values = sorted(value for _, value in observed.latest)
-                for quantile in QUANTILES:
+                for q in QUANTILES:
                     metric.add_sample(
-                        self.name,
-                        {**labels, "quantile": f"{quantile:g}"},
-                        compute_quantile(values, quantile),
+                        self.name, {**labels, "quantile": f"{q:g}"}, compute_quantile(values, q)
                     )
                 metric.add_sample(f"{self.name}_sum", labels, observed.sum)
                 metric.add_sample(f"{self.name}_count", labels, float(observed.count))

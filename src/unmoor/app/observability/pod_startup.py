@@ -16,14 +16,12 @@ class PodStartupObserver:
     """A store listener. Only pods that were first seen as Pending are timed."""
 
     def __init__(self, metrics: Metrics, clock: Clock) -> None:
-        """Start with no pods."""
         self._metrics = metrics
         self._clock = clock
         self._starting: set[str] = set()
         """The UIDs of the pods that have not been ready yet."""
 
     def __call__(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Handle one store change."""
         if kind != PODS.kind:
             return
         if old is not None and (new is None or new.uid != old.uid):

@@ -26,9 +26,7 @@ from unmoor.model.resources import Quantities, Resources
 from unmoor.model.state.snapshot import View
 
 STATE_METRICS = tuple(
-    definition
-    for definition in KARPENTER_METRICS
-    if definition.name == "pods_state" or "node_name" in definition.labels
+    d for d in KARPENTER_METRICS if d.name == "pods_state" or "node_name" in d.labels
 )
 """The metrics that this collector produces."""
 MAX_NODES = 1_000
@@ -56,7 +54,6 @@ class StateMetricsCollector(Collector):
         return [self._new_family(definition) for definition in STATE_METRICS]
 
     def collect(self) -> Iterable[Metric]:
-        """Measure all nodes and pods."""
         families = {definition.name: self._new_family(definition) for definition in STATE_METRICS}
         if self.view is not None:
             for name, labels, value in self._samples(self.view):
@@ -70,10 +67,8 @@ class StateMetricsCollector(Collector):
         yield from _node_samples(view, self._max_nodes)
         yield from _pod_samples(view, self._max_pods)
 
-    def _new_family(self, definition: MetricDefinition) -> Metric:
-        return Metric(
-            f"{self._namespace}_{definition.name}", definition.help, definition.kind.value
-        )
+    def _new_family(self, metric: MetricDefinition) -> Metric:
+        return Metric(f"{self._namespace}_{metric.name}", metric.help, metric.kind.value)
 
 
 def _node_samples(view: View, limit: int) -> Iterator[tuple[str, _LabelValues, float]]:

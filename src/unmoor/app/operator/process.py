@@ -213,7 +213,6 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
 
 
 async def _warn_on_cluster_name_mismatch(controller: Operator) -> None:
-    """After the caches sync, warn if no Machine has this cluster name."""
     await controller.informer.wait_synced()
     if problem := check_cluster_name(controller.store):
         log.warning(

@@ -68,10 +68,7 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
         ],
         "warnings": [
             *plan.warnings,
-            *(
-                f"Skipped: {plan_summary.describe_skipped_input(skipped)}"
-                for skipped in plan.left_out
-            ),
+            *(f"Skipped: {plan_summary.describe_skipped_input(item)}" for item in plan.left_out),
         ],
     }
 

@@ -74,7 +74,6 @@ def format_approx_duration(seconds: int) -> str:
 
 
 def format_title(plan: PlanDocument) -> str:
-    """Name the plan's cluster and time."""
     return (
         f"Plan for {plan.source or 'the cluster'} at {plan.at.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
     )
@@ -108,15 +107,13 @@ def _format_outcome(plan: PlanDocument) -> str:
     if not plan.commands:
         growth = f" and adds {after.nodes - before.nodes:,}" * (after.nodes > before.nodes)
         return f"No commands: the cluster keeps its {pluralize(before.nodes, 'node')}{growth}."
-    savings = [
-        command.saving_per_hour for command in plan.commands if command.saving_per_hour is not None
-    ]
+    savings = [c.saving_per_hour for c in plan.commands if c.saving_per_hour is not None]
     text = format_saving(plan, sum(savings) if savings else None, before.price_per_hour)
     if savings and len(savings) < len(plan.commands):
         text += (
             f", excluding {pluralize(len(plan.commands) - len(savings), 'command')} without a price"
         )
-    estimate = " (estimate)" * any(command.is_estimate for command in plan.commands)
+    estimate = " (estimate)" * any(c.is_estimate for c in plan.commands)
     nodes = f"from {before.nodes:,} to {pluralize(after.nodes, 'node')}"
     return f"{pluralize(len(plan.commands), 'command')}, {nodes}{estimate}: {text}."
 
@@ -177,10 +174,9 @@ def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
 
 
 def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
-    if launched := [machine for arrival in plan.arrivals for machine in arrival.launched]:
+    if launched := [m for arrival in plan.arrivals for m in arrival.launched]:
         price = format_saving(
-            plan,
-            sum_usd(machine.price_per_hour and -machine.price_per_hour for machine in launched),
+            plan, sum_usd(m.price_per_hour and -m.price_per_hour for m in launched)
         )
         description = f"{pluralize(len(launched), 'node')}, in flight or needed by pending pods"
         yield "Scale-up", f"{description}: {price}; included in the final total, not in the saving"
@@ -235,7 +231,6 @@ def list_cautions(plan: PlanDocument) -> list[str]:
 
 
 def describe_bound(plan: PlanDocument) -> str:
-    """Describe how the lower bound was computed, and the plan's gap to it."""
     if plan.bound is None:
         return f"No lower bound is available. Prices: {plan.prices}."
     monthly_bound = plan.bound.price_per_hour * HOURS_PER_MONTH
@@ -260,7 +255,6 @@ def describe_action(command: PlanCommand) -> str:
 
 
 def describe_start(command: PlanCommand) -> str:
-    """Describe when a command starts."""
     return (
         f"after {format_approx_duration(command.start_seconds)}" if command.start_seconds else "now"
     )
@@ -286,12 +280,8 @@ def describe_command(
         ("disrupts", cost),
     ]
     lists = {
-        "launches": [
-            _describe_replacement(replacement, limit) for replacement in command.replacements
-        ],
-        "evicts first": [
-            f"{owner.kind} {owner.namespace}/{owner.name}" for owner in command.evict_first
-        ],
+        "launches": [_describe_replacement(r, limit) for r in command.replacements],
+        "evicts first": [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
         "risks": [f"{risk.kind}: {risk.pod}: {risk.message}" for risk in command.risks],
         "budgets": [_describe_budget(budget) for budget in command.budgets],
         "moves": [f"{move.pod} -> {move.to}" for move in command.moves],
@@ -313,20 +303,13 @@ def _worst_case_rows(plan: PlanDocument, command: PlanCommand) -> Iterator[Label
         yield "", f"in the most expensive zone, as explain and history assume: {text}"
 
 
-def _describe_replacement(replacement: PlanReplacement, limit: int | None) -> str:
-    price = (
-        "price unknown"
-        if replacement.price_per_hour is None
-        else f"{replacement.price_per_hour:.4f} USD/h"
-    )
+def _describe_replacement(new: PlanReplacement, limit: int | None) -> str:
+    price = "price unknown" if new.price_per_hour is None else f"{new.price_per_hour:.4f} USD/h"
     attributes = ", ".join(
-        filter(
-            None,
-            (*replacement.instance_types[:1], replacement.capacity_type, replacement.zone, price),
-        )
+        filter(None, (*new.instance_types[:1], new.capacity_type, new.zone, price))
     )
-    alternatives = join_names(replacement.instance_types[1:], limit)
-    return f"{replacement.name}: {attributes}" + (f" (or {alternatives})" if alternatives else "")
+    alternatives = join_names(new.instance_types[1:], limit)
+    return f"{new.name}: {attributes}" + (f" (or {alternatives})" if alternatives else "")
 
 
 def _describe_budget(budget: BudgetUse) -> str:
@@ -372,9 +355,7 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
 
 def pick_stay_reason(node: PlanNode) -> LabeledText:
     """Return the most informative reason why a node stays, with its setting, and a message."""
-    relevant = [
-        stay for stay in node.stays if stay.reason not in NOT_APPLICABLE_REASONS
-    ] or node.stays[-1:]
+    relevant = [s for s in node.stays if s.reason not in NOT_APPLICABLE_REASONS] or node.stays[-1:]
     if not relevant:
         return "not-reached", "the plan ended before this node was evaluated"
     reason, message = relevant[0].reason, relevant[0].message
@@ -383,7 +364,6 @@ def pick_stay_reason(node: PlanNode) -> LabeledText:
 
 
 def describe_skipped_input(skipped: PlanIgnoredInput) -> str:
-    """Describe a skipped part of the input."""
     return ": ".join(
         filter(None, (skipped.file, skipped.position, skipped.object, skipped.problem))
     )

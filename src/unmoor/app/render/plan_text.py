@@ -89,9 +89,7 @@ def print_plan(plan: PlanDocument, *, is_verbose: bool, console: Console | None 
     ):
         section(out, plan)
     out.console.print()
-    out.paragraph(
-        plan_summary.format_headline(plan), style="bold"
-    )  # repeated, since the top has scrolled away
+    out.paragraph(plan_summary.format_headline(plan), style="bold")  # repeated, for long output
 
 
 class _Printer:
@@ -202,9 +200,7 @@ def _print_commands(out: _Printer, plan: PlanDocument) -> None:
         nodes = plan_summary.join_names(command.nodes, MAX_LISTED_NAMES)
         attributes = [plan_summary.format_saving(plan, command.saving_per_hour)]
         attributes.append(f"moves {pluralize(len(command.moves), 'pod')}")
-        if types := [
-            name for replacement in command.replacements for name in replacement.instance_types[:1]
-        ]:
+        if types := [name for r in command.replacements for name in r.instance_types[:1]]:
             attributes.append(f"launches {plan_summary.join_names(types, MAX_LISTED_NAMES)}")
         if command.risks:
             attributes.append(f"risks: {', '.join(sorted({risk.kind for risk in command.risks}))}")

@@ -45,12 +45,9 @@ def print_report(
     head = [] if snapshot.is_safe else ["The input is incomplete: see the notes at the end.", ""]
     prices, warnings = f"; prices: {snapshot.prices}", snapshot.warnings()
     if isinstance(report, ShutdownExplanation):
-        prices, warnings = (
-            "",
-            [warning for warning in warnings if warning not in snapshot.price_notes],
-        )
+        prices, warnings = ("", [w for w in warnings if w not in snapshot.price_notes])
     source = f"As of {rfc3339(snapshot.moment.wall)}, from {snapshot.source}{prices}."
-    notes = [line for warning in warnings for line in _wrap("Note: ", warning)]
+    notes = [line for w in warnings for line in _wrap("Note: ", w)]
     for line in (*head, *lines, "", source, *notes):
         click.echo("".join(char if char.isprintable() else "?" for char in line))
 
@@ -67,7 +64,6 @@ def _wrap(prefix: str, text: str) -> list[str]:
 
 
 def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]:
-    """Yield the lines of an explanation."""
     yield from _wrap("", explanation.answer)
     if isinstance(explanation, ShutdownExplanation) and explanation.schedule is not None:
         yield from ("", *shutdown_timeline.format_timeline(explanation.schedule))
@@ -80,18 +76,15 @@ def format_explanation(explanation: Explanation, now: datetime) -> Iterator[str]
     yield from ("", f"About {explanation.object}") if explanation.facts else ()
     for name, text in explanation.facts.items():
         yield from _wrap(f"  {name:<13} ", text)
-    width = max(
-        (len(gate.name) for section in explanation.sections for gate in section.gates), default=0
-    )
+    width = max((len(g.name) for s in explanation.sections for g in s.gates), default=0)
     for section in (section for section in explanation.sections if section.gates):
         yield from _format_section(section, width, now)
     if explanation.moves:
         yield from ("", "Planned pod destinations")
-    for destination in sorted(set(explanation.moves.values())):
-        yield f"  {destination}"
+    for dest in sorted(set(explanation.moves.values())):
+        yield f"  {dest}"
         yield from _wrap(
-            "    ",
-            join_limited(pod for pod, target in explanation.moves.items() if target == destination),
+            "    ", join_limited(pod for pod, target in explanation.moves.items() if target == dest)
         )
 
 
@@ -137,9 +130,7 @@ def _format_unschedulable(pod: UnschedulablePod) -> Iterator[str]:
 def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[str]:
     """Yield a summary, then the findings, which must be grouped by rule."""
     severities = Counter(finding.severity for finding in findings)
-    summary = join_limited(
-        pluralize(count, str(severity)) for severity, count in severities.items()
-    )
+    summary = join_limited(pluralize(n, str(severity)) for severity, n in severities.items())
     yield f"Found {summary}." if findings else "No problems found."
     groups = [list(group) for _, group in groupby(findings, key=lambda finding: finding.rule)]
     yield from (f"  {len(group):>5}  {group[0].severity:<8} {group[0].rule}" for group in groups)

@@ -38,17 +38,13 @@ class Churn:
             await self._scale(self._rng.choice(self._pods), self._rng.random(), self._rng.random())
             self.events += 1
 
-    async def _scale(self, template: Pod, direction: float, pick: float) -> None:
+    async def _scale(self, template: Pod, draw: float, pick: float) -> None:
         workloads, store = self._env.successors, self._env.ctx.store
         uid = workload_uid(template)
-        alive = [
-            pod for pod in store.pods_owned_by(uid) if not (pod.is_deleting or pod.is_terminal)
-        ]
+        alive = [p for p in store.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]
         size = workloads.replicas[uid]
         # Always grows at half its initial size, and always shrinks at one and a half times.
-        step = (
-            1 if size <= 1 or not alive or direction < 1.5 - size / self._initial_sizes[uid] else -1
-        )
+        step = 1 if size <= 1 or not alive or draw < 1.5 - size / self._initial_sizes[uid] else -1
         if step > 0:
             await workloads.scale_up(template)
         else:

@@ -35,9 +35,7 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
         meta = body["metadata"]
         # The controllers that would remove other finalizers do not run here.
         if finalizers := meta.get("finalizers"):
-            meta["finalizers"] = [
-                finalizer for finalizer in finalizers if finalizer == names.TERMINATION_FINALIZER
-            ]
+            meta["finalizers"] = [f for f in finalizers if f == names.TERMINATION_FINALIZER]
         for owner in meta.get("ownerReferences", ()):
             resource = kinds.KINDS.get(owner.setdefault("kind", ""))
             owner.setdefault("apiVersion", resource.api_version if resource else "")

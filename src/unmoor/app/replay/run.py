@@ -108,9 +108,9 @@ class _Recorder:
         self._commands: dict[str, ReplayedCommand] = {}
         self._crashes: dict[str, None] = {}
         self._prices = {
-            (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
-            for instance_type in env.survey.types
-            for offering in instance_type.offerings
+            (t.name, o.zone, o.capacity_type): o.price_usd_per_h
+            for t in env.survey.types
+            for o in t.offerings
         }
         for node in env.survey.store.sorted(kinds.NODES):
             self._on_change("Node", None, node)
@@ -153,7 +153,6 @@ class _Recorder:
         )
 
     def build_report(self, scenario: ReplayScenario, churn_events: int) -> ReplayReport:
-        """Build the final report."""
         env, snapshot = self._env, self._env.survey
         before, after = snapshot.store, env.ctx.store
         cost = self._costs.report(snapshot.prices, self._before, env.clock.now().mono)
@@ -177,8 +176,7 @@ class _Recorder:
                 churn_events=churn_events,
             ),
             violation_counts={
-                kind: sum(violation.kind is kind for violation in violations)
-                for kind in ViolationKind
+                kind: sum(v.kind is kind for v in violations) for kind in ViolationKind
             },
             violations=violations,
             commands=tuple(self._commands.values()),

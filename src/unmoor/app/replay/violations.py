@@ -50,9 +50,7 @@ class ViolationWatcher:
         """Call ``after_call`` after each of unmoor's successful API calls."""
         self._env, self._view = env, env.ctx.store
         self._satisfied_preferences: dict[tuple[str, ...], set[str]] = {}
-        """The preferences that each removed pod satisfied, by origin, until its replacement
-        binds.
-        """
+        """By origin: the preferences that a removed pod satisfied, until its replacement binds."""
         self.removed: dict[str, tuple[str, ...]] = {}
         """The origin of each removed pod, by uid."""
         self.violations: dict[tuple[str, ViolationKind], ReplayViolation] = {}
@@ -68,8 +66,8 @@ class ViolationWatcher:
             return
         origin = self.removed[pod.uid] = self._env.successors.origin.get(pod.key, pod.key)
         self._satisfied_preferences[origin] = set(list_satisfied_preferences(self._view, pod))
-        for violation_kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
-            self._record(pod, violation_kind, message)
+        for kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
+            self._record(pod, kind, message)
 
     def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
         view, owner = self._view, pod.metadata.controller
@@ -125,11 +123,11 @@ class ViolationWatcher:
                 "it replaces an evicted pod and had to wait for a node",
             )
 
-    def _record(self, pod: Pod, violation_kind: ViolationKind, message: str) -> None:
+    def _record(self, pod: Pod, kind: ViolationKind, message: str) -> None:
         violation = ReplayViolation(
-            round(self._env.clock.now().mono), violation_kind, "/".join(pod.key), message
+            round(self._env.clock.now().mono), kind, "/".join(pod.key), message
         )
-        self.violations.setdefault((pod.uid, violation_kind), violation)
+        self.violations.setdefault((pod.uid, kind), violation)
 
 
 def list_satisfied_preferences(view: View, pod: Pod) -> Iterator[str]:

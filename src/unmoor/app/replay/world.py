@@ -51,8 +51,7 @@ class Restored(Environment):
     """A simulated cluster with a snapshot's objects; its store is synced once it is entered.
 
     ``scheduler`` may be replaced before entering. ``successors.origin`` maps pods to those in the
-    dump. ``notes`` lists assumptions, and ``rejected`` the objects that the API server found
-    invalid.
+    dump. ``notes`` lists assumptions, and ``rejected`` the objects that failed validation.
     """
 
     def __init__(
@@ -63,7 +62,9 @@ class Restored(Environment):
         settings: Mapping[str, str] = {},
         delays: SimDelays = SimDelays(),
     ) -> None:
-        """``survey`` must be read with ``keeps_raw``. ``settings`` override ConfigMap keys."""
+        """``survey`` is a snapshot read with ``keeps_raw``. ``settings`` override ConfigMap
+        keys.
+        """
         super().__init__(
             seed,
             cloud=lambda api: _PermissiveCloud(api, survey.types),

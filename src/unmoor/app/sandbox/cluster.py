@@ -157,7 +157,6 @@ class Sandbox:
     """One simulated cluster. Runs once, on a paced event loop, until cancelled."""
 
     def __init__(self, options: SandboxOptions, printer: SandboxPrinter) -> None:
-        """Build the components without starting them."""
         self._options, self._printer = options, printer
         self._host_clock = SystemClock()
         self._env = Environment(
@@ -294,8 +293,8 @@ class Sandbox:
                 ),
                 pods=len(self._store.sorted(kinds.PODS)),
                 machines=sum(
-                    machine.metadata.annotations.get(names.MANAGED_BY) == self._options.cluster
-                    for machine in self._store.sorted(kinds.MACHINES)
+                    m.metadata.annotations.get(names.MANAGED_BY) == self._options.cluster
+                    for m in self._store.sorted(kinds.MACHINES)
                 ),
                 prices=self._options.catalog.prices,
                 speed=self._options.speed,

@@ -84,10 +84,7 @@ def scale_delays(delays: Any, speed: float) -> Any:
 def describe_change(
     kind: str, old: Any | None, new: Any | None, is_hollow: Callable[[str], bool]
 ) -> list[tuple[str, str, str]]:
-    """Return (subject, state, detail) for a visible change, or nothing.
-
-    Only instances, hollow nodes and their pods are reported.
-    """
+    """Return (subject, state, detail) for a change to an instance, hollow node or its pod."""
     obj = new_or_old(old, new)
     match kind:
         case INSTANCES.kind:

@@ -31,7 +31,6 @@ class KubeconfigFile:
         self._descriptor = descriptor
 
     def write(self, config: JSON) -> None:
-        """Write the kubeconfig in a single call."""
         text = HEADER + json.dumps(config, indent=2).encode() + b"\n"
         os.ftruncate(self._descriptor, 0)
         os.pwrite(self._descriptor, text, 0)

@@ -72,9 +72,7 @@ def _expected_kinds(inventory: Inventory) -> Iterator[str]:
             yield from ("NodePool", "NodeClaim")
         elif node.provisioner_name:
             yield from ("Provisioner", "Machine")
-    yield from (
-        pool.spec.template.spec.node_class_ref.kind for pool in inventory.sorted(NODE_POOLS)
-    )
+    yield from (p.spec.template.spec.node_class_ref.kind for p in inventory.sorted(NODE_POOLS))
     for pod in inventory.objects["Pod"].values():
         if (owner := pod.metadata.controller) is not None:
             yield owner.kind
@@ -105,9 +103,7 @@ def report_inconsistencies(inventory: Inventory) -> None:
             inventory.report(pod, "it is Running, but has no spec.nodeName", is_safe=False)
         for containers in (pod.spec.containers, pod.spec.init_containers):
             if id(containers) not in problems:
-                errors = (
-                    _quantity_problem(container.resources.requests) for container in containers
-                )
+                errors = (_quantity_problem(c.resources.requests) for c in containers)
                 problems[id(containers)] = next(filter(None, errors), "")
             if problem := problems[id(containers)]:
                 inventory.report(pod, f"resources.requests: {problem}; it is not moved")

@@ -23,7 +23,7 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
     ``snapshot.store.identity.cluster`` into an environment with the instance types
     ``snapshot.types``, whose clock starts at ``snapshot.moment.wall``.
     """
-    assert snapshot.raw, "read the survey with keeps_raw"
+    assert snapshot.raw, "read the snapshot with keeps_raw"
     store = snapshot.store
     stored = [(kind, obj) for kind in kinds.KINDS.values() for obj in store.sorted(kind)]
     uids = {obj.uid for _, obj in stored}
@@ -34,9 +34,7 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
         meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))
         if resource is not kinds.PODS and "ownerReferences" in meta:
             # The garbage collector would delete objects whose owner is missing.
-            meta["ownerReferences"] = [
-                owner for owner in meta["ownerReferences"] if owner["uid"] in uids
-            ]
+            meta["ownerReferences"] = [o for o in meta["ownerReferences"] if o["uid"] in uids]
         objects.append((resource.ref(obj.name, obj.namespace), body))
     return add_simulated_instances(objects, cluster=store.identity.cluster)[0]
 

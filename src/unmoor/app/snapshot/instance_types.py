@@ -184,18 +184,16 @@ class PriceSource:
             base = instance_types.ec2_types() if self._uses_catalog else ()
         else:
             bundled = instance_types.all_ec2_types() if self._uses_catalog else ()
-            base = tuple(_map_to_zones(instance_type, zones) for instance_type in bundled)
+            base = tuple(_map_to_zones(t, zones) for t in bundled)
         if not is_simulated:
             base = _add_node_types(base, nodes, zones)
-        by_name = {
-            instance_type.name: instance_type for instance_type in (*book.apply(base), *self._types)
-        }
+        by_name = {t.name: t for t in (*book.apply(base), *self._types)}
         types = tuple(by_name[name] for name in sorted(by_name))
         if not is_simulated:
             types = tuple(_add_node_labels(types, nodes))
             if any(zone_ids.values()):
-                types = tuple(_with_zone_ids(instance_type, zone_ids) for instance_type in types)
-        books = [instance_type.price_book for instance_type in self._types[:1]]
+                types = tuple(_with_zone_ids(t, zone_ids) for t in types)
+        books = [t.price_book for t in self._types[:1]]
         books += [book.full_name] if self._uses_catalog else []
         unpriced = [node for node in nodes if not _is_priced(node, by_name)]
         notes += self._price_notes(types, unpriced)
@@ -206,9 +204,7 @@ class PriceSource:
             else ""
         )
         other_regions = tuple(
-            region
-            for region in _label_values(nodes, names.REGION)
-            if catalog_region and region != catalog_region
+            r for r in _label_values(nodes, names.REGION) if catalog_region and r != catalog_region
         )
         if other_regions:
             notes.append(
@@ -254,15 +250,10 @@ def _is_priced(node: Node, types: dict[str, InstanceType]) -> bool:
     instance_type = types.get(labels.get(names.INSTANCE_TYPE, ""))
     key = (labels.get(names.ZONE), names.get_capacity_type(labels))
     offerings = instance_type.offerings if instance_type is not None else ()
-    return any(
-        offering.price_usd_per_h
-        for offering in offerings
-        if (offering.zone, offering.capacity_type) == key
-    )
+    return any(o.price_usd_per_h for o in offerings if (o.zone, o.capacity_type) == key)
 
 
 def group_by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
-    """Group nodes by their instance type label."""
     groups: dict[str, list[Node]] = {}
     for node in nodes:
         if name := node.metadata.labels.get(names.INSTANCE_TYPE):
@@ -279,10 +270,7 @@ def _find_zones(nodes: Sequence[Node], subnets: Sequence[Subnet]) -> dict[str, s
 
 
 def _with_zone_ids(instance_type: InstanceType, zones: Mapping[str, str]) -> InstanceType:
-    offerings = (
-        replace(offering, zone_id=zones.get(offering.zone, ""))
-        for offering in instance_type.offerings
-    )
+    offerings = (replace(o, zone_id=zones.get(o.zone, "")) for o in instance_type.offerings)
     return replace(instance_type, offerings=tuple(offerings))
 
 
@@ -324,11 +312,8 @@ def _add_node_types(
 def _filter_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[InstanceType, ...]:
     """Drop the offerings of other zones; none is added, as a cloud's list is complete."""
     return tuple(
-        replace(
-            instance_type,
-            offerings=tuple(o for o in instance_type.offerings if not zones or o.zone in zones),
-        )
-        for instance_type in types
+        replace(t, offerings=tuple(o for o in t.offerings if not zones or o.zone in zones))
+        for t in types
     )
 
 
@@ -357,11 +342,7 @@ def min_allocatable(instance_type: InstanceType, nodes: Sequence[Node]) -> dict[
             amounts = resources.parse_resources(node.status.allocatable)
         except QuantityError:
             continue
-        minimum |= {
-            name: min(value, minimum.get(name, value))
-            for name, value in amounts.items()
-            if value > 0
-        }
+        minimum |= {name: min(v, minimum.get(name, v)) for name, v in amounts.items() if v > 0}
         if node.is_ready and amounts:
             ready.append(amounts)
     return {
@@ -385,19 +366,14 @@ def _add_node_labels(
         for name, type_nodes in group_by_type(nodes).items()
     }
     cpu_keys = sorted(
-        {
-            key
-            for type_labels in labels_by_type.values()
-            for key in type_labels
-            if key.endswith("/instance-cpu")
-        }
+        {key for own in labels_by_type.values() for key in own if key.endswith("/instance-cpu")}
     )
     families = {
         name.partition(".")[0]: {
-            key: type_labels[key] for key in type_labels if key.endswith(_FAMILY_LABEL_SUFFIXES)
+            key: own[key] for key in own if key.endswith(_FAMILY_LABEL_SUFFIXES)
         }
-        for name, type_labels in labels_by_type.items()
-        if type_labels and "metal" not in name
+        for name, own in labels_by_type.items()
+        if own and "metal" not in name
     }
     regions = _label_values(nodes, names.REGION)
     region = {names.REGION: regions[0]} if regions else {}

@@ -58,7 +58,7 @@ class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
         return Inventory(key, keeps_raw=self.keeps_raw, progress=progress)
 
     def read_prices(self) -> PriceSource:
-        """Read ``prices``. Raises Failure."""
+        """Raises Failure for invalid prices."""
         return PriceSource(self.prices, keep_rest=self.keep_rest, cloud=self.cloud)
 
 
@@ -154,7 +154,6 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
 
 
 def controller_note(controller: NodeAutoscaler) -> str:
-    """Return the note for a cluster that another autoscaler manages."""
     return f"{controller} manages this cluster; the output shows what unmoor would do"
 
 
@@ -176,18 +175,14 @@ def _convert(
             store.drop(kinds.MACHINES, machine)
         return [node_groups.convert(inventory, store)]
     karpenter_v1.convert(inventory, store, types)
-    static = {
-        pool.uid
-        for pool in inventory.objects["NodePool"].values()
-        if pool.spec.replicas is not None
-    }
+    static = {p.uid for p in inventory.objects["NodePool"].values() if p.spec.replicas is not None}
     return [
-        consolidation_hint(pool.name)
-        for pool in store.sorted(kinds.PROVISIONERS)
-        if pool.converted_from
-        and not pool.is_consolidation_enabled
-        and pool.ttl_after_empty_s is None
-        and pool.uid not in static
+        consolidation_hint(p.name)
+        for p in store.sorted(kinds.PROVISIONERS)
+        if p.converted_from
+        and not p.is_consolidation_enabled
+        and p.ttl_after_empty_s is None
+        and p.uid not in static
     ]
 
 

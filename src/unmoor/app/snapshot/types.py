@@ -67,7 +67,6 @@ class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
     is_safe: bool
 
     def __str__(self) -> str:
-        """Describe the missing kind in one sentence."""
         return f"the input has no {self.kind} objects ({self.why}); unmoor cannot see {self.hides}"
 
 
@@ -229,7 +228,6 @@ class Inventory:
         self.skipped.append(SkippedInput(*location, "", problem, is_safe))
 
     def report(self, obj: Object, problem: str, *, is_safe: bool = True) -> None:
-        """Report a problem with an object that was read."""
         kind = _KIND_BY_TYPE[type(obj)]
         location = self._locations.get((kind, obj.key), InputLocation(self.source))
         name = truncate_text(str(Ref(kind, obj.name, obj.namespace)))

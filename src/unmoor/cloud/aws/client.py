@@ -54,7 +54,6 @@ class AwsClient:
     def __init__(
         self, settings: Callable[[], AWSSettings], clock: Clock, *, region: str = ""
     ) -> None:
-        """Resolve the region; nothing is sent yet. ``settings`` returns the current settings."""
         self._settings = settings
         self._clock = clock
         self._base = _new_session()
@@ -80,11 +79,9 @@ class AwsClient:
         self._open = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
-        """Return the client."""
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Close all connections."""
         await self._open.aclose()
 
     async def call(self, action: str, *, region: str = "", **parameters: Any) -> JSON:
@@ -130,7 +127,6 @@ class AwsClient:
             return self._clients[key]
 
     async def _session(self) -> AioSession:
-        """Return the session for the role that the settings name now."""
         aws = self._settings()
         if not aws.assume_role_arn:
             return self._base
@@ -147,14 +143,12 @@ class AwsClient:
                 aws.assume_role_arn,
                 extra_args={"RoleSessionName": "unmoor", "DurationSeconds": int(key[1])},
             )
-            credentials = AioDeferredRefreshableCredentials(
-                fetcher.fetch_credentials, "assume-role"
-            )
+            creds = AioDeferredRefreshableCredentials(fetcher.fetch_credentials, "assume-role")
             # The default refreshes 15 minutes early: at every call, for a 15-minute session.
-            credentials._advisory_refresh_timeout = key[1] / 3  # noqa: SLF001 - no public setter
-            credentials._mandatory_refresh_timeout = key[1] / 15  # noqa: SLF001
+            creds._advisory_refresh_timeout = key[1] / 3  # noqa: SLF001 - no public setter
+            creds._mandatory_refresh_timeout = key[1] / 15  # noqa: SLF001
             session = _new_session()
-            session._credentials = credentials  # noqa: SLF001
+            session._credentials = creds  # noqa: SLF001
             self._sessions[key] = session
         return self._sessions[key]
 

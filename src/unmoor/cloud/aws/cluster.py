@@ -29,7 +29,6 @@ class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_ipv6(self) -> bool:
-        """True when Services have IPv6 addresses."""
         return ":" in (self.service_cidr or self.dns_ip)
 
 
@@ -37,7 +36,6 @@ class ClusterInfoProvider:
     """Caches DescribeCluster, and keeps the last good response when a refresh fails."""
 
     def __init__(self, client: AwsClient, context: CloudContext) -> None:
-        """Start with an empty cache."""
         self._client = client
         self._context = context
         self._described: ClusterInfo | None = None
@@ -45,7 +43,7 @@ class ClusterInfoProvider:
         self._lock = asyncio.Lock()
 
     async def get(self) -> ClusterInfo:
-        """Return the cluster's details. The settings take precedence over EKS."""
+        """The settings take precedence over EKS."""
         async with self._lock:
             described = await self._refresh()
         aws = self._context.settings().aws

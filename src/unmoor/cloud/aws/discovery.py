@@ -46,7 +46,6 @@ class Discovery:
         clock: Clock,
         cluster_info: Callable[[], Awaitable[ClusterInfo]],
     ) -> None:
-        """Start with an empty cache. ``settings`` returns the current settings."""
         self._client = client
         self._settings = settings
         self._clock = clock
@@ -85,7 +84,6 @@ class Discovery:
         self._free_addresses[subnet_id] = self._free_addresses.get(subnet_id, 0) - addresses
 
     def mark_full(self, subnet_id: str) -> None:
-        """Avoid a subnet for ``timing.unavailableOfferingTTL``."""
         avoid_s = self._settings().timing.unavailable_offering_ttl_s
         self._full_until[subnet_id] = self._clock.now().after(avoid_s)
 
@@ -147,11 +145,7 @@ class Discovery:
         return failure
 
     def _drop_unused(self, now: float) -> None:
-        self._cache = {
-            key: entry
-            for key, entry in self._cache.items()
-            if now < entry.used_at + UNUSED_ENTRY_TTL_S
-        }
+        self._cache = {k: e for k, e in self._cache.items() if now < e.used_at + UNUSED_ENTRY_TTL_S}
 
     async def _find_subnets(self, selector: Mapping[str, str]) -> tuple[Subnet, ...]:
         items = await filters.describe(self._client, "subnet", selector)

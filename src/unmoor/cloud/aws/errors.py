@@ -79,7 +79,6 @@ class AwsError(CloudError):
     """AWS refused a call. ``code`` is its error code."""
 
     def __init__(self, kind: CloudErrorKind, message: str, code: str) -> None:
-        """Keep the code beside the port's error kind."""
         super().__init__(kind, message)
         self.code = code
 

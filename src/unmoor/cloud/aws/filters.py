@@ -44,7 +44,6 @@ def to_pattern(value: str) -> str:
 
 
 def split_list(value: str) -> list[str]:
-    """Split a comma-separated list of ids or owners."""
     return [item.strip() for item in value.split(",")]
 
 

@@ -61,17 +61,13 @@ def plan_fleets(inputs: LaunchInputs) -> list[FleetRequest]:
     """Return the fleets to try in order: spot, then on-demand. Raises CloudError("invalid")."""
     choices = _select(inputs)
     on_demand = [option for option in choices if option.offering.capacity_type == names.ON_DEMAND]
-    max_spot_price = min((option.sort_key[0] for option in on_demand), default=inf)
-    spot = [
-        option
-        for option in choices
-        if option.offering.capacity_type == names.SPOT and option.sort_key[0] <= max_spot_price
-    ]
+    cap = min((option.sort_key[0] for option in on_demand), default=inf)
+    spot = [c for c in choices if c.offering.capacity_type == names.SPOT and c.sort_key[0] <= cap]
     return [_build(inputs, _cheapest_types(group)) for group in (spot, on_demand) if group]
 
 
 def _select(inputs: LaunchInputs) -> list[OfferingChoice]:
-    """Return the offerings that may be launched, cheapest first."""
+    """Return the launchable offerings, cheapest first."""
     request = inputs.request
     try:
         choices = [
@@ -152,12 +148,10 @@ def _build(inputs: LaunchInputs, choices: Sequence[OfferingChoice]) -> FleetRequ
 
 def _allocation_strategy(capacity_type: str, *, has_own_prices: bool) -> JSON:
     if capacity_type == names.SPOT:
-        strategy = (
-            "capacity-optimized-prioritized" if has_own_prices else "price-capacity-optimized"
-        )
-        return {"SpotOptions": {"AllocationStrategy": strategy}}
-    strategy = "prioritized" if has_own_prices else "lowest-price"
-    return {"OnDemandOptions": {"AllocationStrategy": strategy}}
+        name = "capacity-optimized-prioritized" if has_own_prices else "price-capacity-optimized"
+        return {"SpotOptions": {"AllocationStrategy": name}}
+    name = "prioritized" if has_own_prices else "lowest-price"
+    return {"OnDemandOptions": {"AllocationStrategy": name}}
 
 
 def _with_templates(

@@ -67,7 +67,6 @@ whose variant is missing gets no image instead of another variant's."""
 
 
 def check_family(family: str) -> None:
-    """Raise "invalid" for a family that needs an amiSelector."""
     if family not in FAMILY_PARAMETERS:
         raise CloudError(
             "invalid",
@@ -123,10 +122,9 @@ async def find_by_selector(
     best: dict[tuple[NodeSelectorRequirement, ...], AMI] = {}
     for image in sorted(await _describe(client, selector), key=rank, reverse=True):
         if image.get("Architecture") in ARCHITECTURES:
-            requirements = tuple(_read_requirements(image))
+            reqs = tuple(_read_requirements(image))
             best.setdefault(
-                requirements,
-                AMI(id=image["ImageId"], name=image.get("Name", ""), requirements=requirements),
+                reqs, AMI(id=image["ImageId"], name=image.get("Name", ""), requirements=reqs)
             )
     return tuple(best.values())
 

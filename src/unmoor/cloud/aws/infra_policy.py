@@ -38,7 +38,6 @@ CLUSTER_ARN = {
 
 
 def make_document(*statements: JSON) -> JSON:
-    """Return a policy document."""
     return {"Version": "2012-10-17", "Statement": list(statements)}
 
 
@@ -48,7 +47,6 @@ def make_text_document(*statements: JSON) -> JSON:
 
 
 def only_if(condition: str, value: object) -> JSON:
-    """Return a value that CloudFormation leaves out unless the condition holds."""
     return {"Fn::If": [condition, value, {"Ref": "AWS::NoValue"}]}
 
 

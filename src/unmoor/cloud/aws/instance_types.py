@@ -66,7 +66,6 @@ class InstanceTypeProvider:
     """A cache of the region's instance types that refreshes itself when it is read."""
 
     def __init__(self, client: AwsClient, settings: Callable[[], Settings], clock: Clock) -> None:
-        """Nothing is fetched before the first :meth:`list`."""
         self._client = client
         self._settings = settings
         self._clock = clock
@@ -137,7 +136,6 @@ class InstanceTypeProvider:
                 self._log_failure(table)
 
     def _log_failure(self, table: _Table[Any, Any]) -> None:
-        """Log an error once, not at every retry."""
         message = str(table.error or "")
         if message and message != table.logged:
             if table.rows:

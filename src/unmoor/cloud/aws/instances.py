@@ -36,7 +36,6 @@ _PER_INSTANCE_ERRORS = {errors.INSTANCE_NOT_FOUND, "OperationNotPermitted", "Una
 
 
 def provider_id(zone: str, instance_id: str) -> str:
-    """Return the ``spec.providerID`` that the instance's node will have."""
     return f"{AWS_SCHEME}:///{zone}/{instance_id}"
 
 
@@ -58,7 +57,6 @@ class Instances:
         )
 
     async def get(self, node_provider_id: str) -> CloudInstance:
-        """Return one instance, in any state."""
         return _convert(await self._describe_one(node_provider_id))
 
     async def find_by_token(self, token: str) -> CloudInstance | None:
@@ -66,13 +64,11 @@ class Instances:
         return await self._by_token.submit(token)
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
-        """Return the instances that unmoor launched for a cluster."""
         items = await self._describe(f"tag:{tags.MANAGED_BY}", [cluster])
         instances = (instance for instance in map(_convert, items) if instance.cluster == cluster)
         return tuple(sorted(instances, key=lambda instance: instance.provider_id))
 
     async def terminate(self, node_provider_id: str) -> None:
-        """Terminate an instance, unless its tags show that another cluster owns it."""
         item = await self._describe_one(node_provider_id)
         state = InstanceState(item["State"]["Name"])
         if state is InstanceState.TERMINATED:
@@ -113,9 +109,7 @@ class Instances:
         reservations = await self._client.paginate(
             "ec2:DescribeInstances",
             "Reservations",
-            Filters=[
-                {"Name": filter_name, "Values": [filters.to_literal(value) for value in values]}
-            ],
+            Filters=[{"Name": filter_name, "Values": [filters.to_literal(v) for v in values]}],
             MaxResults=PAGE_SIZE,
         )
         return [item for reservation in reservations for item in reservation["Instances"]]
@@ -171,7 +165,6 @@ def _convert(item: JSON) -> CloudInstance:
 def with_type_details(
     instance: CloudInstance, instance_type: InstanceType | None, labels: dict[str, str]
 ) -> CloudInstance:
-    """Add the labels, capacity and price that follow from the instance's type."""
     if instance_type is None:
         return instance
     labels = offering_selection.build_labels(

@@ -74,7 +74,6 @@ class AwsInterruptions:
     """Implements ``Interruptions``."""
 
     def __init__(self, client: AwsClient) -> None:
-        """Use ``client`` for every call."""
         self._client = client
         self._urls: dict[str, str] = {}
 
@@ -99,7 +98,6 @@ class AwsInterruptions:
         )
 
     async def acknowledge(self, notice: Interruption) -> None:
-        """Delete a message."""
         await self._call("sqs:DeleteMessage", notice.queue, ReceiptHandle=notice.receipt)
 
     async def scheduled(self) -> tuple[Interruption, ...]:

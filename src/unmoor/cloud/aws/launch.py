@@ -72,7 +72,6 @@ class Launcher:
         templates: LaunchTemplates,
         discovery: Discovery,
     ) -> None:
-        """Start without any known token."""
         self._client = client
         self._clock = clock
         self._instances = instances
@@ -157,10 +156,7 @@ class Launcher:
         response: JSON = {}
         for is_retry in (False, True):
             await asyncio.gather(
-                *(
-                    self._templates.ensure(template, recreate=is_retry)
-                    for template in fleet.templates
-                )
+                *(self._templates.ensure(t, recreate=is_retry) for t in fleet.templates)
             )
             try:
                 response = await self._send(request, state, fleet)
@@ -177,16 +173,14 @@ class Launcher:
         token = hashlib.sha256(f"{request.token}/{state.spent}".encode()).hexdigest()
         state.unanswered = fleet
         try:
-            response = await self._client.call(
-                "ec2:CreateFleet", ClientToken=token, **fleet.parameters
-            )
+            resp = await self._client.call("ec2:CreateFleet", ClientToken=token, **fleet.parameters)
         except AwsError as error:
             if error.kind != "rate-limited":
                 state.unanswered = None
             raise
         state.unanswered = None
-        state.spent += not _launched_result(response)
-        return response
+        state.spent += not _launched_result(resp)
+        return resp
 
     def _record_capacity_errors(
         self, fleet: FleetRequest, failures: Sequence[JSON]
@@ -241,7 +235,6 @@ def _codes(failures: Sequence[JSON]) -> set[str]:
 
 
 def _matching_overrides(fleet: FleetRequest, result: JSON) -> list[tuple[OfferingName, JSON]]:
-    """Return the overrides that agree with the one that a result or an error echoes."""
     echoed = result.get("LaunchTemplateAndOverrides", {}).get("Overrides", {})
     keys = echoed.keys() & {"InstanceType", "SubnetId", "AvailabilityZone"}
     return [

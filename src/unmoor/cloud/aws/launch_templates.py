@@ -50,7 +50,6 @@ class SharedSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str) -> LaunchTemplate:
-    """Return the launch template for one image, user data and capacity type."""
     node_class, metadata = shared.node_class, shared.node_class.metadata_options
     interface = {"DeviceIndex": 0, "Groups": list(shared.security_groups)}
     tagged = ["network-interface"] + ["spot-instances-request"] * (capacity_type == names.SPOT)
@@ -68,8 +67,7 @@ def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str
             "HttpTokens": metadata.http_tokens or "required",
             "InstanceMetadataTags": "disabled",
         },
-        "BlockDeviceMappings": [_block_device(mapping) for mapping in _mappings(node_class)]
-        or None,
+        "BlockDeviceMappings": [_block_device(m) for m in _mappings(node_class)] or None,
         "Monitoring": {"Enabled": node_class.detailed_monitoring},
         "TagSpecifications": tags.specifications(tagged, shared.tags),
     }
@@ -83,12 +81,9 @@ def _mappings(node_class: NodeClass) -> Sequence[BlockDeviceMapping]:
     return [
         BlockDeviceMapping(
             device_name=device,
-            ebs=BlockDevice(volume_size=str(size_bytes), volume_type="gp3", encrypted=True),
+            ebs=BlockDevice(volume_size=str(size), volume_type="gp3", encrypted=True),
         )
-        for device, size_bytes in (
-            *family.other_volumes,
-            (family.ephemeral_device, family.disk_bytes),
-        )
+        for device, size in (*family.other_volumes, (family.ephemeral_device, family.disk_bytes))
     ]
 
 
@@ -114,14 +109,12 @@ class LaunchTemplates:
     """Creates launch templates on demand, and deletes the cluster's unused ones."""
 
     def __init__(self, client: AwsClient, clock: Clock) -> None:
-        """Start without any known template."""
         self._client = client
         self._clock = clock
         self._used_at: dict[str, float] = {}
         self._locks: dict[str, asyncio.Lock] = {}
 
     async def ensure(self, template: LaunchTemplate, *, recreate: bool = False) -> None:
-        """Create a template, unless it is known to exist and ``recreate`` is False."""
         name = template.name
         async with self._locks.setdefault(name, asyncio.Lock()):
             if recreate or name not in self._used_at:

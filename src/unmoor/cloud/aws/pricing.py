@@ -70,7 +70,6 @@ class RegionPrices(msgspec.Struct, frozen=True):
 
     @property
     def price_book(self) -> str:
-        """Where the on-demand prices come from."""
         return f"AWS {self.region}" if self.on_demand else instance_types.list_name()
 
     @property
@@ -97,12 +96,11 @@ class RegionPrices(msgspec.Struct, frozen=True):
 
 
 def has_price_list(region: str) -> bool:
-    """Check that the Price List API serves this region's prices in USD."""
     return not region.startswith(_NO_PRICE_LIST)
 
 
 def has_usd_spot_prices(region: str) -> bool:
-    """Check the currency of the spot price history, which the response does not name."""
+    """The spot price history does not name its currency."""
     return not region.startswith(_OTHER_CURRENCY)
 
 
@@ -127,7 +125,6 @@ async def fetch_on_demand(client: AwsClient) -> OnDemandPrices:
 
 
 async def fetch_spot(client: AwsClient, now: datetime) -> SpotPrices:
-    """Return the newest Linux spot price of each instance type and zone."""
     records = await client.paginate(
         SPOT_PRICE_HISTORY,
         "SpotPriceHistory",

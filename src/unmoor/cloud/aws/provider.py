@@ -46,7 +46,6 @@ class AwsCloud:
     scheme = AWS_SCHEME
 
     def __init__(self, client: AwsClient, context: CloudContext) -> None:
-        """Assemble the parts; nothing is sent yet."""
         self._client = client
         self._context = context
         self._cluster = ClusterInfoProvider(client, context)
@@ -63,7 +62,6 @@ class AwsCloud:
         self._has_launched = asyncio.Event()
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        """Launch an instance, or return the one that the token has launched."""
         self._has_launched.set()
         instance = await self._launcher.launch(request, lambda: self._plan(request))
         try:
@@ -79,10 +77,8 @@ class AwsCloud:
         self, instance: CloudInstance, request: LaunchRequest
     ) -> Selection:
         """Select the subnets of the instance's zone, which give its zone id label."""
-        selectors = request.node_class.selectors
-        selection = (
-            await self._discovery.resolve_for_launch(selectors) if selectors else Selection()
-        )
+        terms = request.node_class.selectors
+        selection = await self._discovery.resolve_for_launch(terms) if terms else Selection()
         return Selection(subnets=tuple(s for s in selection.subnets if s.zone == instance.zone))
 
     async def get(self, provider_id: str) -> CloudInstance:
@@ -94,15 +90,12 @@ class AwsCloud:
         return instances.with_type_details(instance, self._by_name.get(instance.instance_type), {})
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
-        """Return the instances that unmoor launched for a cluster."""
         return await self._instances.list(cluster)
 
     async def terminate(self, provider_id: str) -> None:
-        """Terminate an instance."""
         await self._instances.terminate(provider_id)
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
-        """Return the region's instance types, with the user's prices applied."""
         listed, book = await self._types.list(), self._context.price_book
         if listed is not self._listed:
             self._listed, self._priced = listed, book.apply(listed) if book else listed
@@ -110,16 +103,13 @@ class AwsCloud:
         return self._priced
 
     async def discover(self, terms: SelectorTerms) -> Selection:
-        """Return what a node template's selectors match."""
         return await self._discovery.resolve(terms)
 
     def interruptions(self, clock: Clock) -> AwsInterruptions:
-        """Return the interruptions port."""
         del clock
         return AwsInterruptions(self._client)
 
     async def aclose(self) -> None:
-        """Stop a running refresh of the instance types."""
         await self._types.aclose()
 
     async def clean_up_launch_templates(self) -> None:

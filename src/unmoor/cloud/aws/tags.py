@@ -16,7 +16,6 @@ LAUNCH_TOKEN = "unmoor.dev/launch-token"  # noqa: S105 - a tag key
 
 
 def ownership(cluster: str) -> dict[str, str]:
-    """Return the tags of every resource that unmoor creates for a cluster."""
     return {CLUSTER_PREFIX + cluster: "owned", MANAGED_BY: cluster}
 
 
@@ -27,12 +26,10 @@ def specifications(resource_types: Iterable[str], tags: Mapping[str, str]) -> li
 
 
 def from_api(tags: Iterable[Mapping[str, str]]) -> dict[str, str]:
-    """Convert from the EC2 form."""
     return {tag["Key"]: tag.get("Value", "") for tag in tags}
 
 
 def owning_clusters(tags: Mapping[str, str]) -> set[str]:
-    """Return the clusters that an instance's tags name as its owner."""
     if MANAGED_BY in tags:
         return {tags[MANAGED_BY]}
     return {key.removeprefix(CLUSTER_PREFIX) for key in tags if key.startswith(CLUSTER_PREFIX)}

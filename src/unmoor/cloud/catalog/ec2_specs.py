@@ -1,7 +1,7 @@
 """Converts an item of EC2's DescribeInstanceTypes to node labels and a data sheet.
 
-The bundled catalogue and the AWS provider both go through :func:`parse_description`, so a type has
-the same labels and capacity offline and online. Label values are spelt as Karpenter spells them.
+The bundled catalog and the AWS provider both use :func:`parse_description`, so a type has the same
+labels and capacity offline and online. Label values are spelled as in Karpenter.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
     memory_mib: int
     capacity_types: tuple[str, ...]
     interfaces: int
-    """Of the default network card: the VPC CNI gives pods no address on the other cards."""
+    """On the default network card; the VPC CNI assigns no pod addresses on the others."""
     addresses_per_interface: int
     branch_interfaces: int
     max_volumes: int | None
@@ -81,7 +81,6 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
         return self.name.partition(".")[0]
 
     def data_sheet(self) -> DataSheet:
-        """Return the hardware from which capacity is derived."""
         return DataSheet(
             arch=self.arch,
             vcpus=self.vcpus,
@@ -205,7 +204,7 @@ def _parse(info: Mapping[str, Any], branch_interfaces: int) -> InstanceTypeSpec:
 def _device(info: Mapping[str, Any]) -> AcceleratorSpec:
     return AcceleratorSpec(
         name=_label_value(info["Name"]),
-        manufacturer=_label_value(info.get("Manufacturer", "aws")),  # Neuron devices name none
+        manufacturer=_label_value(info.get("Manufacturer", "aws")),  # unset for Neuron
         count=info["Count"],
         memory_mib=info.get("MemoryInfo", {}).get("SizeInMiB", 0),
     )
@@ -226,7 +225,7 @@ def _extended_resources(
 
 
 def _baseline_mbps(network: Mapping[str, Any]) -> int:
-    """Several cards may share one limit, so the advertised total counts before their sum."""
+    """Prefer the advertised total to the sum of the cards, which may share one limit."""
     cards = network.get("NetworkCards", ())
     total = _TOTAL_BANDWIDTH.fullmatch(network.get("NetworkPerformance", ""))
     if len(cards) > 1 and total:

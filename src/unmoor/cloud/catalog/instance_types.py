@@ -29,7 +29,7 @@ SIMULATED_FAMILIES = frozenset(
         *("inf1", "inf2", "trn1"),
     )
 )
-"""Fixed, so that a seed produces the same simulated cluster when the catalogue gains families."""
+"""Fixed, so that a seed produces the same simulated cluster when the catalog gains families."""
 
 
 class BundledCatalog(msgspec.Struct, frozen=True):
@@ -63,20 +63,18 @@ class BundledCatalog(msgspec.Struct, frozen=True):
 
 @cache
 def load() -> BundledCatalog:
-    """Read the data file."""
     text = resources.files("unmoor.cloud").joinpath("data/ec2-types.json").read_bytes()
     return msgspec.json.decode(text, type=BundledCatalog)
 
 
 def list_name() -> str:
-    """Return the name of the catalogue's price book, with its region and date."""
     bundled = load()
     return f"catalogue {bundled.region} {bundled.as_of}"
 
 
 @cache
 def all_ec2_types() -> tuple[InstanceType, ...]:
-    """Return every type, sorted by name: what a plan of a real cluster chooses from."""
+    """Return every type, sorted by name. Plans for real clusters choose from these."""
     bundled = load()
     return tuple(bundled.instance_type(spec, price) for price, spec in bundled.types)
 

@@ -36,7 +36,6 @@ class AccountResource(msgspec.Struct, frozen=True):
     matches_any_tag: bool = False
 
     def matches(self, selector: Mapping[str, str]) -> bool:
-        """Check that every filter of the selector matches."""
         return all(self._matches_filter(key, value) for key, value in selector.items())
 
     def _matches_filter(self, key: str, value: str) -> bool:
@@ -51,9 +50,7 @@ class AccountResource(msgspec.Struct, frozen=True):
 def discover_resources(
     data: Mapping[str, str], selectors: SelectorTerms, zones: Iterable[str]
 ) -> Selection:
-    """Return the matching resources. ``data`` is the ConfigMap's; ``zones`` are all offered
-    zones.
-    """
+    """Return the matching resources, given the ConfigMap's ``data`` and all offered zones."""
     subnets = _parse_resources(data, SUBNETS) or [
         AccountResource(f"subnet-{zone}", {"zone": zone}, matches_any_tag=True) for zone in zones
     ]

@@ -41,7 +41,6 @@ class SimulatedInterruptions:
     """Implements ``Interruptions``."""
 
     def __init__(self, api: Api, clock: Clock) -> None:
-        """Start with an empty queue."""
         self._api = api
         self._clock = clock
         self._version = ""

@@ -87,11 +87,7 @@ class SimulatedCloud:
 
     @cached_property
     def _types(self) -> dict[str, InstanceType]:
-        """By name."""
-        return {
-            instance_type.name: instance_type
-            for instance_type in self._configured_types or ec2_types()
-        }
+        return {it.name: it for it in self._configured_types or ec2_types()}
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
         """Create the Instance for this token, or return the existing one."""
@@ -107,7 +103,6 @@ class SimulatedCloud:
         return self._to_cloud_instance(created)
 
     async def get(self, provider_id: str) -> CloudInstance:
-        """Read one instance."""
         name = _parse_instance_name(provider_id)
         stored = await _map_errors(lambda: self._find(name))
         if stored is None:
@@ -123,9 +118,7 @@ class SimulatedCloud:
         """List the instances of one cluster, sorted by name."""
         query = Query(labels=f"{CLUSTER_LABEL}={_digest(cluster)}")
         instances = await _map_errors(lambda: self._list(query, cluster))
-        return tuple(
-            sorted(instances, key=lambda instance: instance.provider_id.rpartition("/")[2])
-        )
+        return tuple(sorted(instances, key=lambda i: i.provider_id.rpartition("/")[2]))
 
     async def terminate(self, provider_id: str) -> None:
         """Set ``spec.terminate``; the simulator's controller then terminates the instance."""
@@ -139,15 +132,13 @@ class SimulatedCloud:
         return tuple(self._types.values())
 
     async def discover(self, terms: SelectorTerms) -> Selection:
-        """Return the account's resources that match the selectors."""
         return self._discover(terms, await _map_errors(self._settings))
 
     def interruptions(self, clock: Clock) -> SimulatedInterruptions:
-        """Return a new interruption queue."""
         return SimulatedInterruptions(self._api, clock)
 
     def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
-        zones = {offering.zone for kind in self._types.values() for offering in kind.offerings}
+        zones = {offering.zone for it in self._types.values() for offering in it.offerings}
         return account.discover_resources(settings, terms, sorted(zones))
 
     def _resolve_attachments(
@@ -177,14 +168,14 @@ class SimulatedCloud:
             "securityGroups": [group.id for group in selection.security_groups],
         }
 
-    def _overrides(self, request: LaunchRequest, kind: InstanceType) -> dict[str, Any]:
+    def _overrides(self, request: LaunchRequest, it: InstanceType) -> dict[str, Any]:
         """Record what the node class changes, for the instance's simulated kubelet."""
-        base, reported = self._types[kind.name], request.node_class.imported.volume_limits
+        base, reported = self._types[it.name], request.node_class.imported.volume_limits
         overrides = NodeOverrides(
-            labels=None if kind.labels == base.labels else kind.labels,
-            capacity=None if kind.capacity == base.capacity else dict(kind.capacity),
-            allocatable=None if kind.allocatable == base.allocatable else dict(kind.allocatable),
-            volume_limits=volume_limits(request.node_class, reported).for_type(kind)
+            labels=None if it.labels == base.labels else it.labels,
+            capacity=None if it.capacity == base.capacity else dict(it.capacity),
+            allocatable=None if it.allocatable == base.allocatable else dict(it.allocatable),
+            volume_limits=volume_limits(request.node_class, reported).for_type(it)
             if reported
             else {},
         )
@@ -193,9 +184,7 @@ class SimulatedCloud:
     def _resolve(
         self, request: LaunchRequest, settings: dict[str, str]
     ) -> tuple[InstanceType, ...]:
-        """If no type has an image, skip image matching; ``_resolve_attachments`` reports the
-        error.
-        """
+        """If no type has an image, skip image matching; ``_resolve_attachments`` reports it."""
         named = offering_selection.filter_requested_types(self._types.values(), request)
         selectors = request.node_class.selectors
         selection = Selection() if selectors is None else self._discover(selectors, settings)
@@ -288,11 +277,11 @@ class SimulatedCloud:
 
     def _to_cloud_instance(self, instance: Instance) -> CloudInstance:
         spec = instance.spec
-        kind = spec.node.apply(self._types.get(spec.instance_type))
+        it = spec.node.apply(self._types.get(spec.instance_type))
         labels = dict(spec.labels)
-        if kind is not None:
+        if it is not None:
             labels = offering_selection.build_labels(
-                kind, zone=spec.zone, capacity_type=spec.capacity_type, extra=labels
+                it, zone=spec.zone, capacity_type=spec.capacity_type, extra=labels
             )
         return CloudInstance(
             provider_id=instance.provider_id,
@@ -308,29 +297,27 @@ class SimulatedCloud:
             security_groups=spec.security_groups,
             launched_at=instance.metadata.creation_timestamp,
             labels=labels,
-            capacity=dict(kind.capacity) if kind else {},
-            allocatable=dict(kind.allocatable) if kind else {},
-            price_usd_per_h=_find_price(kind, spec) if kind else None,
-            price_book=kind.price_book_for(spec.capacity_type) if kind else "",
+            capacity=dict(it.capacity) if it else {},
+            allocatable=dict(it.allocatable) if it else {},
+            price_usd_per_h=_find_price(it, spec) if it else None,
+            price_book=it.price_book_for(spec.capacity_type) if it else "",
         )
 
 
-def _find_price(kind: InstanceType, spec: InstanceSpec) -> float | None:
+def _find_price(it: InstanceType, spec: InstanceSpec) -> float | None:
     prices = (
         offering.price_usd_per_h
-        for offering in kind.offerings
+        for offering in it.offerings
         if (offering.zone, offering.capacity_type) == (spec.zone, spec.capacity_type)
     )
     return next(prices, None)
 
 
 def instance_name(token: str) -> str:
-    """Return the instance name for an attempt token."""
     return f"i-{_digest(token)}"
 
 
 def cluster_labels(cluster: str) -> dict[str, str]:
-    """Return the labels that select a cluster's Instances."""
     return {CLUSTER_LABEL: _digest(cluster)}
 
 

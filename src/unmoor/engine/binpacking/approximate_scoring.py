@@ -38,7 +38,6 @@ DEFAULT_SKEWS = (2, 4)
 
 
 def count_pods_by_owner(nodes: Iterable[StateNode]) -> OwnerPodCounts:
-    """Count each owner's pods by node index."""
     counts: dict[str, dict[int, int]] = {}
     for index, node in enumerate(nodes):
         for pod in node.pods:
@@ -72,12 +71,10 @@ class ApproximateScorer:
         self._placed_counts: dict[str, dict[int, int]] = {}
 
     def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
-        """Sort largest first; among equals, StatefulSet pods last, since they are recreated
-        later.
-        """
+        """Sort largest first; among equals, StatefulSet pods last, as they are recreated later."""
         owner = pod.metadata.controller
-        comes_late = owner is not None and owner.kind == STATEFUL_SETS.kind
-        return (-size_class(pod, pod_info.requests), comes_late, pod.key)
+        is_stateful = owner is not None and owner.kind == STATEFUL_SETS.kind
+        return (-size_class(pod, pod_info.requests), is_stateful, pod.key)
 
     def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int:
         """Return the index of the node that kube-scheduler would choose, or NO_NODE."""
@@ -94,7 +91,6 @@ class ApproximateScorer:
         return NO_NODE
 
     def _best_first(self, pod_class: EquivalenceClass, pod: Pod, indices: Counts) -> Iterator[int]:
-        """Yield the node indices in order of descending score."""
         free = self._existing.free
         free_after, free_before = [], []
         for column, allocatable in zip(self._columns, self._allocatable, strict=True):

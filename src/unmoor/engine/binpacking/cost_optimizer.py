@@ -50,16 +50,11 @@ class PodSlot(NamedTuple):
 class CostOptimizer:
     """Tracks the requests and costs of new machines while pods are swapped."""
 
-    def __init__(self, all_machines: NewMachines, prices: PriceIndex) -> None:
-        """Select the new machines; in-flight ones are left alone."""
-        machines = self.machines = [
-            machine for machine in all_machines.all if not machine.is_in_flight
-        ]
-        self._all_machines = all_machines
+    def __init__(self, pending: NewMachines, prices: PriceIndex) -> None:
+        machines = self.machines = [m for m in pending.all if not m.is_in_flight]
+        self._all_machines = pending
         self._prices = prices
-        self.requests: Amounts = np.array(
-            [machine.requests for machine in machines], dtype=np.int64
-        )
+        self.requests: Amounts = np.array([m.requests for m in machines], dtype=np.int64)
         self._allowed_cache: dict[Hashable, Flags] = {}
         self._allowed = [self._find_allowed_types(machine) for machine in machines]
         self._price_lists: list[PriceList] = []
@@ -143,11 +138,9 @@ class CostOptimizer:
 
     def commit(self) -> None:
         """Write the final requests and instance types back to the machines."""
-        for machine, request, flags in zip(
-            self.machines, self.requests, self._allowed, strict=True
-        ):
-            machine.requests = request
-            machine.flags = flags & self._prices.types.fit(request)
+        for machine, req, flags in zip(self.machines, self.requests, self._allowed, strict=True):
+            machine.requests = req
+            machine.flags = flags & self._prices.types.fit(req)
 
 
 class SwapGroup:
@@ -183,10 +176,8 @@ class SwapGroup:
         self._update_deltas(np.arange(len(self._slots)))
         index, is_improved = 0, False
         while True:
-            min_deltas = self._min_deltas()
-            gains = (min_deltas + min_deltas.T)[
-                firsts[index : self.pairs], seconds[index : self.pairs]
-            ]
+            deltas = self._min_deltas()
+            gains = (deltas + deltas.T)[firsts[index : self.pairs], seconds[index : self.pairs]]
             promising = np.flatnonzero(gains <= -MIN_GAIN_USD_PER_H)
             if not len(promising):
                 return is_improved
@@ -256,41 +247,41 @@ def _find_swap_groups(machines: list[PackedMachine]) -> Iterator[list[PodSlot]]:
 
 
 def _swap_key(pod_class: EquivalenceClass) -> Hashable:
-    pod_info = pod_class.pod_info
+    info = pod_class.pod_info
     spreads = tuple(
         (
-            spread.key,
-            spread.pod_selector.content,
-            spread.max_skew,
-            spread.min_domains,
-            spread.is_hard,
-            spread.honors_affinity,
-            spread.honors_taints,
+            s.key,
+            s.pod_selector.content,
+            s.max_skew,
+            s.min_domains,
+            s.is_hard,
+            s.honors_affinity,
+            s.honors_taints,
         )
-        for spread in pod_info.spreads
+        for s in info.spreads
     )
-    pod_affinity = tuple(tuple(term.content for term in group) for group in pod_info.pod_affinity)
-    pod_anti_affinity = tuple(term.content for term in pod_info.pod_anti_affinity)
-    relaxed = content_key(pod_info.relaxed)
+    pod_affinity = tuple(tuple(term.content for term in group) for group in info.pod_affinity)
+    pod_anti_affinity = tuple(term.content for term in info.pod_anti_affinity)
+    relaxed = content_key(info.relaxed)
     return (
         pod_class.signature.number,
         pod_class.node_filter_id,
         spreads,
         pod_affinity,
         pod_anti_affinity,
-        pod_info.relaxation,
+        info.relaxation,
         relaxed,
     )
 
 
 def optimize_costs(
-    all_machines: NewMachines, prices: PriceIndex, placements: dict[Key, str]
+    pending: NewMachines, prices: PriceIndex, placements: dict[Key, str]
 ) -> dict[Key, str]:
     """Make the new machines cheaper; return the updated placements in creation order.
 
     A swapped pod takes its counterpart's position in the order.
     """
-    optimizer = CostOptimizer(all_machines, prices)
+    optimizer = CostOptimizer(pending, prices)
     slots = [
         (pod.key, machine, number)
         for machine in optimizer.machines

@@ -78,7 +78,7 @@ class EquivalenceClasses:
         *,
         has_soft_taints: bool,
     ) -> None:
-        """Start empty. ``columns`` are the resource names, in array order."""
+        """``columns`` are the resource names, in array order."""
         self._requests = usage_cache.requests
         self.signatures = usage_cache.get_signatures(view)
         self.view = view
@@ -135,20 +135,20 @@ class EquivalenceClasses:
 
     def _build_class(self, pod: Pod, relaxation: int) -> EquivalenceClass:
         profile = self._get_profile(pod, relaxation)
-        pod_info = with_size(profile.base_info, pod, self._requests)
+        info = with_size(profile.base_info, pod, self._requests)
         limit = resources.MAX_AMOUNT
-        requests = to_array([pod_info.requests], self._columns)[0]
+        requests = to_array([info.requests], self._columns)[0]
         return EquivalenceClass(
             number=len(self._classes),
             profile_id=profile.number,
-            pod_info=pod_info,
+            pod_info=info,
             signature=profile.signature,
             node_filter_id=profile.node_filter_id,
             requests=requests,
             nonzero_requests=tuple(
                 (column, amount) for column, amount in enumerate(requests.tolist()) if amount > 0
             ),
-            is_too_large=any(amount >= limit for amount in pod_info.requests.values()),
+            is_too_large=any(amount >= limit for amount in info.requests.values()),
         )
 
     def _get_profile(self, pod: Pod, relaxation: int) -> PodProfile:
@@ -169,11 +169,9 @@ class EquivalenceClasses:
         return profile
 
     def get_signature(self, pod: Pod) -> PodSignature:
-        """Return the pod's signature."""
         return self.signatures.for_pod(pod, self.view)
 
     def get_signature_ids(self, state_node: StateNode) -> list[int]:
-        """Return the signature id of each pod on the node."""
         return self.signatures.for_node(state_node, self.view)
 
 

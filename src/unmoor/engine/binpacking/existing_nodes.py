@@ -38,7 +38,6 @@ class ExistingNodes:
         classes: EquivalenceClasses,
         usage_cache: PodUsageCache,
     ) -> None:
-        """Build the arrays in one pass over the nodes."""
         self.state_nodes = [usage.state_node for usage in usages]
         self.count = len(usages)
         self.nodes: dict[int, ExistingNode] = {}
@@ -109,33 +108,27 @@ class ExistingNodes:
         """Return which nodes pass the filters that do not depend on other pods."""
         mask = self._filter_results.get(pod_class.node_filter_id)
         if mask is None:
-            representatives, group = self._group_equivalent(pod_class.pod_info, with_taints=True)
-            results = [
-                not filters.filter_node(pod_class.pod_info, state_node)
-                for state_node in representatives
-            ]
+            samples, group = self._group_equivalent(pod_class.pod_info, with_taints=True)
+            results = [not filters.filter_node(pod_class.pod_info, node) for node in samples]
             mask = self._filter_results[pod_class.node_filter_id] = np.array(results, dtype=bool)[
                 group
             ]
         return mask
 
-    def match_node_affinity(self, pod_info: PodInfo, cache_key: bytes) -> Flags:
+    def match_node_affinity(self, info: PodInfo, cache_key: bytes) -> Flags:
         """Return which nodes match the pod's node selector and required node affinity."""
         mask = self._affinity_results.get(cache_key)
         if mask is None:
-            representatives, group = self._group_equivalent(pod_info, with_taints=False)
-            results = [
-                filters.matches_node_affinity(pod_info, state_node)
-                for state_node in representatives
-            ]
+            samples, group = self._group_equivalent(info, with_taints=False)
+            results = [filters.matches_node_affinity(info, node) for node in samples]
             mask = self._affinity_results[cache_key] = np.array(results, dtype=bool)[group]
         return mask
 
     def _group_equivalent(
-        self, pod_info: PodInfo, *, with_taints: bool
+        self, info: PodInfo, *, with_taints: bool
     ) -> tuple[list[StateNode], Counts]:
         """Group nodes by what the filters read; return one node per group and each node's group."""
-        keys = frozenset(filters.filter_label_keys(pod_info))
+        keys = frozenset(filters.filter_label_keys(info))
         if FIELD_NAME in keys:
             return self.state_nodes, np.arange(self.count)
         if (keys, with_taints) not in self._groups:
@@ -177,7 +170,6 @@ class ExistingNodes:
         return np.asarray(fits.all(axis=1) & ~self._is_overcommitted[index])
 
     def fits(self, index: int, pod_class: EquivalenceClass) -> bool:
-        """Check that the node is usable and has capacity now."""
         if not self.is_usable[index]:
             return False
         for column, amount in pod_class.nonzero_requests:
@@ -186,13 +178,11 @@ class ExistingNodes:
         return True
 
     def has_no_conflicts(self, index: int, pod_class: EquivalenceClass) -> bool:
-        """Check that no pod on the node uses the class's exclusive resources."""
         return not pod_class.pod_info.exclusive_resources or not find_conflicts(
             pod_class.pod_info.exclusive_resources, self.get_node(index).exclusive_resources
         )
 
     def can_attach(self, index: int, pod_class: EquivalenceClass) -> bool:
-        """Check that the node can attach the class's volumes."""
         needs, limits = pod_class.pod_info.volumes, self.state_nodes[index].volume_limits
         if not needs or not limits or not any(need.driver for need in needs):
             return True
@@ -215,7 +205,6 @@ class ExistingNodes:
         return cached
 
     def undo(self) -> None:
-        """Restore the state from before the simulation."""
         for index, free in self._saved_free.items():
             self.free[index] = free
         self.nodes |= self._saved_nodes
@@ -224,7 +213,6 @@ class ExistingNodes:
         self._saved_free, self._saved_nodes, self._deferred_pods, self.removed = {}, {}, {}, {}
 
     def is_claimed(self, namespace: str, claim: str) -> bool:
-        """Check whether a pod on an existing node uses this claim."""
         if self._claims is None:
             self._claims = {}
             for index, state_node in enumerate(self.state_nodes):
@@ -240,7 +228,6 @@ class ExistingNodes:
         )
 
     def add_pod(self, index: int, pod_class: EquivalenceClass) -> None:
-        """Reserve capacity for a pod on a node."""
         if index not in self._saved_free:
             self._saved_free[index] = self.free[index].copy()
         self._deferred_pods.setdefault(index, []).append(pod_class.pod_info)
@@ -256,8 +243,8 @@ class ExistingNodes:
         if deferred and index not in self._saved_nodes:
             self._saved_nodes[index] = self.nodes[index]
             self.nodes[index] = self.nodes[index].copy()
-        for pod_info in deferred:
-            self.nodes[index].add_pod(pod_info)
+        for info in deferred:
+            self.nodes[index].add_pod(info)
         return self.nodes[index]
 
 
@@ -265,7 +252,7 @@ def _is_overcommitted(free: Resources) -> bool:
     return min(free.values(), default=0) < 0
 
 
-def match_tolerations(existing: ExistingNodes, pod_info: PodInfo) -> Flags:
+def match_tolerations(existing: ExistingNodes, info: PodInfo) -> Flags:
     """Return which nodes have only tolerated taints, for ``nodeTaintsPolicy: Honor``."""
     tolerated: dict[tuple[Taint, ...], bool] = {}
     mask = np.ones(existing.count, dtype=bool)
@@ -273,7 +260,7 @@ def match_tolerations(existing: ExistingNodes, pod_info: PodInfo) -> Flags:
         taints = state_node.taints
         if taints:
             if taints not in tolerated:
-                tolerated[taints] = taint.tolerates_all(pod_info.tolerations, taints)
+                tolerated[taints] = taint.tolerates_all(info.tolerations, taints)
             mask[index] = tolerated[taints]
     return mask
 
@@ -284,17 +271,15 @@ def _intern_all(values: Sequence[object]) -> Counts:
 
 
 def _index_signatures(
-    state_nodes: Sequence[StateNode], classes: EquivalenceClasses
+    nodes: Sequence[StateNode], classes: EquivalenceClasses
 ) -> dict[int, SignatureCounts]:
     """Return the pod counts of every signature, by signature id."""
     signatures = classes.signatures.all
-    numbers = [
-        number for state_node in state_nodes for number in classes.get_signature_ids(state_node)
-    ]
+    numbers = [number for node in nodes for number in classes.get_signature_ids(node)]
     if not numbers:
         return {}
-    count = len(state_nodes)
-    indices = np.repeat(np.arange(count), [len(state_node.pods) for state_node in state_nodes])
+    count = len(nodes)
+    indices = np.repeat(np.arange(count), [len(node.pods) for node in nodes])
     pairs, counts = np.unique(np.array(numbers) * count + indices, return_counts=True)
     signature_ids, indices = np.divmod(pairs, count)
     starts = np.flatnonzero(np.diff(signature_ids, prepend=-1))

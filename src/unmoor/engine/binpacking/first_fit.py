@@ -28,7 +28,6 @@ class FirstFit:
     """Finds feasible existing nodes in their order."""
 
     def __init__(self, existing: ExistingNodes, tracker: TopologyTracker) -> None:
-        """Start with empty caches."""
         self._existing = existing
         self._tracker = tracker
         self._heads: dict[_SizeKey, list[int]] = {}
@@ -39,7 +38,6 @@ class FirstFit:
         self._heads.clear()
 
     def undo(self) -> None:
-        """Restore the state from before the simulation."""
         self._current_heads.clear()
 
     def find_first(self, pod_class: EquivalenceClass, topology: TopologyFilter) -> int:
@@ -82,7 +80,6 @@ class FirstFit:
         return self._heads[size]
 
     def fits(self, index: int, pod_class: EquivalenceClass, topology: TopologyFilter) -> bool:
-        """Check all filters on one node."""
         return bool(self._existing.filter_nodes(pod_class)[index]) and self._passes_pod_filters(
             index, pod_class, topology
         )
@@ -101,17 +98,13 @@ class FirstFit:
     def _first_among(
         self, indices: Counts, pod_class: EquivalenceClass, topology: TopologyFilter
     ) -> int:
-        """Return the first of these nodes, which all have capacity, that passes the other
-        filters.
-        """
+        """Return the first of these nodes, all with capacity, that passes the other filters."""
         existing = self._existing
         for batch in (indices[:FIRST_BATCH_SIZE], indices[FIRST_BATCH_SIZE:]):
-            feasible = batch
-            for domains in topology.domains if len(feasible) else ():
-                feasible = feasible[
-                    topology.filter_domains(domains, existing.domain_ids(domains)[feasible])
-                ]
-            for index in feasible.tolist():
+            nodes = batch
+            for domains in topology.domains if len(nodes) else ():
+                nodes = nodes[topology.filter_domains(domains, existing.domain_ids(domains)[nodes])]
+            for index in nodes.tolist():
                 if existing.has_no_conflicts(index, pod_class) and existing.can_attach(
                     index, pod_class
                 ):

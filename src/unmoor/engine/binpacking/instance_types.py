@@ -42,9 +42,7 @@ class InstanceTypeTable:
     """Instance types as arrays: resources, labels, offerings and prices."""
 
     def __init__(self, groups: Iterable[tuple[InstanceType, ...]], columns: Sequence[str]) -> None:
-        """Index the types of ``groups`` by identity. ``columns`` are the resource names, in
-        order.
-        """
+        """Index the types of ``groups`` by identity. ``columns``: the resource names, in order."""
         self._groups = {id(group): group for group in groups}
         self.columns = tuple(columns)
         by_id: dict[int, InstanceType] = {}
@@ -53,19 +51,11 @@ class InstanceTypeTable:
                 by_id.setdefault(id(instance_type), instance_type)
         self.all = tuple(by_id.values())
         self._index_by_id = {key: index for index, key in enumerate(by_id)}
-        self.allocatable = to_array(
-            [instance_type.allocatable for instance_type in self.all], columns
-        )
+        self.allocatable = to_array([it.allocatable for it in self.all], columns)
         self._by_column = np.ascontiguousarray(self.allocatable.T)
-        offering_keys = {
-            offering_values(offering)
-            for instance_type in self.all
-            for offering in instance_type.offerings
-        }
+        offering_keys = {offering_values(offering) for it in self.all for offering in it.offerings}
         self.offering_keys = sorted(offering_keys)
-        self._offering_index = {
-            offering_key: index for index, offering_key in enumerate(self.offering_keys)
-        }
+        self._offering_index = {key: index for index, key in enumerate(self.offering_keys)}
         self.available: Flags = np.zeros((len(self.all), len(self.offering_keys)), dtype=bool)
         for index, instance_type in enumerate(self.all):
             for offering in instance_type.offerings:
@@ -117,7 +107,7 @@ class InstanceTypeTable:
         return prices
 
     @cached_property
-    def are_special(self) -> Flags:
+    def is_exotic(self) -> Flags:
         """The mask of types that are used only as a last resort."""
         return np.array([is_exotic(instance_type) for instance_type in self.all], dtype=bool)
 
@@ -131,14 +121,13 @@ class InstanceTypeTable:
         return np.ones(len(self.all), dtype=bool) if mask is None else mask
 
     def can_attach(self, limits: VolumeLimits, counts: Mapping[str, int]) -> Flags:
-        """Return which types can attach this many volumes of each driver."""
         flags = np.ones(len(self.all), dtype=bool)
         for driver, count in counts.items():
             cached = self._volume_limits.get((id(limits), driver))
             if cached is None:
                 if len(self._volume_limits) >= MAX_CACHED_LABELS:
                     self._volume_limits.clear()
-                by_row = [limits.for_type(kind).get(driver, np.inf) for kind in self.all]
+                by_row = [limits.for_type(it).get(driver, np.inf) for it in self.all]
                 # The entry keeps ``limits`` alive, so its id is not reused.
                 cached = self._volume_limits[id(limits), driver] = (limits, np.array(by_row))
             flags &= cached[1] >= count
@@ -175,7 +164,6 @@ class InstanceTypeCache:
     """Reuses the instance type table across simulations."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._types: InstanceTypeTable | None = None
 
     def get_table(
@@ -192,7 +180,6 @@ class RequirementGroup:
     """An interned set of requirements. ``types`` is the mask of compatible, available types."""
 
     def __init__(self, number: int, requirements: Requirements, types: InstanceTypeTable) -> None:
-        """Compute the compatible types."""
         self.number = number
         self.requirements = requirements
         self._types = types
@@ -268,9 +255,9 @@ class RequirementGroup:
             part = OFFERING_KEYS.index(key)
             offering_keys = enumerate(self._types.offering_keys)
             numbers = {
-                index: domains.intern(offering_key[part])
-                for index, offering_key in offering_keys
-                if offering_key[part]
+                index: domains.intern(values[part])
+                for index, values in offering_keys
+                if values[part]
             }
             table = np.zeros((count, domains.capacity), dtype=bool)
             for index, number in numbers.items():
@@ -292,7 +279,6 @@ class RequirementGroups:
     """Interns requirement groups and caches their intersections."""
 
     def __init__(self, types: InstanceTypeTable) -> None:
-        """Start empty."""
         self.types = types
         self.all: list[RequirementGroup] = []
         self._by_content: dict[Hashable, RequirementGroup] = {}
@@ -302,18 +288,16 @@ class RequirementGroups:
         self._overlaps: dict[tuple[int, int], bool] = {}
 
     def intern(self, requirements: Requirements) -> RequirementGroup:
-        """Return the group for these requirements."""
         content = tuple(requirements.by_key.values())
-        req_group = self._by_content.get(content)
-        if req_group is None:
-            req_group = self._by_content[content] = RequirementGroup(
+        group = self._by_content.get(content)
+        if group is None:
+            group = self._by_content[content] = RequirementGroup(
                 len(self.all), requirements, self.types
             )
-            self.all.append(req_group)
-        return req_group
+            self.all.append(group)
+        return group
 
     def __len__(self) -> int:
-        """Return the number of groups."""
         return len(self.all)
 
     def intern_alternative(self, alternative: Requirements) -> int:
@@ -323,12 +307,12 @@ class RequirementGroups:
         )
 
     def intersect(
-        self, req_group: RequirementGroup, number: int, alternative: Requirements
+        self, group: RequirementGroup, number: int, alternative: Requirements
     ) -> RequirementGroup | None:
         """Return the group narrowed by a pod's requirements, or None if they are incompatible."""
-        cache_key = (req_group.number, number)
+        cache_key = (group.number, number)
         if cache_key not in self._intersections:
-            offered, undefined = req_group.requirements, names.PROVIDER_LABELS
+            offered, undefined = group.requirements, names.PROVIDER_LABELS
             fits = offered.first_incompatibility(alternative, undefined=undefined) is None
             self._intersections[cache_key] = (
                 self.intern(offered.intersection(alternative)) if fits else None
@@ -343,14 +327,14 @@ class RequirementGroups:
         return self._overlaps[cache_key]
 
     def narrow_to_domains(
-        self, req_group: RequirementGroup, key: str, values: tuple[str, ...]
+        self, group: RequirementGroup, key: str, values: tuple[str, ...]
     ) -> RequirementGroup:
         """Return the group restricted to these values of a label."""
-        cache_key = (req_group.number, key, values)
+        cache_key = (group.number, key, values)
         narrowed = self._narrowed.get(cache_key)
         if narrowed is None:
             restriction = Requirements.all_of((Requirement.parse(key, IN, values),))
-            narrowed = self.intern(req_group.requirements.intersection(restriction))
+            narrowed = self.intern(group.requirements.intersection(restriction))
             self._narrowed[cache_key] = narrowed
         return narrowed
 
@@ -378,7 +362,6 @@ class PriceList:
     """An ordered list of instance types, for finding the price of the first that fits."""
 
     def __init__(self, allocatable: Amounts, costs: Costs) -> None:
-        """Take the allocatable resources and the cost of each type."""
         self._allocatable = allocatable
         self._costs = np.append(costs, np.inf)
         self._running_max: Amounts = np.maximum.accumulate(allocatable, axis=0)
@@ -419,24 +402,23 @@ class PriceIndex:
     """The lowest price of each type per requirement group; unknown prices rank last."""
 
     def __init__(self, types: InstanceTypeTable) -> None:
-        """Start with an empty cache."""
         self.types = types
         self.names = [instance_type.name for instance_type in types.all]
         self._ranked: dict[int, tuple[Numbers, Costs]] = {}
 
-    def rank(self, req_group: RequirementGroup) -> tuple[Numbers, Costs]:
+    def rank(self, group: RequirementGroup) -> tuple[Numbers, Costs]:
         """Return the type indices, cheapest first, and the price of each type.
 
         Bare metal and accelerator types come last. Types with unknown prices are ordered by size.
         """
-        cached = self._ranked.get(req_group.number)
+        cached = self._ranked.get(group.number)
         if cached is None:
-            cheapest = np.where(req_group.available, self.types.prices_usd_per_h, np.inf).min(
+            cheapest = np.where(group.available, self.types.prices_usd_per_h, np.inf).min(
                 axis=1, initial=np.inf
             )
             ties = np.where(np.isinf(cheapest), self.types.rank_by_size, self.types.rank_by_name)
-            order = np.lexsort((ties, cheapest, self.types.are_special))
-            cached = self._ranked[req_group.number] = (order, cheapest)
+            order = np.lexsort((ties, cheapest, self.types.is_exotic))
+            cached = self._ranked[group.number] = (order, cheapest)
         return cached
 
     def select_for_launch(self, req_group: RequirementGroup, flags: Flags) -> Numbers:
@@ -445,7 +427,7 @@ class PriceIndex:
         Equivalent to ``cheapest_first`` when all flagged types fit.
         """
         order, _ = self.rank(req_group)
-        ordinary = flags & ~self.types.are_special
+        ordinary = flags & ~self.types.is_exotic
         flags = ordinary if ordinary.any() else flags
         return order[flags[order]][:MAX_INSTANCE_TYPES]
 

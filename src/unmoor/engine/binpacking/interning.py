@@ -15,7 +15,6 @@ class Interner(Generic[T]):
     """Assigns consecutive ids from 0."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.ids: dict[T, int] = {}
 
     def intern(self, content: T) -> int:
@@ -23,7 +22,6 @@ class Interner(Generic[T]):
         return self.ids.setdefault(content, len(self.ids))
 
     def __len__(self) -> int:
-        """Return the number of ids."""
         return len(self.ids)
 
 
@@ -31,14 +29,12 @@ class TopologyDomains(Interner[str]):
     """The values of one node label. Arrays by domain are at least ``capacity`` long."""
 
     def __init__(self, key: str) -> None:
-        """Start empty."""
         super().__init__()
         self.key = key
         self.names: list[str] = []
         self.capacity = 8
 
     def intern(self, content: str) -> int:
-        """Return the id of this value, assigning one if it is new."""
         domain_id = self.ids.get(content)
         if domain_id is None:
             domain_id = self.ids[content] = len(self.names)
@@ -52,12 +48,10 @@ class MemoizedPredicate:
     """A predicate on ids whose results are cached in an array."""
 
     def __init__(self, predicate: Callable[[int], bool]) -> None:
-        """Call ``predicate`` at most once per id."""
         self._predicate = predicate
         self._results: npt.NDArray[np.int8] = np.full(64, -1, dtype=np.int8)
 
     def test(self, number: int) -> bool:
-        """Return the result for one id."""
         if number >= len(self._results):
             self._grow(number)
         if self._results[number] < 0:
@@ -65,7 +59,6 @@ class MemoizedPredicate:
         return bool(self._results[number])
 
     def test_all(self, numbers: npt.NDArray[np.int64]) -> npt.NDArray[np.bool_]:
-        """Return the results for an array of ids."""
         max_id = int(numbers.max(initial=0))
         if max_id >= len(self._results):
             self._grow(max_id)

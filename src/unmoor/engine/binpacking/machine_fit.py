@@ -22,7 +22,6 @@ class MachineFitter:
     """Filters pod classes against pending machines."""
 
     def __init__(self, req_groups: RequirementGroups, tracker: TopologyTracker) -> None:
-        """Start with empty caches."""
         self._req_groups = req_groups
         self._types = req_groups.types
         self._tracker = tracker
@@ -38,8 +37,8 @@ class MachineFitter:
         cached = self._alternatives.get(pod_class.profile_id)
         if cached is None:
             cached = tuple(
-                (self._req_groups.intern_alternative(alternative), alternative)
-                for alternative in pod_class.pod_info.alternatives
+                (self._req_groups.intern_alternative(alt), alt)
+                for alt in pod_class.pod_info.alternatives
             )
             self._alternatives[pod_class.profile_id] = cached
         return cached
@@ -47,7 +46,6 @@ class MachineFitter:
     def tolerates(
         self, pod_class: EquivalenceClass, base: MachineTemplate | InFlightMachine
     ) -> bool:
-        """Check that the class tolerates the taints of this template or machine."""
         key = (pod_class.node_filter_id, id(base))
         is_tolerated = self._tolerated.get(key)
         if is_tolerated is None:

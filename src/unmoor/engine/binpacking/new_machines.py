@@ -91,7 +91,6 @@ class PackedMachine:
         return isinstance(self.base, InFlightMachine)
 
     def to_pending_machine(self, types: InstanceTypeTable) -> PendingMachine:
-        """Convert to the reference scheduler's representation."""
         pending = PendingMachine(self.name, self.base, types.select(self.flags))
         for pod_class, pod in zip(self.pod_classes, self.pods, strict=True):
             pending.add_pod(pod_class.pod_info, self.req_group.requirements, pending.types)
@@ -106,7 +105,6 @@ class NewMachines:
     """
 
     def __init__(self, types: InstanceTypeTable, columns: int) -> None:
-        """Start without machines."""
         self.types = types
         self.all: list[PackedMachine] = []
         self.in_flight_count = 0
@@ -131,12 +129,10 @@ class NewMachines:
         self._saved: dict[int, PackedMachine] = {}
 
     def __len__(self) -> int:
-        """Return the number of machines."""
         return len(self.all)
 
     @property
     def new_count(self) -> int:
-        """The number of machines that are not in flight."""
         return len(self.all) - self.in_flight_count
 
     def add(self, machine: PackedMachine) -> int:
@@ -192,7 +188,6 @@ class NewMachines:
         self._saved = {}
 
     def get_base_id(self, machine: PackedMachine) -> int:
-        """Return the id of the machine's template or in-flight machine."""
         key = id(machine.base)
         if key not in self._id_by_base:
             self._id_by_base[key] = len(self.bases)
@@ -235,7 +230,6 @@ class NewMachines:
         return changed
 
     def domains(self, key: str) -> TopologyDomains:
-        """Return the domains of a tracked label."""
         return self._tables[key][0]
 
     def domain_table(self, domains: TopologyDomains) -> Flags:

@@ -87,7 +87,6 @@ class Diagnoser:
         return _estimate_cost(self._reference, self._get_class(key))
 
     def diagnose(self, key: Key) -> tuple[FilterFailure, ...]:
-        """Return the failures of the nearest destinations."""
         if key in self._invalid:
             return self._invalid[key]
         pod_class = self._get_class(key)
@@ -102,9 +101,7 @@ class Diagnoser:
         nodes, provisioners = self._reference.destinations(self._get_class(key).pod_info)
         if not nodes and not provisioners:
             return [], [self.diagnose(key)]
-        return [failures for failures in nodes if failures], [
-            failures for failures in provisioners if failures
-        ]
+        return [f for f in nodes if f], [f for f in provisioners if f]
 
     def _get_class(self, key: Key) -> EquivalenceClass:
         return self._packer.classes.get(*self._unplaced[key])
@@ -135,7 +132,6 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
         self._spent, self._max_cost = 0, max_cost
 
     def __getitem__(self, key: Key) -> tuple[FilterFailure, ...]:
-        """Return the failures of the nearest destinations."""
         if key not in self._keys:
             raise KeyError(key)
         if key not in self._cache:
@@ -152,7 +148,6 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
         return self._get_diagnoser().destinations(key)
 
     def reset_budget(self) -> None:
-        """Reset the budget for the pods that are not diagnosed yet."""
         self._spent = 0
 
     def __iter__(self) -> Iterator[Key]:
@@ -160,18 +155,15 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
         return iter(self._keys)
 
     def __len__(self) -> int:
-        """Return the number of unschedulable pods."""
         return len(self._keys)
 
     def __eq__(self, other: object) -> bool:
-        """Compare equal to any mapping with the same failures."""
         return isinstance(other, Mapping) and dict(self) == dict(other)
 
     __hash__ = None  # type: ignore[assignment]
 
 
 def reuse_result(result: SchedulingResult) -> SchedulingResult:
-    """Return a cached result with its diagnosis budget reset."""
     if isinstance(result.unschedulable, LazyFailures):
         result.unschedulable.reset_budget()
     return result
@@ -179,17 +171,14 @@ def reuse_result(result: SchedulingResult) -> SchedulingResult:
 
 def _estimate_cost(scheduler: reference.ReferenceScheduler, pod_class: EquivalenceClass) -> int:
     """Count every pod once per constraint, and a provisioner's types once per alternative."""
-    pod_info = pod_class.pod_info
+    info = pod_class.pod_info
     constraints = (
-        1
-        + len(pod_info.spreads)
-        + sum(map(len, pod_info.pod_affinity))
-        + len(pod_info.pod_anti_affinity)
+        1 + len(info.spreads) + sum(map(len, info.pod_affinity)) + len(info.pod_anti_affinity)
     )
-    constraints += sum(term.pod_selector.matches_pod(pod_info.pod) for term in scheduler.watched)
+    constraints += sum(term.pod_selector.matches_pod(info.pod) for term in scheduler.watched)
     cost = constraints * sum(1 + len(node.pods) for node in scheduler.nodes)
-    templates = diagnosis.filter_selected_templates(pod_info, scheduler.state.templates)
-    return cost + sum(_estimate_template_cost(template, pod_info) for template in templates)
+    templates = diagnosis.filter_selected_templates(info, scheduler.state.templates)
+    return cost + sum(_estimate_template_cost(template, info) for template in templates)
 
 
 def _estimate_template_cost(template: MachineTemplate, pod_info: PodInfo) -> int:
@@ -197,8 +186,7 @@ def _estimate_template_cost(template: MachineTemplate, pod_info: PodInfo) -> int
     wider = without_type_defaults(template) or template
     undefined = names.PROVIDER_LABELS
     alternatives = sum(
-        wider.requirements.is_compatible(alternative, undefined=undefined)
-        for alternative in pod_info.alternatives
+        wider.requirements.is_compatible(alt, undefined=undefined) for alt in pod_info.alternatives
     )
     return PROVISIONER_DIAGNOSIS_COST + alternatives * len(wider.types)
 
@@ -207,9 +195,7 @@ def _to_reference(packer: BinPacker) -> reference.ReferenceScheduler:
     scheduler = reference.ReferenceScheduler(
         packer.state, [packer.existing.get_node(index) for index in range(packer.existing.count)]
     )
-    scheduler.machines = [
-        machine.to_pending_machine(packer.types) for machine in packer.machines.all
-    ]
+    scheduler.machines = [m.to_pending_machine(packer.types) for m in packer.machines.all]
     scheduler.remaining |= packer.remaining
     scheduler.watched = packer.watched
     return scheduler
@@ -218,10 +204,7 @@ def _to_reference(packer: BinPacker) -> reference.ReferenceScheduler:
 def build_result(
     packer: BinPacker, prices: PriceIndex, get_diagnoser: Callable[[], Diagnoser] | None = None
 ) -> SchedulingResult:
-    """Build the result of a finished run.
-
-    Pass ``get_diagnoser`` if ``packer`` will run again.
-    """
+    """Build the result of a finished run. Pass ``get_diagnoser`` if ``packer`` will run again."""
     if get_diagnoser is None:
         get_diagnoser = Diagnoser(packer).get_self
     unplaced = {pod.key: None for pod, _ in packer.queue}
@@ -229,9 +212,9 @@ def build_result(
     return SchedulingResult(
         placements=packer.placements,
         machines=tuple(
-            _to_new_machine(machine, packer.columns, prices)
-            for machine in packer.machines.all
-            if not machine.is_in_flight
+            _to_new_machine(m, packer.columns, prices)
+            for m in packer.machines.all
+            if not m.is_in_flight
         ),
         unschedulable=LazyFailures([*invalid, *unplaced], get_diagnoser),
         relaxed=packer.relaxed,
@@ -281,9 +264,9 @@ def solve(
     type_cache: InstanceTypeCache | None = None,
     usage_cache: PodUsageCache | None = None,
 ) -> SchedulingResult:
-    """Place ``pods`` as the reference scheduler does. Never raises for an invalid pod.
+    """Place ``pods`` as the reference scheduler does, then ``optimize`` the cost if set.
 
-    With ``optimize``, the cost optimizer runs afterwards.
+    Never raises for an invalid pod.
     """
     pending = list(pods)
     packer = BinPacker(state, pending, type_cache, usage_cache)
@@ -352,9 +335,7 @@ class BinPacker:
         self.queue = deque((pod, 0) for pod, _ in ordered)
         self.watched = self._collect_watched(pod_class for _, pod_class in ordered)
         self.tracker.begin(self.watched)
-        self.remaining = {
-            template.provisioner: dict(template.remaining) for template in self.templates
-        }
+        self.remaining = {t.provisioner: dict(t.remaining) for t in self.templates}
         self._machine_counts: Counter[str] = Counter()
         self._label_additions = 0
         self.attempts: list[tuple[EquivalenceClass, int]] = []
@@ -364,7 +345,6 @@ class BinPacker:
         self._machine_filters: dict[int, tuple[TopologyFilter, TopologyFilter]] = {}
 
     def undo(self) -> None:
-        """Restore the state from before the simulation."""
         self.tracker.undo()
         self.first_fit.undo()
         self.machines.undo()
@@ -440,9 +420,7 @@ class BinPacker:
                 self.invalid[pod.key] = failures
             else:
                 entries.append((sort_key(pod, pod_class.pod_info), pod, pod_class))
-        return [
-            (pod, pod_class) for _, pod, pod_class in sorted(entries, key=lambda entry: entry[0])
-        ]
+        return [(pod, pod_class) for _, pod, pod_class in sorted(entries, key=lambda e: e[0])]
 
     def _collect_watched(self, pod_classes: Iterable[EquivalenceClass]) -> tuple[AffinityTerm, ...]:
         """Equivalent to ``collect_watched_terms``, evaluated once per profile."""
@@ -515,13 +493,13 @@ class BinPacker:
         for template in () if pod_class.is_too_large else self.templates:
             base = self.req_groups.intern(template.requirements)
             requests = self.daemon_overhead[id(template)] + pod_class.requests
-            for alternative in (
+            for alt in (
                 pod_class.pod_info.strict_alternatives
                 if self.fitter.passes_base_filters(pod_class, template)
                 else ()
             ):
                 req_group = self.req_groups.intersect(
-                    base, self.req_groups.intern_alternative(alternative), alternative
+                    base, self.req_groups.intern_alternative(alt), alt
                 )
                 if req_group is not None:
                     flags = self.flags[id(template)] & req_group.types & self.types.fit(requests)
@@ -597,7 +575,6 @@ class BinPacker:
     def _try_machine(
         self, index: int, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
     ) -> bool:
-        """Add the pod to the machine if it fits."""
         fit = self.fitter.fit(pod_class, topology, self.machines.all[index])
         if fit is None:
             return False
@@ -606,7 +583,6 @@ class BinPacker:
         return self._record_placement(pod_class, pod, machine.name)
 
     def compatible_machines(self, pod_class: EquivalenceClass) -> Flags:
-        """Return which machines have requirements compatible with the class."""
         predicate = self._compatibility.get(pod_class.node_filter_id)
         if predicate is None:
 
@@ -614,8 +590,8 @@ class BinPacker:
                 req_group = self.req_groups.all[number]
                 alternatives = self.fitter.get_alternatives(pod_class)
                 return any(
-                    self.req_groups.intersect(req_group, index, alternative) is not None
-                    for index, alternative in alternatives
+                    self.req_groups.intersect(req_group, index, alt) is not None
+                    for index, alt in alternatives
                 )
 
             predicate = self._compatibility[pod_class.node_filter_id] = MemoizedPredicate(
@@ -652,9 +628,7 @@ class BinPacker:
 
     def _get_capacities(self, resource: str) -> Amounts:
         if (cached := self._capacity.get(resource)) is None:
-            capacities = [
-                instance_type.capacity.get(resource, 0) for instance_type in self.types.all
-            ]
+            capacities = [it.capacity.get(resource, 0) for it in self.types.all]
             cached = self._capacity[resource] = np.array(capacities, dtype=np.int64)
         return cached
 
@@ -672,10 +646,8 @@ class BinPacker:
         pod: Pod,
         fit: tuple[RequirementGroup, Flags],
     ) -> None:
-        requirements_changed = fit[0] is not machine.req_group
-        self._label_additions += requirements_changed and fit[0].adds_custom_labels(
-            machine.req_group
-        )
+        is_changed = fit[0] is not machine.req_group
+        self._label_additions += is_changed and fit[0].adds_custom_labels(machine.req_group)
         machine.req_group, machine.flags = fit
         # Limits are charged for the types that remain after the first pod.
         if not machine.pods and self.remaining.get(machine.base.provisioner):
@@ -690,7 +662,7 @@ class BinPacker:
         machine.exclusive_resources += pod_class.pod_info.exclusive_resources
         narrowed = self.machines.refresh(index)
         self.tracker.record_on_machine(
-            machine, pod_class.signature, narrowed, requirements_changed=requirements_changed
+            machine, pod_class.signature, narrowed, requirements_changed=is_changed
         )
 
     def _record_placement(self, pod_class: EquivalenceClass, pod: Pod, destination: str) -> bool:

@@ -45,7 +45,6 @@ def selector_index_key(pod_selector: PodSelector) -> IndexKey:
 
 
 def pod_index_keys(pod: Pod) -> tuple[IndexKey, ...]:
-    """Return every index key of a pod."""
     labels = pod.metadata.labels.items()
     namespaced = ((pod.namespace, key, value) for key, value in labels)
     return (MATCH_ALL, *namespaced, *((None, key, value) for key, value in labels))
@@ -53,32 +52,27 @@ def pod_index_keys(pod: Pod) -> tuple[IndexKey, ...]:
 
 def anti_affinity_index_key(content: Hashable) -> IndexKey:
     """Return the key of the pods that have this anti-affinity term."""
-    return ("holds", content)
+    return ("anti-affinity", content)
 
 
 class SelectorIndex(Generic[T]):
     """Items by index key."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._by_key: dict[IndexKey, list[tuple[int, T]]] = {}
         self._count = 0
 
     def add(self, index_key: IndexKey, item: T) -> None:
-        """Add an item."""
         self._by_key.setdefault(index_key, []).append((self._count, item))
         self._count += 1
 
     def __len__(self) -> int:
-        """Return the number of items."""
         return self._count
 
     def lookup(self, index_keys: Iterable[IndexKey]) -> list[T]:
         """Return the items with any of these keys, in insertion order."""
         entries = [
-            entry
-            for index_key in dict.fromkeys(index_keys)
-            for entry in self._by_key.get(index_key, ())
+            entry for key in dict.fromkeys(index_keys) for entry in self._by_key.get(key, ())
         ]
         return [item for _, item in sorted(entries, key=lambda entry: entry[0])]
 
@@ -87,7 +81,6 @@ class SignatureIndex:
     """Pod signatures by label. A label is indexed only once a selector uses it."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._by_namespace: dict[str | None, list[PodSignature]] = {None: []}
         """None holds all signatures."""
         self._by_term: dict[IndexKey, list[PodSignature]] = {}
@@ -95,7 +88,6 @@ class SignatureIndex:
         """By namespace and label key, built on demand."""
 
     def add(self, signature: PodSignature) -> None:
-        """Add a signature."""
         for content in (
             dict.fromkeys(signature.anti_affinity_keys) if signature.anti_affinity_keys else ()
         ):

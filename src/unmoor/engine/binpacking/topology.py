@@ -68,10 +68,7 @@ class TopologyTracker:
             self.register(signature)
 
     def begin(self, watched: Iterable[AffinityTerm]) -> None:
-        """Start a simulation from the initial nodes and in-flight machines.
-
-        ``watched`` are the spread selectors of the pods to place.
-        """
+        """Start a simulation. ``watched`` are the spread selectors of the pods to place."""
         self._watched = SelectorIndex()
         self._watched_by_profile: dict[int, tuple[AffinityTerm, ...]] = {}
         for term in watched:
@@ -85,7 +82,6 @@ class TopologyTracker:
         self._placed_on_machines: dict[int, dict[PackedMachine, int]] = {}
 
     def undo(self) -> None:
-        """Restore the counts from before the simulation."""
         for machine, _ in self._machines.changed():
             for number, contribution in machine.contributions.items():
                 self._groups.all[number].replace(contribution, NO_CONTRIBUTION)
@@ -109,7 +105,6 @@ class TopologyTracker:
             yield group.number
 
     def domains(self, key: str) -> TopologyDomains:
-        """Return the domains of a label."""
         domains = self._domains.get(key)
         if domains is None:
             domains = self._domains[key] = TopologyDomains(key)
@@ -138,14 +133,12 @@ class TopologyTracker:
             group.signatures[signature.number] = (signature, weight)
             self._groups_by_signature[signature.number] += (group,)
 
-    def _register_anti_affinity(self, signature: PodSignature) -> None:
-        for term, content in zip(
-            signature.anti_affinity, signature.anti_affinity_keys, strict=True
-        ):
+    def _register_anti_affinity(self, sig: PodSignature) -> None:
+        for term, content in zip(sig.anti_affinity, sig.anti_affinity_keys, strict=True):
             if content not in self._seen_terms:
                 self._seen_terms.add(content)
                 spec = _GroupSpec(
-                    ("holds", content),
+                    ("anti-affinity", content),
                     term.key,
                     _anti_affinity_weight(content),
                     anti_affinity_index_key(content),
@@ -160,30 +153,29 @@ class TopologyTracker:
     def build_filter(
         self, pod_class: EquivalenceClass, potential: dict[str, tuple[int, ...]]
     ) -> TopologyFilter:
-        """Build the topology filter of a class."""
-        pod_info = pod_class.pod_info
+        info = pod_class.pod_info
         spreads = [
             SpreadState(
                 spread,
-                self._spread_group(pod_info, spread),
-                spread.pod_selector.matches_pod(pod_info.pod),
+                self._spread_group(info, spread),
+                spread.pod_selector.matches_pod(info.pod),
                 potential.get(spread.key, ()),
             )
-            for spread in pod_info.spreads
+            for spread in info.spreads
         ]
         pod_affinity = [
             AffinityState(
                 tuple(self._affinity_group(terms, term) for term in terms),
-                all(term.pod_selector.matches_pod(pod_info.pod) for term in terms),
+                all(term.pod_selector.matches_pod(info.pod) for term in terms),
             )
-            for terms in pod_info.pod_affinity
+            for terms in info.pod_affinity
         ]
-        pod_anti_affinity = [self._selector_group(term) for term in pod_info.pod_anti_affinity]
-        index_keys = pod_index_keys(pod_info.pod)
+        pod_anti_affinity = [self._selector_group(term) for term in info.pod_anti_affinity]
+        index_keys = pod_index_keys(info.pod)
         pod_anti_affinity += [
             self._get_group(spec)
             for term, spec in self._anti_affinity_terms.lookup(index_keys)
-            if term.pod_selector.matches_pod(pod_info.pod)
+            if term.pod_selector.matches_pod(info.pod)
         ]
         return TopologyFilter(spreads, pod_affinity, pod_anti_affinity)
 
@@ -223,19 +215,17 @@ class TopologyTracker:
             if not group.is_active:
                 self._activate_group(group)
 
-    def _spread_group(self, pod_info: PodInfo, spread: SpreadConstraint) -> TopologyGroup:
-        keys = tuple(
-            sorted({spread.key, *(other.key for other in pod_info.spreads if other.is_hard)})
-        )
-        spec = pod_info.pod.spec
-        affinity_key = content_key((spec.node_selector, pod_info.required_terms))
+    def _spread_group(self, info: PodInfo, spread: SpreadConstraint) -> TopologyGroup:
+        keys = tuple(sorted({spread.key, *(other.key for other in info.spreads if other.is_hard)}))
+        spec = info.pod.spec
+        affinity_key = content_key((spec.node_selector, info.required_terms))
         content = (
             "spread",
             spread.key,
             spread.pod_selector.content,
             keys,
             affinity_key if spread.honors_affinity else b"",
-            content_key(pod_info.tolerations) if spread.honors_taints else b"",
+            content_key(info.tolerations) if spread.honors_taints else b"",
         )
 
         def weight(signature: PodSignature) -> int:
@@ -247,52 +237,47 @@ class TopologyTracker:
                 spread.key,
                 weight,
                 selector_index_key(spread.pod_selector),
-                eligible_nodes=lambda: self._find_eligible_nodes(
-                    pod_info, spread, keys, affinity_key
-                ),
-                presence=lambda: self._build_presence(pod_info, spread, keys),
+                eligible_nodes=lambda: self._find_eligible_nodes(info, spread, keys, affinity_key),
+                presence=lambda: self._build_presence(info, spread, keys),
                 keys=frozenset(keys),
             )
         )
 
     def _find_eligible_nodes(
-        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str], affinity_key: bytes
+        self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str], affinity_key: bytes
     ) -> Flags:
         existing = self._existing
         eligible = self._all_nodes.copy()
         for key in keys:
             eligible &= existing.domain_ids(self.domains(key)) >= 0
         if spread.honors_affinity:
-            eligible &= existing.match_node_affinity(pod_info, affinity_key)
+            eligible &= existing.match_node_affinity(info, affinity_key)
         if spread.honors_taints:
-            eligible &= match_tolerations(existing, pod_info)
+            eligible &= match_tolerations(existing, info)
         return eligible
 
     def _build_presence(
-        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
+        self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
     ) -> MachinePresence:
         alternatives = [
-            (self._req_groups.intern_alternative(alternative), alternative)
-            for alternative in pod_info.spread_alternatives
+            (self._req_groups.intern_alternative(alt), alt) for alt in info.spread_alternatives
         ]
-        is_selective = spread.honors_affinity and all(
-            len(alternative) for _, alternative in alternatives
-        )
+        is_selective = spread.honors_affinity and all(len(alt) for _, alt in alternatives)
 
         def matches_req_group(number: int) -> bool:
             return any(
-                self._req_groups.overlaps(self._req_groups.all[number], index, alternative)
-                for index, alternative in alternatives
+                self._req_groups.overlaps(self._req_groups.all[number], index, alt)
+                for index, alt in alternatives
             )
 
         return MachinePresence(
             self.domains(spread.key),
             [self.domains(key) for key in keys],
-            (lambda base: taint.tolerates_all(pod_info.tolerations, base.taints))
+            (lambda base: taint.tolerates_all(info.tolerations, base.taints))
             if spread.honors_taints
             else None,
             matches_req_group if is_selective else None,
-            lambda domain: is_domain_eligible(pod_info, spread, domain),
+            lambda domain: is_domain_eligible(info, spread, domain),
         )
 
     def _affinity_group(self, terms: tuple[AffinityTerm, ...], term: AffinityTerm) -> TopologyGroup:
@@ -413,7 +398,6 @@ class TopologyTracker:
             machine.contributions[group.number] = contribution
 
     def record_on_node(self, index: int, signature: PodSignature) -> None:
-        """Count a pod on an existing node."""
         self.register(signature)
         nodes = self._placed_on_nodes.setdefault(signature.number, {})
         nodes[index] = nodes.get(index, 0) + 1
@@ -464,12 +448,8 @@ class _GroupSpec(msgspec.Struct, frozen=True):
     keys: frozenset[str] = frozenset()
 
 
-def _signature_index_keys(signature: PodSignature) -> tuple[IndexKey, ...]:
-    """Return the keys of a signature's labels and anti-affinity terms."""
-    return (
-        *pod_index_keys(signature.sample),
-        *map(anti_affinity_index_key, signature.anti_affinity_keys),
-    )
+def _signature_index_keys(sig: PodSignature) -> tuple[IndexKey, ...]:
+    return (*pod_index_keys(sig.sample), *map(anti_affinity_index_key, sig.anti_affinity_keys))
 
 
 def _anti_affinity_weight(content: Hashable) -> WeightFunc:

@@ -39,10 +39,7 @@ class MachinePresence:
         matches_req_group: Callable[[int], bool] | None,
         matches_domain: Callable[[str], bool],
     ) -> None:
-        """Take the labels that an eligible machine must have, and the eligibility predicates.
-
-        A predicate of None accepts every machine.
-        """
+        """``required_labels`` must be on an eligible machine. A predicate of None accepts all."""
         self._in_domain = MemoizedPredicate(lambda number: matches_domain(domains.names[number]))
         self._domains = domains
         self._required_labels = tuple(
@@ -58,7 +55,6 @@ class MachinePresence:
         self._cached: tuple[int, Flags] = (-1, np.zeros(0, dtype=bool))
 
     def begin(self, machines: NewMachines) -> None:
-        """Attach to the machines of a new simulation."""
         self._machines = machines
         self._epoch = machines.generation * _EPOCH
         matches = self._matches_base
@@ -72,7 +68,6 @@ class MachinePresence:
 
     @property
     def has_machines(self) -> bool:
-        """Whether the simulation has any pending machine."""
         return bool(self._machines.all)
 
     @property
@@ -85,7 +80,6 @@ class MachinePresence:
         return total if self._by_req_group is None else total + machines.requirement_changes
 
     def is_eligible(self, machine: PackedMachine) -> bool:
-        """Check whether a machine is eligible."""
         return (
             all(machine.domains[label.key] for label in self._required_labels)
             and (self._by_base is None or self._by_base.test(self._machines.get_base_id(machine)))
@@ -147,7 +141,7 @@ class TopologyGroup:
         weight: WeightFunc,
         presence: MachinePresence | None,
     ) -> None:
-        """Start empty. Without ``presence``, all machines count, but only for their pods."""
+        """Without ``presence``, all machines count, but only for their pods."""
         self.number = number
         self.domains = domains
         self.presence = presence
@@ -242,7 +236,6 @@ class TopologyGroup:
         self.version += 1
 
     def replace(self, before: Contribution, after: Contribution) -> None:
-        """Replace a machine's contribution."""
         self._apply(before, -1)
         self._apply(after, 1)
         self.version += 1
@@ -272,7 +265,6 @@ class TopologyGroups:
     """The topology groups of one simulation, interned by content."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.all: list[TopologyGroup] = []
         self._by_content: dict[Hashable, TopologyGroup] = {}
 

@@ -54,7 +54,7 @@ class TopologyFilter:
         pod_anti_affinity: Iterable[TopologyGroup],
         watched: Iterable[TopologyGroup] = (),
     ) -> None:
-        """Combine the groups. ``pod_anti_affinity`` covers both directions.
+        """``pod_anti_affinity`` covers both directions.
 
         ``watched`` are other pods' spread groups that select this class.
         """
@@ -72,9 +72,7 @@ class TopologyFilter:
         by_key = {group.domains.key: group.domains for group in (*self.groups, *self.watched)}
         self.domains = tuple(by_key[key] for key in sorted(by_key))
         self._required_keys = {spread.group.domains.key for spread in self.spreads}
-        self._required_keys |= {
-            group.domains.key for affinity in self.pod_affinity for group in affinity.groups
-        }
+        self._required_keys |= {g.domains.key for a in self.pod_affinity for g in a.groups}
         self._pinned_keys = {spread.group.domains.key for spread in self.spreads}
         self._pinned_keys |= {group.domains.key for group in self.watched}
         self._allowed_cache: dict[str, tuple[int, Flags]] = {}
@@ -95,7 +93,6 @@ class TopologyFilter:
         return total
 
     def requires_label(self, key: str) -> bool:
-        """Check whether a node must have this label."""
         return key in self._required_keys
 
     def must_pin(self, key: str) -> bool:
@@ -129,9 +126,7 @@ class TopologyFilter:
 
     def filter_domains(self, domains: TopologyDomains, domain_ids: Counts) -> Flags:
         """Return whether each domain satisfies all constraints; -1 is a node without the label."""
-        if domains.capacity < len(
-            domain_ids
-        ):  # Many nodes in few domains: evaluate each domain once.
+        if domains.capacity < len(domain_ids):  # Cheaper for many nodes in few domains.
             mask = self.allowed(domains)[domain_ids]
         else:
             self._grow(domains)
@@ -140,7 +135,6 @@ class TopologyFilter:
         return mask
 
     def allows_domain(self, domains: TopologyDomains, domain: int) -> bool:
-        """Check a single domain."""
         if domain < 0:
             return not self.requires_label(domains.key)
         self._grow(domains)
@@ -178,9 +172,7 @@ class TopologyFilter:
         return mask
 
     def _max_allowed(self, index: int) -> int:
-        """Return the most pods that the target domain may already have under a spread
-        constraint.
-        """
+        """Return the most pods that the target domain may already have under this constraint."""
         spread = self.spreads[index]
         return spread.spread.max_skew + self._min_count(index) - int(spread.selects_self)
 

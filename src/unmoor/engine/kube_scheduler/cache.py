@@ -48,7 +48,6 @@ class SchedulerPodCache(PodUsageCache):
     """Also caches each pod's scoring requests and PodInfo."""
 
     def __init__(self) -> None:
-        """Start empty."""
         super().__init__()
         self._scored: dict[int, Resources] = {}
         self._view: View | None = None
@@ -83,22 +82,20 @@ class SchedulerPodCache(PodUsageCache):
 class NodeInfo(ExistingNode):
     """A node with the aggregates that filters and scores read."""
 
-    def __init__(self, state_node: StateNode, view: View, usage: SchedulerPodCache) -> None:
-        """Start with the bound pods."""
-        super().__init__(state_node, view, usage)
-        self.labels = state_node.labels
-        self.filter_key = content_key(filters.node_filter_inputs(state_node))
+    def __init__(self, node: StateNode, view: View, usage: SchedulerPodCache) -> None:
+        super().__init__(node, view, usage)
+        self.labels = node.labels
+        self.filter_key = content_key(filters.node_filter_inputs(node))
         self.non_zero_requested: Resources = resources.add(
-            state_node.daemon_reserved, *map(usage.scoring_requests, state_node.pods)
+            node.daemon_reserved, *map(usage.scoring_requests, node.pods)
         )
-        self.requested = resources.subtract(state_node.allocatable, self.free)
+        self.requested = resources.subtract(node.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
 
-    def assume(self, pod_info: PodInfo, usage: SchedulerPodCache) -> None:
-        """Add a bound or assumed pod."""
-        self.add_pod(pod_info)
+    def assume(self, info: PodInfo, usage: SchedulerPodCache) -> None:
+        self.add_pod(info)
         self.non_zero_requested = resources.add(
-            self.non_zero_requested, usage.scoring_requests(pod_info.pod)
+            self.non_zero_requested, usage.scoring_requests(info.pod)
         )
         self.requested = resources.subtract(self.state_node.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
@@ -108,7 +105,6 @@ class TermIndex:
     """Affinity terms of bound pods, each distinct one once, with its total weight on each node."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._terms: dict[str | None, dict[Hashable, tuple[AffinityTerm, Counter[str]]]] = {}
         """By the one namespace that a term selects in; None for any other term."""
 
@@ -160,13 +156,11 @@ class Cache:
         """Build a cache of these nodes, in this order, instead of the view's."""
         cache, signatures = cls(view), usage.get_signatures(view)
         replicas: dict[Hashable, tuple[Pod, dict[str, int]]] = {}
-        for state_node in state_nodes:
-            cache.nodes[state_node.name] = NodeInfo(state_node, view, usage)
-            for pod, signature in zip(
-                state_node.pods, signatures.for_node(state_node, view), strict=True
-            ):
+        for node in state_nodes:
+            cache.nodes[node.name] = NodeInfo(node, view, usage)
+            for pod, signature in zip(node.pods, signatures.for_node(node, view), strict=True):
                 _, nodes = replicas.setdefault((signature, id(pod.spec.affinity)), (pod, {}))
-                nodes[state_node.name] = nodes.get(state_node.name, 0) + 1
+                nodes[node.name] = nodes.get(node.name, 0) + 1
         for pod, nodes in replicas.values():
             cache._count(pod, nodes)
         return cache
@@ -183,17 +177,16 @@ class Cache:
         """Mark the nodes with volumes stale after a claim, volume or storage class has changed."""
         self._stale.update(
             name
-            for name, node_info in self.nodes.items()
-            if node_info.state_node.volume_limits
+            for name, node in self.nodes.items()
+            if node.state_node.volume_limits
             and (
-                node_info.attached
-                or any(map(get_claim_names, node_info.pods))
+                node.attached
+                or any(map(get_claim_names, node.pods))
                 or self.view.attachments_on(name)
             )
         )
 
     def invalidate_all(self) -> None:
-        """Mark every node stale."""
         self._is_stale = True
 
     def refresh(self, assumed: Iterable[tuple[str, PodInfo]]) -> None:
@@ -209,9 +202,9 @@ class Cache:
         is_sorted = stale <= self.nodes.keys()
         for name in sorted(stale):
             self._rebuild(name)
-        for name, pod_info in assumed:
+        for name, info in assumed:
             if name in stale and name in self.nodes:
-                self.assume(name, pod_info)
+                self.assume(name, info)
         if not is_sorted:
             self.nodes = dict(sorted(self.nodes.items()))
 
@@ -222,10 +215,8 @@ class Cache:
         if node is None:
             self.nodes.pop(name, None)
         else:
-            node_info = self.nodes[name] = NodeInfo(
-                self._to_state_node(node), self.view, self._usage
-            )
-            for pod in node_info.pods:
+            info = self.nodes[name] = NodeInfo(self._to_state_node(node), self.view, self._usage)
+            for pod in info.pods:
                 if removed.pop(id(pod), None) is None:
                     self._count(pod, {name: 1})
         for pod in removed.values():
@@ -238,10 +229,10 @@ class Cache:
         self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
-    def assume(self, name: str, pod_info: PodInfo) -> None:
+    def assume(self, name: str, info: PodInfo) -> None:
         """Add a pod that the view does not show on the node yet."""
-        self.nodes[name].assume(pod_info, self._usage)
-        self._count(pod_info.pod, {name: 1})
+        self.nodes[name].assume(info, self._usage)
+        self._count(info.pod, {name: 1})
 
     def terminate(self, pod: Pod) -> None:
         """Count a pod as terminating, if it is on its node. It keeps its resources."""
@@ -255,13 +246,13 @@ class Cache:
             self._count(pod, {pod.node_name: -1}, is_terminating=True)
 
     def _has(self, pod: Pod) -> bool:
-        node_info = self.nodes.get(pod.node_name)
-        return node_info is not None and any(bound is pod for bound in node_info.pods)
+        node = self.nodes.get(pod.node_name)
+        return node is not None and any(bound is pod for bound in node.pods)
 
     def label_values(self, key: str) -> list[str | None]:
         """Return each node's value of a label, None where it has none."""
         if key not in self._values:
-            self._values[key] = [node_info.labels.get(key) for node_info in self.nodes.values()]
+            self._values[key] = [node.labels.get(key) for node in self.nodes.values()]
         return self._values[key]
 
     def representatives(self, keys: Iterable[str]) -> list[NodeInfo]:
@@ -271,7 +262,7 @@ class Cache:
             return list(node_infos)
         if labels not in self._representatives:
             columns = [
-                [node_info.filter_key for node_info in node_infos],
+                [node.filter_key for node in node_infos],
                 *map(self.label_values, sorted(labels)),
             ]
             first: dict[Hashable, NodeInfo] = {}
@@ -280,24 +271,24 @@ class Cache:
             )
         return self._representatives[labels]
 
-    def matching_nodes(self, pod_info: PodInfo) -> Sequence[NodeInfo]:
+    def matching_nodes(self, info: PodInfo) -> Sequence[NodeInfo]:
         """Return the nodes that pass the filters that do not depend on other pods."""
-        cache_key = content_key(filters.pod_filter_inputs(pod_info))
+        cache_key = content_key(filters.pod_filter_inputs(info))
         if cache_key not in self._matching:
             self._matching[cache_key] = self._filter_nodes(
-                pod_info, lambda node_info: not filters.filter_node(pod_info, node_info.state_node)
+                info, lambda node: not filters.filter_node(info, node.state_node)
             )
         return self._matching[cache_key]
 
     def domains(
-        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
+        self, info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
     ) -> Mapping[str, str]:
         """Return the domain of each node that counts for a spread constraint, by node name.
 
         ``keys``: other labels without which a node does not count.
         """
         required = frozenset((spread.key, *keys))
-        filter_inputs = content_key(filters.pod_filter_inputs(pod_info))
+        filter_inputs = content_key(filters.pod_filter_inputs(info))
         cache_key = (
             filter_inputs,
             spread.key,
@@ -307,20 +298,16 @@ class Cache:
         )
         if cache_key not in self._domains:
             self._domains[cache_key] = {
-                node_info.name: node_info.labels[spread.key]
-                for node_info in self._filter_nodes(
-                    pod_info, partial(is_node_eligible, pod_info, spread)
-                )
-                if required <= node_info.labels.keys()
+                node.name: node.labels[spread.key]
+                for node in self._filter_nodes(info, partial(is_node_eligible, info, spread))
+                if required <= node.labels.keys()
             }
         return self._domains[cache_key]
 
-    def _filter_nodes(
-        self, pod_info: PodInfo, predicate: Callable[[NodeInfo], bool]
-    ) -> list[NodeInfo]:
+    def _filter_nodes(self, info: PodInfo, predicate: Callable[[NodeInfo], bool]) -> list[NodeInfo]:
         """Return the matching nodes, evaluating one node per equivalence class."""
-        representatives = self.representatives(filters.filter_label_keys(pod_info))
-        results = {node_info: predicate(node_info) for node_info in dict.fromkeys(representatives)}
+        representatives = self.representatives(filters.filter_label_keys(info))
+        results = {node: predicate(node) for node in dict.fromkeys(representatives)}
         return list(compress(self.nodes.values(), map(results.__getitem__, representatives)))
 
     def count(

@@ -23,63 +23,62 @@ NodeColumn: TypeAlias = Sequence[Hashable]
 """One property of each node, in node order."""
 
 
-def filter_all_nodes(pod_info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, ...]]:
+def filter_all_nodes(info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, ...]]:
     """Return the failures of each node in cache order; () if the pod fits.
 
     Constraints and resource names are exact. The message may be that of an equivalent node.
     """
     nodes = list(cache.nodes.values())
-    topology = topology_from_cache(pod_info, cache)
+    topology = topology_from_cache(info, cache)
     columns = [
-        cache.representatives(filters.filter_label_keys(pod_info)),
+        cache.representatives(filters.filter_label_keys(info)),
         *_topology_columns(topology, nodes),
     ]
     columns.append([node.is_overcommitted and node.name for node in nodes])
-    for name, amount in pod_info.requests.items():
+    for name, amount in info.requests.items():
         columns.append([node.free.get(name, 0) < amount for node in nodes])
-    if pod_info.exclusive_resources:
+    if info.exclusive_resources:
         columns.append(
             [
-                tuple(find_conflicts(pod_info.exclusive_resources, node.exclusive_resources))
+                tuple(find_conflicts(info.exclusive_resources, node.exclusive_resources))
                 for node in nodes
             ]
         )
-    if pod_info.volumes:
-        attach = partial(filters.filter_volume_limits, pod_info.volumes)
+    if info.volumes:
+        attach = partial(filters.filter_volume_limits, info.volumes)
         columns.append([attach(node.attached, node.state_node.volume_limits) for node in nodes])
     return evaluate_per_class(
-        nodes, columns, partial(reference.filter_existing_node, pod_info, topology)
+        nodes, columns, partial(reference.filter_existing_node, info, topology)
     )
 
 
-def feasible_nodes(pod_info: PodInfo, cache: Cache) -> list[NodeInfo]:
+def feasible_nodes(info: PodInfo, cache: Cache) -> list[NodeInfo]:
     """Return the nodes that pass all filters, in cache order."""
-    nodes = [node for node in cache.matching_nodes(pod_info) if not node.is_overcommitted]
-    for name, amount in pod_info.requests.items():
+    nodes = [node for node in cache.matching_nodes(info) if not node.is_overcommitted]
+    for name, amount in info.requests.items():
         nodes = [node for node in nodes if node.free.get(name, 0) >= amount]
-    if pod_info.exclusive_resources:
+    if info.exclusive_resources:
         nodes = [
             node
             for node in nodes
-            if not find_conflicts(pod_info.exclusive_resources, node.exclusive_resources)
+            if not find_conflicts(info.exclusive_resources, node.exclusive_resources)
         ]
-    if pod_info.volumes:
-        attach = partial(filters.filter_volume_limits, pod_info.volumes)
+    if info.volumes:
+        attach = partial(filters.filter_volume_limits, info.volumes)
         nodes = [node for node in nodes if not attach(node.attached, node.state_node.volume_limits)]
     if not nodes:
         return []
-    topology = topology_from_cache(pod_info, cache)
-    evaluate = partial(reference.filter_existing_node, pod_info, topology)
+    topology = topology_from_cache(info, cache)
+    evaluate = partial(reference.filter_existing_node, info, topology)
     if not (columns := list(_topology_columns(topology, nodes))):
         return [] if evaluate(nodes[0]) else nodes
     failures = evaluate_per_class(nodes, columns, evaluate)
     return [node for node, node_failures in zip(nodes, failures, strict=True) if not node_failures]
 
 
-def filter_one_node(pod_info: PodInfo, cache: Cache, node_name: str) -> tuple[FilterFailure, ...]:
-    """Return the failures of one node."""
+def filter_one_node(info: PodInfo, cache: Cache, node_name: str) -> tuple[FilterFailure, ...]:
     return reference.filter_existing_node(
-        pod_info, topology_from_cache(pod_info, cache), cache.nodes[node_name]
+        info, topology_from_cache(info, cache), cache.nodes[node_name]
     )
 
 
@@ -102,31 +101,28 @@ def _topology_columns(topology: Topology, nodes: Sequence[NodeInfo]) -> Iterator
         yield [None if domain is None else pods.get(domain, 0) for domain in domains]
 
 
-def topology_from_cache(pod_info: PodInfo, cache: Cache) -> Topology:
+def topology_from_cache(info: PodInfo, cache: Cache) -> Topology:
     """Return the same as ``build_topology`` over all nodes, from the cached counts."""
-    if any(need.is_exclusive for need in pod_info.volumes):
-        return build_topology(pod_info, cache.view, list(cache.nodes.values()), {})
+    if any(need.is_exclusive for need in info.volumes):
+        return build_topology(info, cache.view, list(cache.nodes.values()), {})
 
     def count_selected(key: str, *terms: AffinityTerm) -> DomainCounts:
         pods = cache.count(*(term.pod_selector for term in terms), with_terminating=True)
         return _add_to_domains(DomainCounts(), key, pods, cache)
 
     inverse: dict[str, DomainCounts] = {}
-    for term, pods in cache.anti_affinity_terms.selecting(pod_info.pod):
+    for term, pods in cache.anti_affinity_terms.selecting(info.pod):
         _add_to_domains(inverse.setdefault(term.key, DomainCounts()), term.key, pods, cache)
     pod_anti_affinity = [
-        (term.key, count_selected(term.key, term)) for term in pod_info.pod_anti_affinity
+        (term.key, count_selected(term.key, term)) for term in info.pod_anti_affinity
     ]
-    hard_keys = [spread.key for spread in pod_info.spreads if spread.is_hard]
+    hard_keys = [spread.key for spread in info.spreads if spread.is_hard]
     return Topology(
-        pod_info,
-        tuple(
-            (spread, _spread_count(pod_info, spread, cache, hard_keys))
-            for spread in pod_info.spreads
-        ),
+        info,
+        tuple((spread, _spread_count(info, spread, cache, hard_keys)) for spread in info.spreads),
         tuple(
             tuple((term, count_selected(term.key, *group)) for term in group)
-            for group in pod_info.pod_affinity
+            for group in info.pod_affinity
         ),
         (*pod_anti_affinity, *((key, inverse[key]) for key in sorted(inverse))),
     )
@@ -143,16 +139,16 @@ def _add_to_domains(
 
 
 def _spread_count(
-    pod_info: PodInfo, spread: SpreadConstraint, cache: Cache, keys: Iterable[str]
+    info: PodInfo, spread: SpreadConstraint, cache: Cache, keys: Iterable[str]
 ) -> DomainCounts:
     count = DomainCounts()
-    count.domains.update(cache.domains(pod_info, spread, keys).values())
-    count.certain.update(count_pods_by_domain(pod_info, spread, cache, keys))
+    count.domains.update(cache.domains(info, spread, keys).values())
+    count.certain.update(count_pods_by_domain(info, spread, cache, keys))
     return count
 
 
 def count_pods_by_domain(
-    pod_info: PodInfo, spread: SpreadConstraint, cache: Cache, keys: Iterable[str]
+    info: PodInfo, spread: SpreadConstraint, cache: Cache, keys: Iterable[str]
 ) -> dict[str, int]:
     """Return how many pods a spread constraint counts in each domain that has some.
 
@@ -161,7 +157,7 @@ def count_pods_by_domain(
     selector = spread.pod_selector.selector
     if selector is None or selector.is_empty:
         return {}
-    domains, counts = cache.domains(pod_info, spread, keys), dict[str, int]()
+    domains, counts = cache.domains(info, spread, keys), dict[str, int]()
     for name, pods in cache.count(spread.pod_selector, with_terminating=False).items():
         if (domain := domains.get(name)) is not None:
             counts[domain] = counts.get(domain, 0) + pods

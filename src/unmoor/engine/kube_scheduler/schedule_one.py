@@ -82,33 +82,31 @@ def build_required_pod_info(pod: Pod, view: View) -> PodInfo:
     )
 
 
-def schedule_pod(pod_info: PodInfo, cache: Cache) -> str | FitError:
+def schedule_pod(info: PodInfo, cache: Cache) -> str | FitError:
     """Return the name of the best feasible node, or why there is none."""
-    if (node := select_node(pod_info, cache)) is not None:
+    if (node := select_node(info, cache)) is not None:
         return node
-    if failures := filters.prefilter_pod(pod_info):
+    if failures := filters.prefilter_pod(info):
         return FitError(
-            len(cache.nodes),
-            problem=", ".join(_format_pod_failure(failure) for failure in failures),
+            len(cache.nodes), problem=", ".join(_format_pod_failure(f) for f in failures)
         )
-    return FitError(len(cache.nodes), _count_reasons(filter_all_nodes(pod_info, cache)))
+    return FitError(len(cache.nodes), _count_reasons(filter_all_nodes(info, cache)))
 
 
-def select_node(pod_info: PodInfo, cache: Cache) -> str | None:
-    """Return the name of the best feasible node, or None."""
-    feasible = [] if filters.prefilter_pod(pod_info) else feasible_nodes(pod_info, cache)
+def select_node(info: PodInfo, cache: Cache) -> str | None:
+    feasible = [] if filters.prefilter_pod(info) else feasible_nodes(info, cache)
     if len(feasible) <= 1:
         return feasible[0].name if feasible else None
     return kube_scheduler_score.select_best(
-        [node.name for node in feasible], score_nodes(pod_info, feasible, cache)
+        [node.name for node in feasible], score_nodes(info, feasible, cache)
     )
 
 
 def score_nodes(
-    pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
+    info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
 ) -> dict[ScorePlugin, kube_scheduler_score.Scores]:
     """Return each plugin's unweighted scores for the nodes."""
-    pod = pod_info.pod
+    pod = info.pod
     requests = kube_scheduler_score.incoming_pod_requests(pod)
     fit = [
         kube_scheduler_score.least_allocated(
@@ -118,7 +116,7 @@ def score_nodes(
     ]
     balanced = [
         kube_scheduler_score.balanced_allocation(
-            node.requested, pod_info.requests, node.state_node.allocatable
+            node.requested, info.requests, node.state_node.allocatable
         )
         for node in nodes
     ]
@@ -134,7 +132,7 @@ def score_nodes(
         (ScorePlugin.NODE_AFFINITY, _score_node_affinity),
         (ScorePlugin.TAINTS, _score_taints),
     )
-    return scores | {plugin: score(pod_info, nodes, cache) for plugin, score in plugins}
+    return scores | {plugin: score(info, nodes, cache) for plugin, score in plugins}
 
 
 def _count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
@@ -164,8 +162,8 @@ def _format_pod_failure(failure: FilterFailure) -> str:
     return str(failure)
 
 
-def _score_topology_spread(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
-    pod = pod_info.pod
+def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    pod = info.pod
     explicit = pod.spec.topology_spread_constraints
     spreads = [
         build_spread(pod, spread, is_hard=False)
@@ -194,7 +192,7 @@ def _score_topology_spread(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: 
 
     columns = []
     for spread in spreads:
-        pods = count_pods_by_domain(pod_info, spread, cache, keys)
+        pods = count_pods_by_domain(info, spread, cache, keys)
         domains = [node.labels.get(spread.key) for node in nodes]
         columns.append([None if domain is None else pods.get(domain, 0) for domain in domains])
     rows = list(zip(*columns, strict=True))
@@ -233,9 +231,9 @@ def _get_owner_selector(pod: Pod, view: View) -> LabelSelector | None:
     return None if owner is None else owner.spec.selector
 
 
-def _score_pod_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
     """Score the pod's preferred terms and the terms of bound pods that select it."""
-    pod, affinity = pod_info.pod, pod_info.pod.spec.affinity
+    pod, affinity = info.pod, info.pod.spec.affinity
     pod_affinity = (affinity and affinity.pod_affinity) or PodAffinity()
     pod_anti_affinity = (affinity and affinity.pod_anti_affinity) or PodAffinity()
     domain_scores: dict[str, Counter[str]] = {}
@@ -256,19 +254,15 @@ def _score_pod_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cac
     if not domain_scores:
         return [0] * len(nodes)
     sums = [
-        sum(
-            by_domain[node.labels[key]]
-            for key, by_domain in domain_scores.items()
-            if key in node.labels
-        )
+        sum(scores[node.labels[key]] for key, scores in domain_scores.items() if key in node.labels)
         for node in nodes
     ]
     return kube_scheduler_score.normalize_min_max(sums)
 
 
-def _score_node_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+def _score_node_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
     del cache
-    affinity = pod_info.pod.spec.affinity
+    affinity = info.pod.spec.affinity
     node_affinity = affinity.node_affinity if affinity is not None else None
     preferred = node_affinity.preferred if node_affinity is not None else ()
     if not preferred:
@@ -286,9 +280,9 @@ def _matches_preference(term: PreferredSchedulingTerm, node: NodeInfo) -> bool:
         return False
 
 
-def _score_taints(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+def _score_taints(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
     del cache
-    tolerations = pod_info.pod.spec.tolerations
+    tolerations = info.pod.spec.tolerations
     by_key: dict[bytes, int] = {}
     for node in nodes:
         if node.filter_key not in by_key:

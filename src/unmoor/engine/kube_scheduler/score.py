@@ -76,12 +76,8 @@ def bound_pod_requests(pod: Pod) -> dict[str, int]:
 def _requests_with_defaults(pod: Pod, defaulted: Iterable[str]) -> dict[str, int]:
     spec = msgspec.structs.replace(
         pod.spec,
-        containers=tuple(
-            _apply_defaults(container, defaulted) for container in pod.spec.containers
-        ),
-        init_containers=tuple(
-            _apply_defaults(container, defaulted) for container in pod.spec.init_containers
-        ),
+        containers=tuple(_apply_defaults(c, defaulted) for c in pod.spec.containers),
+        init_containers=tuple(_apply_defaults(c, defaulted) for c in pod.spec.init_containers),
     )
     return pod_requests(msgspec.structs.replace(pod, spec=spec))
 
@@ -183,7 +179,6 @@ def normalize_reverse(values: Scores) -> list[int]:
 
 
 def weighted_totals(nodes: int, scores: Mapping[ScorePlugin, Scores]) -> list[int]:
-    """Return each node's weighted sum."""
     totals = [0] * nodes
     for plugin, values in scores.items():
         if any(values):

@@ -54,8 +54,6 @@ def solve_lower_bound(problem: Relaxation, max_flows: int = MAX_FLOWS) -> float:
 
 
 class _Program:
-    """Builds and solves the linear program."""
-
     def __init__(self, problem: Relaxation, max_flows: int) -> None:
         self._problem = problem
         self._flows_left = max_flows
@@ -101,15 +99,15 @@ class _Program:
         """Return the nodes with a pod that fits nowhere else; they cannot be removed in part."""
         nodes = self._problem.nodes
         fitting = self._fits(
-            self._allowed("sites", self._node_group_count)[:, _node_group_ids(nodes)],
+            self._allowed("nodes", self._node_group_count)[:, _node_group_ids(nodes)],
             self._to_scaled_array(node.free for node in nodes),
         )
         destinations = fitting.sum(axis=1)
         if any(node.is_replaceable for node in self._removable):
-            capacity = self._to_scaled_array(
-                offering.capacity for offering in self._problem.offerings
+            capacity = self._to_scaled_array(o.capacity for o in self._problem.offerings)
+            destinations += self._fits(self._allowed("offerings", len(capacity)), capacity).sum(
+                axis=1
             )
-            destinations += self._fits(self._allowed("offers", len(capacity)), capacity).sum(axis=1)
         removable = np.array([node.is_removable for node in nodes], dtype=bool)
         elsewhere = destinations[:, None] - fitting[:, removable]
         return np.asarray(((count > 0) & (elsewhere == 0)).any(axis=0), dtype=bool)
@@ -131,13 +129,13 @@ class _Program:
             node_columns[index],
             -free[removable][index, resource],
         )
-        self._add_flows(group_rows, rows, self._fits(self._allowed("sites", count), largest))
+        self._add_flows(group_rows, rows, self._fits(self._allowed("nodes", count), largest))
 
     def _add_offering_constraints(self, group_rows: Numbers, node_columns: Numbers) -> None:
         """Limit flows to the launched capacity, and its cost to that of the replaced nodes."""
         offerings = self._problem.offerings
         capacity = self._to_scaled_array(offering.capacity for offering in offerings)
-        fitting = self._fits(self._allowed("offers", len(offerings)), capacity)
+        fitting = self._fits(self._allowed("offerings", len(offerings)), capacity)
         price = _prices(offerings)
         kept = _drop_dominated(capacity, price, fitting)
         capacity, price, fitting = capacity[kept], price[kept], fitting[:, kept]
@@ -153,14 +151,11 @@ class _Program:
         self._add_entries(np.full(len(paid), cost_row), node_columns[replaced], paid)
 
     def _allowed(self, which: str, count: int) -> Flags:
-        """Return the allowed destinations of each pod group."""
         by_constraint = np.zeros((len(self._problem.constraints), count), dtype=bool)
-        for index, constraint in enumerate(self._problem.constraints):
-            by_constraint[
-                index, sorted(constraint.node_groups if which == "sites" else constraint.offerings)
-            ] = True
+        for index, c in enumerate(self._problem.constraints):
+            by_constraint[index, sorted(c.node_groups if which == "nodes" else c.offerings)] = True
         constraint_ids: Numbers = np.array(
-            [group.constraint_id for group in self._problem.groups], dtype=np.int64
+            [g.constraint_id for g in self._problem.groups], dtype=np.int64
         )
         allowed: Flags = by_constraint[constraint_ids]
         return allowed

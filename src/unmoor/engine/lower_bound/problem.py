@@ -52,11 +52,10 @@ class NodeOptions(msgspec.Struct, frozen=True):
 def build_relaxation(
     state: ClusterState, options: Mapping[str, NodeOptions], is_reschedulable: Callable[[Pod], bool]
 ) -> Relaxation:
-    """Build the relaxation. ``options`` is keyed by node name."""
+    """``options`` is keyed by node name."""
     pod_groups = _PodGroups(state.view)
     nodes = [
-        _relax_node(state_node, options[state_node.name], pod_groups, is_reschedulable)
-        for state_node in state.nodes
+        _relax_node(node, options[node.name], pod_groups, is_reschedulable) for node in state.nodes
     ]
     node_groups = _NodeGroups(pod_groups.pod_infos)
     grouped = [
@@ -112,13 +111,12 @@ def _relax_node(
 def _relax_in_flight(machine: InFlightMachine, node_groups: _NodeGroups) -> RelaxedNode:
     """Model an in-flight machine optimistically: largest size, lowest price, open to all pods."""
     capacities = [
-        resources.subtract(instance_type.allocatable, machine.daemon_overhead)
-        for instance_type in machine.types
+        resources.subtract(it.allocatable, machine.daemon_overhead) for it in machine.types
     ]
     offered = (
         offering
-        for instance_type in machine.types
-        for offering in available_offerings(instance_type, machine.requirements)
+        for it in machine.types
+        for offering in available_offerings(it, machine.requirements)
     )
     prices = (offering.price_usd_per_h or 0.0 for offering in offered)
     capacity = resources.max_resources(*capacities) if capacities else {}
@@ -130,8 +128,6 @@ def _relax_in_flight(machine: InFlightMachine, node_groups: _NodeGroups) -> Rela
 
 
 class _PodGroups:
-    """Groups pods by node constraints and size."""
-
     def __init__(self, view: View) -> None:
         self._view = view
         self._requests = RequestsCache()
@@ -173,12 +169,12 @@ class _PodGroups:
 
     def _intern_constraints(self, stripped: Pod) -> int:
         # At this level the pod tolerates PreferNoSchedule taints.
-        pod_info = build_base_info(stripped, self._view, 1, has_soft_taints=True)
-        can_run = not filters.prefilter_pod(pod_info)
-        content = content_key((can_run, filters.pod_filter_inputs(pod_info)))
+        info = build_base_info(stripped, self._view, 1, has_soft_taints=True)
+        can_run = not filters.prefilter_pod(info)
+        content = content_key((can_run, filters.pod_filter_inputs(info)))
         constraint_id = self._constraint_ids.setdefault(content, len(self.pod_infos))
         if constraint_id == len(self.pod_infos):
-            self.pod_infos.append(pod_info)
+            self.pod_infos.append(info)
         return constraint_id
 
 
@@ -193,9 +189,7 @@ def _strip_to_node_constraints(pod: Pod) -> Pod:
         node_selector=spec.node_selector,
         affinity=affinity,
         tolerations=spec.tolerations,
-        volumes=tuple(
-            volume for volume in spec.volumes if volume.persistent_volume_claim or volume.ephemeral
-        ),
+        volumes=tuple(v for v in spec.volumes if v.persistent_volume_claim or v.ephemeral),
     )
     return msgspec.structs.replace(pod, spec=kept)
 
@@ -205,14 +199,11 @@ class _NodeGroups:
 
     def __init__(self, pod_infos: list[PodInfo]) -> None:
         self._pod_infos = pod_infos
-        self._keys = sorted(
-            {key for pod_info in pod_infos for key in filters.filter_label_keys(pod_info)}
-        )
+        self._keys = sorted({key for info in pod_infos for key in filters.filter_label_keys(info)})
         self._accepted: dict[tuple[object, ...], tuple[bool, ...]] = {}
         self._ids: dict[tuple[tuple[bool, ...], int], int] = {}
 
     def get_id(self, state_node: StateNode, free: Resources) -> int:
-        """Return the node's group id."""
         return self._intern((self._filter_pods(state_node), _ratio_bucket(free)))
 
     def get_unrestricted_id(self, free: Resources) -> int:
@@ -223,19 +214,17 @@ class _NodeGroups:
         return self._ids.setdefault(key, len(self._ids))
 
     def allowed_groups(self, constraint_id: int) -> frozenset[int]:
-        """Return the node groups that pods with these constraints may use."""
         return frozenset(
             index for (accepts, _), index in self._ids.items() if accepts[constraint_id]
         )
 
-    def _filter_pods(self, state_node: StateNode) -> tuple[bool, ...]:
-        labels = (_label(state_node, key) for key in self._keys)
-        cache_key = (filters.node_filter_inputs(state_node), *labels)
+    def _filter_pods(self, node: StateNode) -> tuple[bool, ...]:
+        labels = (_label(node, key) for key in self._keys)
+        cache_key = (filters.node_filter_inputs(node), *labels)
         if cache_key not in self._accepted:
             self._accepted[cache_key] = tuple(
-                not filters.prefilter_pod(pod_info)
-                and not filters.filter_node(pod_info, state_node)
-                for pod_info in self._pod_infos
+                not filters.prefilter_pod(info) and not filters.filter_node(info, node)
+                for info in self._pod_infos
             )
         return self._accepted[cache_key]
 
@@ -262,28 +251,26 @@ def _build_offerings(
         if template.problem:
             continue
         numbers: dict[tuple[str, str, str], int] = {}
-        for instance_type in template.types:
-            capacity = resources.subtract(instance_type.allocatable, template.daemon_overhead)
+        for it in template.types:
+            capacity = resources.subtract(it.allocatable, template.daemon_overhead)
             if min(capacity.values(), default=-1) < 0:
                 continue
-            for offering in available_offerings(instance_type, template.requirements):
+            for offering in available_offerings(it, template.requirements):
                 # An offering with an unknown price is never launched (R34).
                 if offering.price_usd_per_h:
-                    numbers[instance_type.name, offering.zone, offering.capacity_type] = len(
-                        offerings
-                    )
+                    numbers[it.name, offering.zone, offering.capacity_type] = len(offerings)
                     offerings.append(RelaxedOffering(offering.price_usd_per_h, capacity))
-        for pod_info, offering_ids in zip(pod_infos, allowed, strict=True):
-            offering_ids.update(_allowed_offerings(template, pod_info, numbers))
+        for info, offering_ids in zip(pod_infos, allowed, strict=True):
+            offering_ids.update(_allowed_offerings(template, info, numbers))
     return tuple(offerings), [frozenset(offering_ids) for offering_ids in allowed]
 
 
 def _allowed_offerings(
-    template: MachineTemplate, pod_info: PodInfo, numbers: Mapping[tuple[str, str, str], int]
+    template: MachineTemplate, info: PodInfo, numbers: Mapping[tuple[str, str, str], int]
 ) -> Iterator[int]:
-    if filters.prefilter_pod(pod_info) or filters.filter_machine_base(pod_info, template):
+    if filters.prefilter_pod(info) or filters.filter_machine_base(info, template):
         return
-    for alternative in pod_info.strict_alternatives:
+    for alternative in info.strict_alternatives:
         if not template.requirements.is_compatible(alternative, undefined=names.PROVIDER_LABELS):
             continue
         requirements = template.requirements.intersection(alternative)

@@ -74,9 +74,7 @@ class Relaxation(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def without_offerings(self) -> Relaxation:
         """The same problem with no machines to launch."""
-        constraints = tuple(
-            AllowedDestinations(constraint.node_groups) for constraint in self.constraints
-        )
+        constraints = tuple(AllowedDestinations(c.node_groups) for c in self.constraints)
         return msgspec.structs.replace(self, constraints=constraints, offerings=())
 
 
@@ -98,26 +96,24 @@ def bound_by_resources(problem: Relaxation) -> float:
     prices and never above the optimum, so it is a valid bound wherever the search stops.
     """
     nodes = Counter(
-        _to_priced_capacity(item.price_usd_per_h, _usable_capacity(problem, item))
-        for item in problem.nodes
-        if item.is_removable
+        _to_priced_capacity(n.price_usd_per_h, _usable_capacity(problem, n))
+        for n in problem.nodes
+        if n.is_removable
     )
-    moving = (_movable_requests(problem, item) for item in problem.nodes if item.is_removable)
-    fixed_free = total(item.free for item in problem.nodes if not item.is_removable)
+    moving = (_movable_requests(problem, n) for n in problem.nodes if n.is_removable)
+    fixed_free = total(n.free for n in problem.nodes if not n.is_removable)
     demand, free = _to_priced_capacity(0.0, total(moving)), _to_priced_capacity(0.0, fixed_free)
     offerings = _drop_dominated(
-        _to_priced_capacity(item.price_usd_per_h, item.capacity) for item in problem.offerings
+        _to_priced_capacity(o.price_usd_per_h, o.capacity) for o in problem.offerings
     )
 
     def dual_value(cpu: float, memory: float) -> float:
-        surplus = (
-            count * min(item.price - item.value(cpu, memory), 0.0) for item, count in nodes.items()
-        )
+        surplus = (count * min(n.price - n.value(cpu, memory), 0.0) for n, count in nodes.items())
         return demand.value(cpu, memory) - free.value(cpu, memory) + sum(surplus)
 
     def best_for(cpu: float) -> float:
         max_price = min(
-            ((item.price - cpu * item.cpu) / item.memory for item in offerings if item.memory > 0),
+            ((o.price - cpu * o.cpu) / o.memory for o in offerings if o.memory > 0),
             default=max_memory_price,
         )
         return _maximize(
@@ -125,20 +121,15 @@ def bound_by_resources(problem: Relaxation) -> float:
         )
 
     priced = [*nodes, *offerings]
-    max_memory_price = max(
-        (item.price / item.memory for item in priced if item.memory > 0), default=0.0
-    )
-    max_price = max((item.price / item.cpu for item in priced if item.cpu > 0), default=0.0)
-    max_offering_price = min(
-        (item.price / item.cpu for item in offerings if item.cpu > 0), default=max_price
-    )
+    max_memory_price = max((p.price / p.memory for p in priced if p.memory > 0), default=0.0)
+    max_price = max((p.price / p.cpu for p in priced if p.cpu > 0), default=0.0)
+    max_offering_price = min((o.price / o.cpu for o in offerings if o.cpu > 0), default=max_price)
     return problem.fixed_usd_per_h + max(
         _maximize(best_for, min(max_price, max_offering_price)), 0.0
     )
 
 
 def _movable_requests(problem: Relaxation, node: RelaxedNode) -> Resources:
-    """Return the total requests of the node's reschedulable pods."""
     totals = {CPU: 0, MEMORY: 0}
     for group, count in node.pods.items():
         requests = problem.groups[group].requests
@@ -160,10 +151,7 @@ def _drop_dominated(offerings: Iterable[_PricedCapacity]) -> list[_PricedCapacit
     """Return the offerings that no other beats in both cpu and memory per dollar."""
     best = 0.0
     kept: list[_PricedCapacity] = []
-    for offering in sorted(
-        offerings,
-        key=lambda offering: (-offering.cpu / offering.price, -offering.memory / offering.price),
-    ):
+    for offering in sorted(offerings, key=lambda o: (-o.cpu / o.price, -o.memory / o.price)):
         if offering.memory / offering.price > best or not kept:
             best = offering.memory / offering.price
             kept.append(offering)

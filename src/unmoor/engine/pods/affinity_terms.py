@@ -43,7 +43,6 @@ class PodSelector(msgspec.Struct, frozen=True, gc=False):
     selector: LabelSelector | None
 
     def selects(self, namespace: str, labels: Mapping[str, str]) -> bool:
-        """Check whether a pod in ``namespace`` with these ``labels`` matches."""
         if self.namespaces is not None and namespace not in self.namespaces:
             return False
         try:
@@ -52,7 +51,6 @@ class PodSelector(msgspec.Struct, frozen=True, gc=False):
             return False
 
     def matches_pod(self, pod: Pod) -> bool:
-        """Check whether this pod matches."""
         return self.selects(pod.namespace, pod.metadata.labels)
 
     @property
@@ -84,7 +82,6 @@ def build_spread_selector(pod: Pod, constraint: TopologySpreadConstraint) -> Pod
 
 
 def build_term(pod: Pod, term: PodAffinityTerm, view: View) -> AffinityTerm:
-    """Resolve one of the pod's affinity or anti-affinity terms."""
     selector = _merge_label_keys(
         term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys
     )
@@ -94,7 +91,6 @@ def build_term(pod: Pod, term: PodAffinityTerm, view: View) -> AffinityTerm:
 
 
 def build_terms(pod: Pod, terms: Iterable[PodAffinityTerm], view: View) -> tuple[AffinityTerm, ...]:
-    """Resolve terms that a single pod must match together."""
     return tuple(build_term(pod, term, view) for term in terms)
 
 

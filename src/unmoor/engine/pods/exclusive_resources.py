@@ -84,7 +84,6 @@ class HostPort(msgspec.Struct, frozen=True, order=True):
     address: str = ""
 
     def conflicts_with(self, other: object) -> bool:
-        """Check whether the two cannot share a node."""
         if not isinstance(other, HostPort):
             return False
         if (self.port, self.protocol) != (other.port, other.protocol):
@@ -105,11 +104,7 @@ def get_host_ports(pod: Pod) -> tuple[HostPort, ...]:
     """Return the pod's host ports, sorted. Sidecars count; other init containers do not."""
     running = pod.spec.containers
     if pod.spec.init_containers:
-        running += tuple(
-            container
-            for container in pod.spec.init_containers
-            if container.restart_policy == "Always"
-        )
+        running += tuple(c for c in pod.spec.init_containers if c.restart_policy == "Always")
     host_ports = set()
     for container in running:
         for port in container.ports:
@@ -138,7 +133,6 @@ RESOURCE_GETTERS: tuple[Callable[[Pod], tuple[ExclusiveResource, ...]], ...] = (
 
 
 def get_exclusive_resources(pod: Pod) -> tuple[ExclusiveResource, ...]:
-    """Return all exclusive resources of a pod."""
     exclusive: tuple[ExclusiveResource, ...] = ()
     for getter in RESOURCE_GETTERS:
         exclusive += getter(pod)
@@ -151,10 +145,8 @@ def find_conflicts(
     """Return a failure for the first conflict of each kind."""
     used = tuple(in_use)
     failures: dict[Constraint, FilterFailure] = {}
-    for resource in requested:
-        if resource.constraint not in failures and any(
-            resource.conflicts_with(other) for other in used
-        ):
-            failure = FilterFailure(resource.constraint, str(resource), "in use by another pod")
-            failures[resource.constraint] = failure
+    for res in requested:
+        if res.constraint not in failures and any(res.conflicts_with(other) for other in used):
+            failure = FilterFailure(res.constraint, str(res), "in use by another pod")
+            failures[res.constraint] = failure
     return tuple(failures.values())

@@ -83,9 +83,7 @@ def build_alternatives(
     for combination in product(*choices):
         parts = [term for term in (*combination, preference) if term is not None]
         try:
-            requirements = [
-                requirement for term in parts for requirement in _term_requirements(term)
-            ]
+            requirements = [req for term in parts for req in _term_requirements(term)]
         except RequirementError as error:
             problem = problem or str(error)
             continue
@@ -104,10 +102,7 @@ def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
         raise RequirementError("an empty term matches no node")
     if not all(_excludes_one_node(field) for field in term.match_fields):
         raise RequirementError("a term that selects a node by name cannot match a new node")
-    return [
-        Requirement.parse(expression.key, expression.operator, expression.values)
-        for expression in term.match_expressions
-    ]
+    return [Requirement.parse(e.key, e.operator, e.values) for e in term.match_expressions]
 
 
 def _excludes_one_node(field: NodeSelectorRequirement) -> bool:
@@ -189,13 +184,11 @@ def build_pod_info(
     return with_size(build_base_info(pod, view, relaxation, has_soft_taints=has_soft_taints), pod)
 
 
-def with_size(base_info: PodInfo, pod: Pod, requests_cache: RequestsCache | None = None) -> PodInfo:
+def with_size(base_info: PodInfo, pod: Pod, cache: RequestsCache | None = None) -> PodInfo:
     """Add the requests and exclusive resources of ``pod`` to a base PodInfo."""
     problems = (*base_info.problems, *check_int32_ports(pod))
     try:
-        requests: Resources = (
-            pod_requests(pod) if requests_cache is None else requests_cache.get(pod)
-        )
+        requests: Resources = pod_requests(pod) if cache is None else cache.get(pod)
     except QuantityError as error:
         requests = {}
         problems = (*problems, FilterFailure(Constraint.INVALID, "resources", str(error)))
@@ -211,11 +204,7 @@ def with_size(base_info: PodInfo, pod: Pod, requests_cache: RequestsCache | None
 def build_base_info(
     pod: Pod, view: View, relaxation: int = 0, *, has_soft_taints: bool = False
 ) -> PodInfo:
-    """Build a PodInfo without requests and exclusive resources.
-
-    The size fields are cleared first, so nothing from them leaks to other pods that share the
-    result.
-    """
+    """Build a PodInfo without size, cleared first so that it cannot leak to other pods."""
     pod = msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, **_NO_SIZE))
     preferences = _list_preferences(pod, has_soft_taints=has_soft_taints)
     relaxed = preferences[: min(relaxation, len(preferences))]
@@ -299,9 +288,7 @@ def _list_preferences(pod: Pod, *, has_soft_taints: bool) -> tuple[_Preference, 
     node_affinity = affinity.node_affinity or NodeAffinity()
     for index in _heaviest_first([term.weight for term in node_affinity.preferred]):
         selector_term = node_affinity.preferred[index].preference
-        expressions = join_limited(
-            str(expression) for expression in selector_term.match_expressions
-        )
+        expressions = join_limited(str(e) for e in selector_term.match_expressions)
         preferences.append(
             _Preference(_NODE_AFFINITY, index, f"preferred node affinity {expressions}")
         )
@@ -344,7 +331,6 @@ def _build_spreads(
 def build_spread(
     pod: Pod, constraint: TopologySpreadConstraint, *, is_hard: bool
 ) -> SpreadConstraint:
-    """Resolve one of the pod's spread constraints."""
     return SpreadConstraint(
         key=constraint.topology_key,
         pod_selector=build_spread_selector(pod, constraint),
@@ -362,19 +348,12 @@ def _build_affinity_terms(
     pod_affinity = affinity.pod_affinity or PodAffinity()
     pod_anti_affinity = affinity.pod_anti_affinity or PodAffinity()
     required = [pod_affinity.required] if pod_affinity.required else []
-    kept_affinity = sorted(
-        preference.index for preference in kept if preference.kind == _POD_AFFINITY
-    )
-    kept_anti_affinity = sorted(
-        preference.index for preference in kept if preference.kind == _POD_ANTI_AFFINITY
-    )
-    groups = (
-        *required,
-        *((pod_affinity.preferred[index].pod_affinity_term,) for index in kept_affinity),
-    )
+    kept_affinity = sorted(p.index for p in kept if p.kind == _POD_AFFINITY)
+    kept_anti_affinity = sorted(p.index for p in kept if p.kind == _POD_ANTI_AFFINITY)
+    groups = (*required, *((pod_affinity.preferred[i].pod_affinity_term,) for i in kept_affinity))
     anti_terms = (
         *pod_anti_affinity.required,
-        *(pod_anti_affinity.preferred[index].pod_affinity_term for index in kept_anti_affinity),
+        *(pod_anti_affinity.preferred[i].pod_affinity_term for i in kept_anti_affinity),
     )
     return (
         tuple(build_terms(pod, group, view) for group in groups),
@@ -392,12 +371,8 @@ def _check_topology_keys(groups: Iterable[tuple[AffinityTerm, ...]]) -> Iterator
 def required_anti_affinity(pod: Pod, view: View) -> tuple[AffinityTerm, ...]:
     """Return a pod's required anti-affinity terms, which also apply to incoming pods."""
     affinity = pod.spec.affinity
-    pod_anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
-    return (
-        ()
-        if pod_anti_affinity is None
-        else tuple(build_term(pod, term, view) for term in pod_anti_affinity.required)
-    )
+    anti = affinity.pod_anti_affinity if affinity is not None else None
+    return () if anti is None else tuple(build_term(pod, term, view) for term in anti.required)
 
 
 def _check_gates(pod: Pod) -> Iterator[FilterFailure]:
@@ -418,15 +393,13 @@ def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:
 def _check_term_counts(
     pod: Pod, affinity: Affinity, terms: tuple[NodeSelectorTerm, ...] | None
 ) -> Iterator[FilterFailure]:
-    pod_affinity, pod_anti_affinity = affinity.pod_affinity, affinity.pod_anti_affinity
+    pod_affinity, anti = affinity.pod_affinity, affinity.pod_anti_affinity
     counts = {
         "required node affinity terms": len(terms or ()),
         "pod affinity terms": len((*pod_affinity.required, *pod_affinity.preferred))
         if pod_affinity
         else 0,
-        "pod anti-affinity terms": len((*pod_anti_affinity.required, *pod_anti_affinity.preferred))
-        if pod_anti_affinity
-        else 0,
+        "pod anti-affinity terms": len((*anti.required, *anti.preferred)) if anti else 0,
         "topologySpreadConstraints": len(pod.spec.topology_spread_constraints),
     }
     for field, count in counts.items():

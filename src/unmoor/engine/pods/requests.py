@@ -30,7 +30,7 @@ def check_int32_fields(pod: Pod, affinity: Affinity) -> Iterator[FilterFailure]:
         field = f"topologySpreadConstraints[{index}]"
         yield from _check_int32(f"{field}.maxSkew", spread.max_skew)
         yield from _check_int32(f"{field}.minDomains", spread.min_domains)
-    node_affinity, pod_affinity, pod_anti_affinity = (
+    node_affinity, pod_affinity, anti = (
         affinity.node_affinity,
         affinity.pod_affinity,
         affinity.pod_anti_affinity,
@@ -38,9 +38,7 @@ def check_int32_fields(pod: Pod, affinity: Affinity) -> Iterator[FilterFailure]:
     weights = {
         "nodeAffinity": [term.weight for term in node_affinity.preferred] if node_affinity else (),
         "podAffinity": [term.weight for term in pod_affinity.preferred] if pod_affinity else (),
-        "podAntiAffinity": [term.weight for term in pod_anti_affinity.preferred]
-        if pod_anti_affinity
-        else (),
+        "podAntiAffinity": [term.weight for term in anti.preferred] if anti else (),
     }
     for field, values in weights.items():
         for index, weight in enumerate(values):
@@ -51,7 +49,6 @@ def check_int32_fields(pod: Pod, affinity: Affinity) -> Iterator[FilterFailure]:
 
 
 def check_int32_ports(pod: Pod) -> Iterator[FilterFailure]:
-    """Yield a failure for each out-of-range container port."""
     for field, containers in (
         ("containers", pod.spec.containers),
         ("initContainers", pod.spec.init_containers),
@@ -108,9 +105,7 @@ def pod_usage(pod: Pod) -> dict[str, int]:
     if not is_resized(pod):
         return pod_requests(pod)
     status = pod.status
-    statuses = {
-        entry.name: entry for entry in (*status.container_statuses, *status.init_container_statuses)
-    }
+    statuses = {s.name: s for s in (*status.container_statuses, *status.init_container_statuses)}
     is_infeasible = pod.is_resize_infeasible
 
     def container_usage(container: Container) -> Resources:
@@ -144,13 +139,13 @@ def is_resized(pod: Pod) -> bool:
     """Check whether the allocated or actual requests differ from the spec."""
     status, pod_level = pod.status, pod.spec.resources
     containers = None
-    for container_status in status.container_statuses + status.init_container_statuses:
-        if container_status.resources is not None:
+    for entry in status.container_statuses + status.init_container_statuses:
+        if entry.resources is not None:
             containers = containers or {
                 c.name: c for c in pod.spec.containers + pod.spec.init_containers
             }
-            if container_status.name in containers and not _matches_spec(
-                containers[container_status.name].resources, container_status
+            if entry.name in containers and not _matches_spec(
+                containers[entry.name].resources, entry
             ):
                 return True
     return (
@@ -191,9 +186,7 @@ def _sum_containers(
         highest = resources.max_resources(highest, needed)
         if is_sidecar:
             sidecars = needed
-    running = resources.total(
-        (sidecars, *(for_running(container) for container in pod.spec.containers))
-    )
+    running = resources.total((sidecars, *(for_running(c) for c in pod.spec.containers)))
     return {**resources.max_resources(highest, running)}
 
 
@@ -239,14 +232,12 @@ class RequestsCache:
     """Caches pod requests by the identity of the spec parts, which a workload's pods share."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.names: set[str] = set()
         """Every resource name seen so far."""
         self._cache: dict[tuple[int, int, int, int], tuple[PodSpec, Resources]] = {}
 
     @property
     def count(self) -> int:
-        """The number of cached specs."""
         return len(self._cache)
 
     def get(self, pod: Pod) -> Resources:

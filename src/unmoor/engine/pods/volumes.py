@@ -65,10 +65,9 @@ class VolumeRequirement(msgspec.Struct, frozen=True, gc=False):
 
 
 def get_volume_requirements(pod: Pod, view: View) -> tuple[VolumeRequirement, ...]:
-    """Return the requirement of each claim, in volume order."""
     return tuple(
-        _resolve_claim(pod, name, ephemeral_volume, view)
-        for name, ephemeral_volume in _claims_by_name(pod).items()
+        _resolve_claim(pod, name, ephemeral, view)
+        for name, ephemeral in _claims_by_name(pod).items()
     )
 
 
@@ -199,31 +198,25 @@ def _driver_and_handle(volume: PersistentVolume) -> tuple[str, str]:
 
 def _resolve_unbound(claim: PersistentVolumeClaim, view: View) -> VolumeRequirement:
     class_name = claim.spec.storage_class_name
-    storage_class = (
-        default_class(view) if class_name is None else view.get(STORAGE_CLASSES, class_name)
-    )
-    if storage_class is None:
+    sc = default_class(view) if class_name is None else view.get(STORAGE_CLASSES, class_name)
+    if sc is None:
         cause = (
             "there is no storage class set and no default"
             if not class_name
             else (f"storage class {class_name} does not exist")
         )
         return VolumeRequirement(claim.name, problem=f"unbound, and {cause}")
-    if not storage_class.waits_for_consumer:
+    if not sc.waits_for_consumer:
         return VolumeRequirement(
-            claim.name,
-            problem=f"unbound, and storage class {storage_class.name} uses Immediate binding",
+            claim.name, problem=f"unbound, and storage class {sc.name} uses Immediate binding"
         )
-    if storage_class.provisioner == NO_PROVISIONER:
+    if sc.provisioner == NO_PROVISIONER:
         return VolumeRequirement(
-            claim.name,
-            problem=f"unbound, and storage class {storage_class.name} has no provisioner",
+            claim.name, problem=f"unbound, and storage class {sc.name} has no provisioner"
         )
-    driver = MIGRATED_DRIVERS.get(storage_class.provisioner, storage_class.provisioner)
+    driver = MIGRATED_DRIVERS.get(sc.provisioner, sc.provisioner)
     topologies = [
-        terms
-        for terms in (_allowed_topologies(storage_class), _selected_node_terms(claim))
-        if terms
+        terms for terms in (_allowed_topologies(sc), _selected_node_terms(claim)) if terms
     ]
     handle = f"{claim.namespace}/{claim.name}"
     return VolumeRequirement(claim.name, topologies=tuple(topologies), driver=driver, handle=handle)
@@ -240,18 +233,11 @@ def _selected_node_terms(claim: PersistentVolumeClaim) -> tuple[NodeSelectorTerm
 
 def default_class(view: View) -> StorageClass | None:
     """Return the newest default class; ties go to the first by name."""
-    defaults = [
-        storage_class for storage_class in view.sorted(STORAGE_CLASSES) if storage_class.is_default
-    ]
-    stamps = [storage_class.metadata.creation_timestamp for storage_class in defaults]
+    defaults = [sc for sc in view.sorted(STORAGE_CLASSES) if sc.is_default]
+    stamps = [sc.metadata.creation_timestamp for sc in defaults]
     newest = max((stamp for stamp in stamps if stamp is not None), default=None)
     return next(
-        (
-            storage_class
-            for storage_class, created in zip(defaults, stamps, strict=True)
-            if created == newest
-        ),
-        None,
+        (sc for sc, created in zip(defaults, stamps, strict=True) if created == newest), None
     )
 
 
@@ -259,8 +245,8 @@ def _allowed_topologies(storage_class: StorageClass) -> tuple[NodeSelectorTerm, 
     return tuple(
         NodeSelectorTerm(
             match_expressions=tuple(
-                NodeSelectorRequirement(key=expression.key, operator="In", values=expression.values)
-                for expression in term.match_label_expressions
+                NodeSelectorRequirement(key=e.key, operator="In", values=e.values)
+                for e in term.match_label_expressions
             )
         )
         for term in storage_class.allowed_topologies

@@ -3,9 +3,8 @@
 If only pods change, only their nodes are rebuilt; any other change rebuilds everything.
 
 A simulation is a sequence of attempts, each giving a class its first feasible node or none. It
-would repeat exactly if the removed nodes have the same pods, no topology group that it read has
-changed, and no node that an attempt scanned has gained or lost capacity for that class. A result
-that might differ is always dropped.
+repeats exactly if the removed nodes have the same pods, no topology group that it read has changed,
+and no scanned node has gained or lost capacity for that class. Any other result is dropped.
 """
 
 from __future__ import annotations
@@ -66,7 +65,6 @@ class PodDelta(NamedTuple):
 def diff_pods(
     previous: ClusterState, current: ClusterState, indices: Iterable[int]
 ) -> list[PodDelta]:
-    """Return the pod changes on these nodes."""
     deltas = []
     for index in indices:
         # A pod that has not changed is the same object in both.
@@ -90,15 +88,11 @@ def filter_relevant_changes(
         identity = (pod.key, pod.uid, pod.metadata.creation_timestamp)
         return (identity, classes.get_id(pod), usage_cache.for_pod(pod).used, is_reschedulable(pod))
 
-    def differ(previous: StateNode, current: StateNode) -> bool:
-        if len(previous.pods) != len(current.pods) or replace(previous, pods=()) != replace(
-            current, pods=()
-        ):
+    def differ(old: StateNode, new: StateNode) -> bool:
+        if len(old.pods) != len(new.pods) or replace(old, pods=()) != replace(new, pods=()):
             return True
-        pairs = zip(previous.pods, current.pods, strict=True)
-        return any(
-            old is not new and scheduling_key(old) != scheduling_key(new) for old, new in pairs
-        )
+        pairs = zip(old.pods, new.pods, strict=True)
+        return any(a is not b and scheduling_key(a) != scheduling_key(b) for a, b in pairs)
 
     return [index for index in indices if differ(packer.state.nodes[index], state.nodes[index])]
 
@@ -211,19 +205,15 @@ class StateDelta:
         ):
             return False
         free = self._free
-        for pod_class, node_index in entry.attempts if self._indices else ():
-            scanned = (
-                len(self._indices)
-                if node_index == NO_NODE
-                else bisect_right(self._indices, node_index)
-            )
+        for pod_class, index in entry.attempts if self._indices else ():
+            scanned = len(self._indices) if index == NO_NODE else bisect_right(self._indices, index)
             if any(need.is_exclusive for need in pod_class.pod_info.volumes):
                 return False  # A pod on any node may have taken or released the claim.
             if scanned and self._differs(pod_class, free[:, :, :scanned]):
                 return False
-            if node_index in self._positions:
+            if index in self._positions:
                 free = free.copy()
-                free[:, :, self._positions[node_index]] -= pod_class.requests
+                free[:, :, self._positions[index]] -= pod_class.requests
         return True
 
     def _differs(self, pod_class: EquivalenceClass, free: Amounts) -> bool:
@@ -246,7 +236,6 @@ class ResultCache:
     """The results for the current and previous state, keyed by the removed nodes' names."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.current: dict[frozenset[str], CacheEntry] = {}
         self._previous: dict[frozenset[str], CacheEntry] = {}
         self._delta: StateDelta | None = None

@@ -60,7 +60,6 @@ class _Compiled(NamedTuple):
 
 
 def needs_rescheduling(pod: Pod) -> bool:
-    """Check whether a pod must be rescheduled when its node is removed."""
     return not (pod.is_of_its_node or pod.is_terminal)
 
 
@@ -74,7 +73,7 @@ class RemovalSimulator:
         max_results: int = MAX_CACHED_RESULTS,
         usage_cache: PodUsageCache | None = None,
     ) -> None:
-        """Start on ``state``. ``is_reschedulable`` selects the pods that leave a removed node."""
+        """``is_reschedulable`` selects the pods that leave a removed node."""
         self._is_reschedulable = is_reschedulable
         self.usage_cache = usage_cache or PodUsageCache()
         self._type_cache = InstanceTypeCache()
@@ -95,7 +94,6 @@ class RemovalSimulator:
         self._diagnoser: tuple[list[Pod], Diagnoser] | None = None  # It references an old view.
 
     def _reset(self, state: ClusterState) -> None:
-        """Start over on an unrelated state."""
         self._set_state(state)
         if self.usage_cache.count > 2 * sum(len(node.pods) for node in state.nodes):
             self.usage_cache = PodUsageCache()  # Most cached pods no longer exist.
@@ -110,11 +108,7 @@ class RemovalSimulator:
         self._soft_tainted = {getattr(target, "name", "") for target in state.iter_soft_tainted()}
 
     def update(self, state: ClusterState) -> None:
-        """Switch to a new state.
-
-        If only pods changed, only their nodes are rebuilt. Otherwise everything is rebuilt on the
-        next query.
-        """
+        """Switch states: rebuild nodes whose pods changed, or else all on the next query."""
         before, compiled, self._compiled = self.state, self._compiled, None
         indices = result_cache.find_changed_nodes(before, state) if compiled is not None else None
         if compiled is None or indices is None:
@@ -146,7 +140,6 @@ class RemovalSimulator:
         return self._compiled is not None
 
     def pods_to_reschedule(self, removed: Collection[str]) -> list[Pod]:
-        """Return the pods that must be rescheduled when these nodes are removed."""
         indices = self._get_indices(removed)
         for index in indices:
             if index not in self._pods_by_index:
@@ -176,9 +169,7 @@ class RemovalSimulator:
         On existing nodes they equal those of ``solve``; the cost optimizer does not run.
         """
         with self._checkout(pods) as (packer, *_):
-            self._pending_pods |= {
-                id(pod): pod for pod in pods
-            }  # The caches are keyed by identity.
+            self._pending_pods |= {id(pod): pod for pod in pods}  # Cached by identity.
             packer.begin(pods)
             packer.run()
             placements = packer.placements
@@ -300,9 +291,7 @@ class RemovalSimulator:
     def _get_diagnoser(
         self, state: ClusterState, removed: frozenset[str], pods: list[Pod]
     ) -> Diagnoser:
-        """Return a diagnoser for one query. It runs its own simulation and is kept until the
-        next.
-        """
+        """Return a diagnoser with its own simulation, cached until the next query."""
         cached = self._diagnoser
         if cached is None or cached[0] is not pods:
             usage_cache = self.usage_cache if state is self.state else None

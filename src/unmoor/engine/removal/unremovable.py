@@ -32,11 +32,7 @@ MAX_DOMAINS = 64
 MIN_FEASIBLE_NODES = 2
 """With this many feasible nodes, one remains when the pod's own node is removed."""
 _INFINITY = 2**40
-_NO_CAPACITY = FilterFailure(
-    Constraint.RESOURCES,
-    "",
-    "fits no other node and no new machine",
-)
+_NO_CAPACITY = FilterFailure(Constraint.RESOURCES, "", "fits no other node and no new machine")
 
 
 class BlockingPod(msgspec.Struct, frozen=True):
@@ -74,13 +70,11 @@ class UnremovableNodes:
     """
 
     def __init__(self) -> None:
-        """Start empty."""
         self._classes: dict[int, _ClassState] = {}
         self._classes_by_node: dict[int, list[int]] = {}
         self._pod_counts: dict[int, int] = {}
 
     def is_tracked(self, node_index: int) -> bool:
-        """Check whether the node's pods have been added."""
         return node_index in self._classes_by_node
 
     def evaluate(self, packer: BinPacker, indices: Collection[int]) -> dict[int, BlockingPod]:
@@ -144,7 +138,6 @@ class UnremovableNodes:
 
     @staticmethod
     def _may_be_unblocked(packer: BinPacker, entry: _ClassState, indices: list[int]) -> bool:
-        """Check whether the changes may unblock the class."""
         if not entry.blocked or entry.pod_class is None:
             return False  # An invalid pod stays invalid.
         if entry.group_ids or not set(entry.feasible).isdisjoint(indices):
@@ -212,15 +205,11 @@ class _Evaluator:
         self, pod_class: EquivalenceClass, indices: list[int]
     ) -> dict[int, FilterFailure]:
         head = self._packer.first_fit.get_head(pod_class)
-        without_node = [
-            node_index for node_index in indices if set(head[:MIN_FEASIBLE_NODES]) <= {node_index}
-        ]
+        without_node = [index for index in indices if set(head[:MIN_FEASIBLE_NODES]) <= {index}]
         failures = dict.fromkeys(
             [] if without_node and self._fits_machine(pod_class) else without_node, _NO_CAPACITY
         )
-        remaining = np.array(
-            [node_index for node_index in indices if node_index not in failures], dtype=np.int64
-        )
+        remaining = np.array([index for index in indices if index not in failures], dtype=np.int64)
         for spread in self._spreads(pod_class) if len(remaining) else ():
             blocked = remaining[~self._has_valid_domain(pod_class, spread, remaining)]
             message = "every domain with capacity would exceed maxSkew"
@@ -257,7 +246,6 @@ class _Evaluator:
         return spread.spread.is_hard and is_same and spread.group.domains.capacity <= MAX_DOMAINS
 
     def _fits_machine(self, pod_class: EquivalenceClass) -> bool:
-        """Check whether a new or in-flight machine may fit the class."""
         packer = self._packer
         return any(True for _ in packer.launch_options(pod_class)) or bool(
             self._match_in_flight(pod_class).any()
@@ -276,9 +264,9 @@ class _Evaluator:
                 machine.req_group.number,
                 machine.flags.tobytes(),
             )
-            for alternative in pod_class.pod_info.strict_alternatives if key not in seen else ():
+            for alt in pod_class.pod_info.strict_alternatives if key not in seen else ():
                 req_group = req_groups.intersect(
-                    machine.req_group, req_groups.intern_alternative(alternative), alternative
+                    machine.req_group, req_groups.intern_alternative(alt), alt
                 )
                 if req_group is not None:
                     flags = machine.flags & req_group.types
@@ -293,9 +281,7 @@ class _Evaluator:
         packer = self._packer
         if not len(packer.machines):
             return np.zeros(0, dtype=bool)
-        tolerated = [
-            packer.fitter.tolerates(pod_class, machine.base) for machine in packer.machines.all
-        ]
+        tolerated = [packer.fitter.tolerates(pod_class, m.base) for m in packer.machines.all]
         mask: Flags = (
             packer.machines.may_fit(pod_class)
             & packer.compatible_machines(pod_class)

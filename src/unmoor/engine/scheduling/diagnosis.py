@@ -54,8 +54,8 @@ def is_offered(types: Iterable[InstanceType], requirements: Requirements) -> boo
     allows = offering_filter(requirements)
     return any(
         allows(*offering_values(offering))
-        for instance_type in filter_compatible(types, requirements)
-        for offering in instance_type.offerings
+        for it in filter_compatible(types, requirements)
+        for offering in it.offerings
     )
 
 
@@ -80,12 +80,8 @@ def explain_requirements(
     if unknown := list(_explain_unknown_values(requirements, types, defaults)):
         more = len(unknown) - max_shown
         return "; ".join(unknown[:max_shown]) + (f"; and {more} more" if more > 0 else "")
-    candidates = [
-        requirement for requirement in requirements if requirement.key not in NON_TYPE_LABELS
-    ]
-    candidates.sort(
-        key=lambda requirement: requirement.key not in defaults
-    )  # Try the defaults first.
+    candidates = [req for req in requirements if req.key not in NON_TYPE_LABELS]
+    candidates.sort(key=lambda req: req.key not in defaults)  # Defaults first.
     max_size = 2 if len(candidates) <= MAX_REQUIREMENTS_FOR_PAIRS else 1
     for count in range(1, max_size + 1):
         for conflicting in combinations(candidates[:MAX_TRIED_REQUIREMENTS], count):
@@ -94,17 +90,13 @@ def explain_requirements(
     return "no instance type satisfies all requirements"
 
 
-def check_provisioner_exists(
-    pod_info: PodInfo, provisioners: Collection[str]
-) -> FilterFailure | None:
+def check_provisioner_exists(info: PodInfo, provisioners: Collection[str]) -> FilterFailure | None:
     """Return a failure if the pod selects only provisioners that do not exist."""
-    requirements = [
-        alternative.get(names.PROVISIONER_NAME) for alternative in pod_info.alternatives
-    ]
-    requested = sorted({value for requirement in requirements for value in requirement.values})
+    requirements = [alt.get(names.PROVISIONER_NAME) for alt in info.alternatives]
+    requested = sorted({value for req in requirements for value in req.values})
     if (
         not requested
-        or any(requirement.is_complement for requirement in requirements)
+        or any(req.is_complement for req in requirements)
         or set(requested) & set(provisioners)
     ):
         return None
@@ -119,17 +111,11 @@ def check_provisioner_exists(
 
 
 def filter_selected_templates(
-    pod_info: PodInfo, templates: Sequence[MachineTemplate]
+    info: PodInfo, templates: Sequence[MachineTemplate]
 ) -> Sequence[MachineTemplate]:
     """Return the templates that the pod does not exclude by name; all if it excludes all."""
-    requirements = [
-        alternative.get(names.PROVISIONER_NAME) for alternative in pod_info.alternatives
-    ]
-    selected = [
-        template
-        for template in templates
-        if any(requirement.allows(template.provisioner) for requirement in requirements)
-    ]
+    requirements = [alt.get(names.PROVISIONER_NAME) for alt in info.alternatives]
+    selected = [t for t in templates if any(req.allows(t.provisioner) for req in requirements)]
     return selected or templates
 
 
@@ -137,11 +123,7 @@ def describe_largest_type(types: Iterable[InstanceType], requests: Resources) ->
     """Name the largest type in a resource that no type has enough of; "" if there is none."""
     candidates = list(types)
     for name, amount in requests.items():
-        biggest = max(
-            candidates,
-            key=lambda instance_type: instance_type.allocatable.get(name, 0),
-            default=None,
-        )
+        biggest = max(candidates, key=lambda it: it.allocatable.get(name, 0), default=None)
         if biggest is not None and biggest.allocatable.get(name, 0) < amount:
             if not biggest.allocatable.get(name, 0):
                 return f"no type has any {name}"
@@ -174,26 +156,22 @@ def _explain_unknown_values(
     requirements: Requirements, types: Sequence[InstanceType], defaults: Collection[str]
 ) -> Iterator[str]:
     """Yield a message for each requirement whose values no type or offering has."""
-    for requirement in requirements:
-        options = (
-            frozenset() if requirement.is_complement else _offered_values(requirement.key, types)
-        )
-        if options and requirement.values and not requirement.values & options:
-            suggestions = _suggest(sorted(requirement.values), options)
+    for req in requirements:
+        options = frozenset() if req.is_complement else _offered_values(req.key, types)
+        if options and req.values and not req.values & options:
+            suggestions = _suggest(sorted(req.values), options)
             hint = (
                 f"did you mean {format_names(tuple(suggestions))}?"
                 if suggestions
                 else _format_options(options)
             )
-            yield f"no offering matches {requirement}{_default_note(requirement, defaults)}; {hint}"
+            yield f"no offering matches {req}{_default_note(req, defaults)}; {hint}"
 
 
 def _offered_values(key: str, types: Iterable[InstanceType]) -> frozenset[str]:
     if key in OFFERING_KEYS:
-        return label_values(key, (offering for kind in types for offering in kind.offerings))
-    return frozenset(
-        value for instance_type in types if (value := type_label(instance_type, key)) is not None
-    )
+        return label_values(key, (offering for it in types for offering in it.offerings))
+    return frozenset(value for it in types if (value := type_label(it, key)) is not None)
 
 
 def _explain_conflict(
@@ -205,14 +183,8 @@ def _explain_conflict(
     """Name the conflicting requirements, and the values that the remaining types offer."""
     [first, *_] = conflicting
     remaining = _without(requirements, conflicting)
-    others = [
-        instance_type
-        for instance_type in filter_compatible(types, remaining)
-        if is_offered((instance_type,), remaining)
-    ]
-    text = " and ".join(
-        f"{requirement}{_default_note(requirement, defaults)}" for requirement in conflicting
-    )
+    others = [it for it in filter_compatible(types, remaining) if is_offered((it,), remaining)]
+    text = " and ".join(f"{req}{_default_note(req, defaults)}" for req in conflicting)
     offered = (
         _format_options(_offered_values(first.key, others))
         if len(conflicting) == 1
@@ -226,14 +198,12 @@ def _format_options(options: Collection[str]) -> str:
     return f"options: {format_names(tuple(ordered))}" if options else "remove it"
 
 
-def _default_note(requirement: Requirement, defaults: Collection[str]) -> str:
-    return " (a default: add a requirement to override it)" if requirement.key in defaults else ""
+def _default_note(req: Requirement, defaults: Collection[str]) -> str:
+    return " (a default: add a requirement to override it)" if req.key in defaults else ""
 
 
 def _without(requirements: Requirements, conflicting: Collection[Requirement]) -> Requirements:
-    return Requirements.all_of(
-        requirement for requirement in requirements if requirement not in conflicting
-    )
+    return Requirements.all_of(req for req in requirements if req not in conflicting)
 
 
 NONE_AVAILABLE = ", none is available"
@@ -252,11 +222,7 @@ def no_instance_type_failure(
     types: Iterable[InstanceType], requirements: Requirements, requests: Resources
 ) -> FilterFailure:
     """Return the failure for no remaining type: either size, or requirements and offerings."""
-    large_enough = [
-        instance_type
-        for instance_type in types
-        if resources.fits(requests, instance_type.allocatable)
-    ]
+    large_enough = [it for it in types if resources.fits(requests, it.allocatable)]
     requested = format_requests(requests)
     if not large_enough:
         return FilterFailure(
@@ -278,9 +244,9 @@ def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
     return msgspec.structs.replace(
         template,
         requirements=Requirements.all_of(
-            requirement
-            for requirement in template.requirements
-            if requirement.key not in template.defaults & INSTANCE_TYPE_KEYS
+            req
+            for req in template.requirements
+            if req.key not in template.defaults & INSTANCE_TYPE_KEYS
         ),
         types=template.types + template.excluded_types,
         defaults=template.defaults - INSTANCE_TYPE_KEYS,
@@ -289,30 +255,22 @@ def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
 
 
 def explain_defaults(
-    failures: FilterFailures,
-    template: MachineTemplate,
-    pod_info: PodInfo,
-    remaining_failures: FilterFailures,
+    failures: FilterFailures, template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailures:
     """Return the failures, naming the provisioner default wherever one is the cause.
 
-    ``remaining_failures`` are those that would remain without the type defaults.
+    ``residual`` are the failures that would remain without the type defaults.
     """
-    return tuple(
-        _explain_failure(failure, template, pod_info, remaining_failures) for failure in failures
-    )
+    return tuple(_explain_failure(failure, template, info, residual) for failure in failures)
 
 
 def _explain_failure(
-    failure: FilterFailure,
-    template: MachineTemplate,
-    pod_info: PodInfo,
-    remaining_failures: FilterFailures,
+    failure: FilterFailure, template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailure:
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject in template.defaults:
         hint = "a provisioner default: add a requirement to override it"
     elif failure.constraint is Constraint.INSTANCE_TYPE:
-        return _explain_type_failure(failure, template, pod_info, remaining_failures)
+        return _explain_type_failure(failure, template, info, residual)
     else:
         hint = ""
     if not hint:
@@ -321,16 +279,13 @@ def _explain_failure(
 
 
 def _explain_type_failure(
-    failure: FilterFailure,
-    template: MachineTemplate,
-    pod_info: PodInfo,
-    remaining_failures: FilterFailures,
+    failure: FilterFailure, template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailure:
     """Once the cause is known, the full list of requirements is dropped from the message."""
-    cause = _explain_excluded_types(template, pod_info, remaining_failures)
-    if not cause and (blocking := _explain_blocking_requirement(template, pod_info)):
+    cause = _explain_excluded_types(template, info, residual)
+    if not cause and (blocking := _explain_blocking_requirement(template, info)):
         return msgspec.structs.replace(failure, message=blocking)
-    cause = cause or _explain_size(template, pod_info)
+    cause = cause or _explain_size(template, info)
     if not cause:
         return failure
     head, separator, _ = failure.message.partition(NONE_AVAILABLE)
@@ -338,66 +293,45 @@ def _explain_type_failure(
 
 
 def _explain_excluded_types(
-    template: MachineTemplate, pod_info: PodInfo, remaining_failures: FilterFailures
+    template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> str:
     """Name the types that only the defaults exclude, and the fix."""
-    excluded = _fitting_types(template.excluded_types, template, pod_info)
-    if not excluded or _fitting_types(template.types, template, pod_info):
+    excluded = _fitting_types(template.excluded_types, template, info)
+    if not excluded or _fitting_types(template.types, template, info):
         return ""
-    remedy = (
-        f"even with these: {remaining_failures[0]}"
-        if remaining_failures
-        else _remedy(excluded, template)
-    )
+    remedy = f"even with these: {residual[0]}" if residual else _remedy(excluded, template)
     return (
-        f"{format_names(tuple(kind.name for kind in excluded))} would fit, but provisioner "
+        f"{format_names(tuple(it.name for it in excluded))} would fit, but provisioner "
         f"{template.provisioner} has no instance type requirement and defaults to "
         f"{_format_defaults(template)}: {remedy}"
     )
 
 
-def _explain_blocking_requirement(template: MachineTemplate, pod_info: PodInfo) -> str:
+def _explain_blocking_requirement(template: MachineTemplate, info: PodInfo) -> str:
     """Name the requirement that fails at any size; "" if some alternative leaves a type."""
-    combined = (
-        template.requirements.intersection(alternative) for alternative in pod_info.alternatives
-    )
-    messages = [
-        explain_requirements(requirements, template.types, template.defaults)
-        for requirements in combined
-    ]
+    combined = (template.requirements.intersection(alt) for alt in info.alternatives)
+    messages = [explain_requirements(reqs, template.types, template.defaults) for reqs in combined]
     return messages[0] if messages and all(messages) else ""
 
 
-def _explain_size(template: MachineTemplate, pod_info: PodInfo) -> str:
-    """Describe the largest type that satisfies the pod's requirements."""
-    requests = resources.add(template.daemon_overhead, pod_info.requests)
-    combined = [
-        template.requirements.intersection(alternative) for alternative in pod_info.alternatives
-    ]
+def _explain_size(template: MachineTemplate, info: PodInfo) -> str:
+    requests = resources.add(template.daemon_overhead, info.requests)
+    combined = [template.requirements.intersection(alt) for alt in info.alternatives]
     compatible = [
-        instance_type
-        for alternative in combined
-        for instance_type in filter_compatible(template.types, alternative)
-        if available_offerings(instance_type, alternative)
+        it
+        for alt in combined
+        for it in filter_compatible(template.types, alt)
+        if available_offerings(it, alt)
     ]
     return describe_largest_type(compatible, requests)
 
 
 def _fitting_types(
-    types: Iterable[InstanceType], template: MachineTemplate, pod_info: PodInfo
+    types: Iterable[InstanceType], template: MachineTemplate, info: PodInfo
 ) -> list[InstanceType]:
-    """Return the types that fit the pod and satisfy its requirements."""
-    requests = resources.add(template.daemon_overhead, pod_info.requests)
-    large_enough = [
-        instance_type
-        for instance_type in types
-        if resources.fits(requests, instance_type.allocatable)
-    ]
-    return [
-        instance_type
-        for instance_type in large_enough
-        if any(is_compatible(instance_type, alternative) for alternative in pod_info.alternatives)
-    ]
+    requests = resources.add(template.daemon_overhead, info.requests)
+    large_enough = [it for it in types if resources.fits(requests, it.allocatable)]
+    return [it for it in large_enough if any(is_compatible(it, alt) for alt in info.alternatives)]
 
 
 def _remedy(types: list[InstanceType], template: MachineTemplate) -> str:
@@ -414,5 +348,5 @@ def _format_defaults(template: MachineTemplate) -> str:
 
 
 def _categories(types: list[InstanceType]) -> list[str]:
-    categories = {instance_type.labels.get(names.INSTANCE_CATEGORY, "") for instance_type in types}
+    categories = {it.labels.get(names.INSTANCE_CATEGORY, "") for it in types}
     return sorted(categories - {""})

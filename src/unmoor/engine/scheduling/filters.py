@@ -34,46 +34,38 @@ def filter_daemon_pod(pod: Pod, node: Node) -> tuple[FilterFailure, ...]:
     """Return the failures that capacity cannot fix; a DaemonSet checks only these."""
     affinity = pod.spec.affinity
     required = affinity.node_affinity.required if affinity and affinity.node_affinity else None
-    state_node = StateNode(
+    target = StateNode(
         name=node.name,
         labels=node.metadata.labels,
         taints=node.spec.taints,
         is_cordoned=node.is_cordoned,
     )
     return (
-        *_filter_unschedulable(pod.spec.tolerations, state_node),
-        *_filter_node_taints(pod.spec.tolerations, state_node, taint.HARD_EFFECTS),
-        *_filter_node_selector(pod.spec.node_selector, state_node),
-        *_filter_node_affinity(
-            None if required is None else required.node_selector_terms, state_node
-        ),
+        *_filter_unschedulable(pod.spec.tolerations, target),
+        *_filter_node_taints(pod.spec.tolerations, target, taint.HARD_EFFECTS),
+        *_filter_node_selector(pod.spec.node_selector, target),
+        *_filter_node_affinity(None if required is None else required.node_selector_terms, target),
     )
 
 
-def filter_node(pod_info: PodInfo, node: StateNode) -> tuple[FilterFailure, ...]:
+def filter_node(info: PodInfo, node: StateNode) -> tuple[FilterFailure, ...]:
     """Return the failures that do not depend on the node's pods."""
-    return tuple(
-        failure for node_filter in NODE_FILTERS for failure in node_filter.check(pod_info, node)
-    )
+    return tuple(failure for f in NODE_FILTERS for failure in f.check(info, node))
 
 
 def filter_machine_base(
-    pod_info: PodInfo, base: MachineTemplate | InFlightMachine
+    info: PodInfo, base: MachineTemplate | InFlightMachine
 ) -> tuple[FilterFailure, ...]:
     """Return the failures on a pending machine that do not depend on its requirements."""
-    return tuple(
-        failure
-        for node_filter in NODE_FILTERS
-        for failure in node_filter.check_machine(pod_info, base)
-    )
+    return tuple(failure for f in NODE_FILTERS for failure in f.check_machine(info, base))
 
 
-def matches_node_affinity(pod_info: PodInfo, node: StateNode) -> bool:
+def matches_node_affinity(info: PodInfo, node: StateNode) -> bool:
     """Check the node selector and required node affinity, as topology spread does."""
     return not any(
         (
-            *_filter_node_selector(pod_info.pod.spec.node_selector, node),
-            *_filter_node_affinity(pod_info.required_terms, node),
+            *_filter_node_selector(info.pod.spec.node_selector, node),
+            *_filter_node_affinity(info.required_terms, node),
         )
     )
 
@@ -112,14 +104,14 @@ def filter_volume_limits(
     return tuple(failures)
 
 
-def prefilter_pod(pod_info: PodInfo) -> tuple[FilterFailure, ...]:
+def prefilter_pod(info: PodInfo) -> tuple[FilterFailure, ...]:
     """Return the failures that make the pod unschedulable on every node."""
     broken = tuple(
         FilterFailure(Constraint.VOLUME, volume.claim, volume.problem)
-        for volume in pod_info.volumes
+        for volume in info.volumes
         if volume.problem
     )
-    return (*pod_info.problems, *broken)
+    return (*info.problems, *broken)
 
 
 def filter_taints(
@@ -127,7 +119,6 @@ def filter_taints(
     taints: Iterable[Taint],
     effects: tuple[str, ...] = ALL_EFFECTS,
 ) -> tuple[FilterFailure, ...]:
-    """Return a failure for each untolerated taint."""
     return tuple(
         FilterFailure(Constraint.TAINT, node_taint.identity_text, f"no toleration for {node_taint}")
         for node_taint in taints
@@ -153,11 +144,7 @@ def _filter_node_taints(
     tolerations: tuple[Toleration, ...], node: StateNode, effects: tuple[str, ...]
 ) -> tuple[FilterFailure, ...]:
     """The cordon taint is not reported again for a cordoned node."""
-    counted = [
-        node_taint
-        for node_taint in node.taints
-        if not (node.is_cordoned and taint.is_same(node_taint, taint.CORDON))
-    ]
+    counted = [t for t in node.taints if not (node.is_cordoned and taint.is_same(t, taint.CORDON))]
     return filter_taints(tolerations, counted, effects)
 
 
@@ -201,9 +188,7 @@ def _describe_mismatch(terms: tuple[NodeSelectorTerm, ...], node: StateNode) -> 
         except SelectorError as error:
             problem = problem or str(error)
     descriptions = (
-        join_limited(
-            str(expression) for expression in (*term.match_expressions, *term.match_fields)
-        )
+        join_limited(str(e) for e in (*term.match_expressions, *term.match_fields))
         for term in terms
     )
     return problem or join_limited(descriptions, " or ")
@@ -237,10 +222,10 @@ class NodeFilter(msgspec.Struct, frozen=True, kw_only=True):
     ] = _nothing
 
 
-def _affinity_terms(pod_info: PodInfo) -> tuple[tuple[NodeSelectorTerm, ...], ...]:
+def _affinity_terms(info: PodInfo) -> tuple[tuple[NodeSelectorTerm, ...], ...]:
     """Return the required terms and the preferred term, each as a list of alternatives."""
-    terms = () if pod_info.required_terms is None else (pod_info.required_terms,)
-    return terms if pod_info.preferred_term is None else (*terms, (pod_info.preferred_term,))
+    terms = () if info.required_terms is None else (info.required_terms,)
+    return terms if info.preferred_term is None else (*terms, (info.preferred_term,))
 
 
 def _term_keys(terms: Iterable[tuple[NodeSelectorTerm, ...]]) -> Iterator[str]:
@@ -252,51 +237,51 @@ def _term_keys(terms: Iterable[tuple[NodeSelectorTerm, ...]]) -> Iterator[str]:
 
 NODE_FILTERS: tuple[NodeFilter, ...] = (
     NodeFilter(
-        check=lambda pod_info, node: _filter_unschedulable(pod_info.tolerations, node),
-        pod_inputs=lambda pod_info: pod_info.tolerations,
+        check=lambda info, node: _filter_unschedulable(info.tolerations, node),
+        pod_inputs=lambda info: info.tolerations,
         node_inputs=lambda node: (node.is_cordoned, node.is_marked_for_deletion),
     ),
     NodeFilter(
-        check=lambda pod_info, node: _filter_node_taints(pod_info.tolerations, node, ALL_EFFECTS),
-        pod_inputs=lambda pod_info: pod_info.tolerations,
+        check=lambda info, node: _filter_node_taints(info.tolerations, node, ALL_EFFECTS),
+        pod_inputs=lambda info: info.tolerations,
         node_inputs=lambda node: node.taints,
-        check_machine=lambda pod_info, base: filter_taints(pod_info.tolerations, base.taints),
+        check_machine=lambda info, base: filter_taints(info.tolerations, base.taints),
     ),
     NodeFilter(
-        check=lambda pod_info, node: _filter_node_selector(pod_info.pod.spec.node_selector, node),
-        pod_inputs=lambda pod_info: pod_info.pod.spec.node_selector,
-        label_keys=lambda pod_info: pod_info.pod.spec.node_selector,
+        check=lambda info, node: _filter_node_selector(info.pod.spec.node_selector, node),
+        pod_inputs=lambda info: info.pod.spec.node_selector,
+        label_keys=lambda info: info.pod.spec.node_selector,
     ),
     NodeFilter(
-        check=lambda pod_info, node: (
+        check=lambda info, node: (
             failure
-            for terms in _affinity_terms(pod_info)
+            for terms in _affinity_terms(info)
             for failure in _filter_node_affinity(terms, node)
         ),
-        pod_inputs=lambda pod_info: (pod_info.required_terms, pod_info.preferred_term),
-        label_keys=lambda pod_info: _term_keys(_affinity_terms(pod_info)),
+        pod_inputs=lambda info: (info.required_terms, info.preferred_term),
+        label_keys=lambda info: _term_keys(_affinity_terms(info)),
     ),
     NodeFilter(
-        check=lambda pod_info, node: _filter_volume_topology(pod_info.volumes, node),
-        pod_inputs=lambda pod_info: [volume.topologies for volume in pod_info.volumes],
-        label_keys=lambda pod_info: _term_keys(
-            where for volume in pod_info.volumes for where in volume.topologies
+        check=lambda info, node: _filter_volume_topology(info.volumes, node),
+        pod_inputs=lambda info: [volume.topologies for volume in info.volumes],
+        label_keys=lambda info: _term_keys(
+            terms for volume in info.volumes for terms in volume.topologies
         ),
     ),
 )
 """In the order in which failures are reported."""
 
 
-def pod_filter_inputs(pod_info: PodInfo) -> list[object]:
+def pod_filter_inputs(info: PodInfo) -> list[object]:
     """Return everything that the node filters read of a pod."""
-    return [node_filter.pod_inputs(pod_info) for node_filter in NODE_FILTERS]
+    return [f.pod_inputs(info) for f in NODE_FILTERS]
 
 
-def filter_label_keys(pod_info: PodInfo) -> set[str]:
+def filter_label_keys(info: PodInfo) -> set[str]:
     """Return the node labels that the filters read for a pod; FIELD_NAME for the name."""
-    return {key for node_filter in NODE_FILTERS for key in node_filter.label_keys(pod_info)}
+    return {key for f in NODE_FILTERS for key in f.label_keys(info)}
 
 
 def node_filter_inputs(node: StateNode) -> Hashable:
     """Return everything that the filters read of a node, except labels and name."""
-    return tuple(node_filter.node_inputs(node) for node_filter in NODE_FILTERS)
+    return tuple(f.node_inputs(node) for f in NODE_FILTERS)

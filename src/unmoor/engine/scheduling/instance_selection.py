@@ -36,7 +36,6 @@ class OfferingChoice(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> OfferingName:
-        """The offering's name."""
         return OfferingName(self.type.name, self.offering.zone, self.offering.capacity_type)
 
     @property
@@ -78,10 +77,7 @@ def cheapest_first(
     any other remains. At most MAX_INSTANCE_TYPES are returned.
     """
     remaining = filter_instance_types(types, requirements, requests)
-    remaining = (
-        tuple(instance_type for instance_type in remaining if not is_exotic(instance_type))
-        or remaining
-    )
+    remaining = tuple(it for it in remaining if not is_exotic(it)) or remaining
     ranked = [cheapest_offering(instance_type, requirements) for instance_type in remaining]
     return tuple(sorted(ranked, key=_sort_key)[:MAX_INSTANCE_TYPES])
 
@@ -90,8 +86,8 @@ def cheapest_offering(instance_type: InstanceType, requirements: Requirements) -
     """Return the type's cheapest allowed, available offering, which must exist."""
     return min(
         (
-            OfferingChoice(instance_type, offering)
-            for offering in available_offerings(instance_type, requirements)
+            OfferingChoice(instance_type, o)
+            for o in available_offerings(instance_type, requirements)
         ),
         key=_sort_key,
     )

@@ -59,11 +59,7 @@ class NodeUsage:
         """The exclusive resources in use; computed lazily, since they are rarely needed."""
         return (
             *self.state_node.exclusive_resources,
-            *[
-                resource
-                for pod in self.state_node.pods
-                for resource in get_exclusive_resources(pod)
-            ],
+            *[res for pod in self.state_node.pods for res in get_exclusive_resources(pod)],
         )
 
 
@@ -71,7 +67,6 @@ class PodUsageCache:
     """Caches the usage of pods and nodes. It keeps every queried pod alive."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.requests = RequestsCache()
         self._by_pod: dict[int, PodUsage] = {}
         self._by_node: dict[str, NodeUsage] = {}
@@ -87,15 +82,12 @@ class PodUsageCache:
         )
 
     def get_signatures(self, view: View) -> PodSignatures:
-        """Return the signature cache, reset if the Namespaces have changed, since terms select
-        them.
-        """
+        """Return the signature cache, reset when Namespaces change, since terms select them."""
         if (namespaces := tuple(view.all(NAMESPACES).values())) != self._namespaces:
             self._signatures, self._namespaces = PodSignatures(), namespaces
         return self._signatures
 
     def for_pod(self, pod: Pod) -> PodUsage:
-        """Return a bound pod's usage."""
         cached = self._by_pod.get(id(pod))
         if cached is None:
             cached = self._by_pod[id(pod)] = PodUsage(
@@ -110,16 +102,12 @@ class PodUsageCache:
         except QuantityError:
             return {resources.PODS: 1}
 
-    def for_node(self, state_node: StateNode) -> NodeUsage:
+    def for_node(self, node: StateNode) -> NodeUsage:
         """Return a node's usage, cached until another node object of that name is passed."""
-        cached = self._by_node.get(state_node.name)
-        if cached is None or cached.state_node is not state_node:
-            self._node_pod_count += len(state_node.pods) - (
-                len(cached.state_node.pods) if cached else 0
-            )
-            cached = self._by_node[state_node.name] = NodeUsage(
-                state_node, map(self._safe_usage, state_node.pods)
-            )
+        cached = self._by_node.get(node.name)
+        if cached is None or cached.state_node is not node:
+            self._node_pod_count += len(node.pods) - (len(cached.state_node.pods) if cached else 0)
+            cached = self._by_node[node.name] = NodeUsage(node, map(self._safe_usage, node.pods))
         return cached
 
 
@@ -195,7 +183,6 @@ class ExistingNode:
         return clone
 
     def add_pod(self, pod_info: PodInfo) -> None:
-        """Reserve capacity for a pod."""
         self.pods.append(pod_info.pod)
         self.free = resources.subtract(self.free, pod_info.requests)
         self.exclusive_resources += pod_info.exclusive_resources
@@ -217,7 +204,6 @@ class PendingMachine:
     def __init__(
         self, name: str, base: MachineTemplate | InFlightMachine, types: tuple[InstanceType, ...]
     ) -> None:
-        """Start without pods, as one of ``types``."""
         self.name = name
         self.base = base
         self.provisioner = base.provisioner
@@ -230,7 +216,6 @@ class PendingMachine:
         self.volumes: tuple[volumes.VolumeRequirement, ...] = ()
 
     def domains(self, key: str) -> frozenset[str]:
-        """Return the machine's possible values of the label ``key``."""
         if key == names.HOSTNAME:
             return frozenset((self.name,))
         return possible_label_values(key, self.requirements, self.types)
@@ -256,15 +241,9 @@ def possible_label_values(
     """
     requirement = requirements.get(key)
     if key in OFFERING_KEYS:
-        offerings = (
-            offering
-            for instance_type in types
-            for offering in available_offerings(instance_type, requirements)
-        )
+        offerings = (o for it in types for o in available_offerings(it, requirements))
         return label_values(key, offerings)
-    type_values = {
-        label for instance_type in types if (label := type_label(instance_type, key)) is not None
-    }
+    type_values = {label for it in types if (label := type_label(it, key)) is not None}
     if type_values:
         return frozenset(value for value in type_values if requirement.allows(value))
     return custom_label_values(requirement)
@@ -305,12 +284,11 @@ def type_label(instance_type: InstanceType, key: str) -> str | None:
 def available_offerings(
     instance_type: InstanceType, requirements: Requirements
 ) -> tuple[Offering, ...]:
-    """Return the type's available offerings that the requirements allow."""
     allows = offering_filter(requirements)
     return tuple(
-        offering
-        for offering in instance_type.offerings
-        if offering.is_available and allows(offering.zone, offering.capacity_type, offering.zone_id)
+        o
+        for o in instance_type.offerings
+        if o.is_available and allows(o.zone, o.capacity_type, o.zone_id)
     )
 
 
@@ -353,16 +331,12 @@ def filter_compatible(
 ) -> tuple[InstanceType, ...]:
     """Return the types for which :func:`is_compatible` holds, checking each label value once."""
     remaining = tuple(types)
-    for requirement in requirements:
-        if requirement.key not in OFFERING_KEYS and requirement.key not in NON_TYPE_LABELS:
-            labels = [type_label(instance_type, requirement.key) for instance_type in remaining]
-            matches = {
-                label: _label_satisfies(requirement, label) for label in dict.fromkeys(labels)
-            }
+    for req in requirements:
+        if req.key not in OFFERING_KEYS and req.key not in NON_TYPE_LABELS:
+            labels = [type_label(it, req.key) for it in remaining]
+            matches = {label: _label_satisfies(req, label) for label in dict.fromkeys(labels)}
             remaining = tuple(
-                instance_type
-                for instance_type, label in zip(remaining, labels, strict=True)
-                if matches[label]
+                it for it, label in zip(remaining, labels, strict=True) if matches[label]
             )
     return remaining
 
@@ -395,10 +369,8 @@ def _type_satisfies(instance_type: InstanceType, requirement: Requirement) -> bo
     return _label_satisfies(requirement, type_label(instance_type, key))
 
 
-def _label_satisfies(requirement: Requirement, label: str | None) -> bool:
-    return (label is None and requirement.key not in names.PROVIDER_LABELS) or requirement.allows(
-        label
-    )
+def _label_satisfies(req: Requirement, label: str | None) -> bool:
+    return (label is None and req.key not in names.PROVIDER_LABELS) or req.allows(label)
 
 
 def filter_instance_types(
@@ -407,10 +379,5 @@ def filter_instance_types(
     """Return the types that are compatible, fit ``requests`` and are available."""
     compatible = filter_compatible(types, requirements)
     return filter_available(
-        (
-            instance_type
-            for instance_type in compatible
-            if resources.fits(requests, instance_type.allocatable)
-        ),
-        requirements,
+        (it for it in compatible if resources.fits(requests, it.allocatable)), requirements
     )

@@ -31,7 +31,6 @@ class PodSignatures:
     """Interns signatures. All views passed to it must have the same Namespaces."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.all: list[PodSignature] = []
         """By number."""
         self.pods: list[Pod] = []
@@ -41,24 +40,17 @@ class PodSignatures:
         self._by_node: dict[str, tuple[tuple[Pod, ...], list[int]]] = {}
 
     def for_pod(self, pod: Pod, view: View) -> PodSignature:
-        """Return the pod's signature."""
         meta, affinity = pod.metadata, pod.spec.affinity
         identity = (meta.namespace, id(meta.labels), id(affinity), meta.deletion_timestamp is None)
         signature = self._by_identity.get(identity)
         if signature is None:
-            pod_anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
-            terms_key = (
-                content_key(pod_anti_affinity.required)
-                if pod_anti_affinity is not None and pod_anti_affinity.required
-                else b""
-            )
+            anti = affinity.pod_anti_affinity if affinity is not None else None
+            terms_key = content_key(anti.required) if anti is not None and anti.required else b""
             content = (pod.namespace, content_key(meta.labels), terms_key, pod.is_deleting)
             signature = self._by_content.get(content)
             if signature is None:
                 terms = required_anti_affinity(pod, view)
-                signature = PodSignature(
-                    len(self.all), pod, terms, tuple(term.content for term in terms)
-                )
+                signature = PodSignature(len(self.all), pod, terms, tuple(t.content for t in terms))
                 self.all.append(signature)
                 self._by_content[content] = signature
             self.pods.append(pod)

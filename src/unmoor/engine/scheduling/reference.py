@@ -95,42 +95,38 @@ def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
     return ReferenceScheduler(state).solve(pods)
 
 
-def queue_key(pod: Pod, pod_info: PodInfo) -> tuple[int, int, datetime, Key, str]:
+def queue_key(pod: Pod, info: PodInfo) -> tuple[int, int, datetime, Key, str]:
     """Sort largest first, then oldest (R78). ``pod_info`` may be that of an identical pod."""
     created = pod.metadata.creation_timestamp or _NEVER
-    requests = pod_info.requests
+    requests = info.requests
     return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.key, pod.uid)
 
 
-def filter_existing_node(
-    pod_info: PodInfo, pod_topology: Topology, node: ExistingNode
-) -> FilterFailures:
+def filter_existing_node(info: PodInfo, topo: Topology, node: ExistingNode) -> FilterFailures:
     """Return all failures of a pod on an existing node; () if it fits."""
     return (
-        *filters.filter_node(pod_info, node.state_node),
-        *filters.filter_volume_limits(
-            pod_info.volumes, node.attached, node.state_node.volume_limits
-        ),
-        *find_conflicts(pod_info.exclusive_resources, node.exclusive_resources),
-        *filters.filter_resources(pod_info.requests, node.free),
-        *topology.filter_topology(pod_topology, node),
+        *filters.filter_node(info, node.state_node),
+        *filters.filter_volume_limits(info.volumes, node.attached, node.state_node.volume_limits),
+        *find_conflicts(info.exclusive_resources, node.exclusive_resources),
+        *filters.filter_resources(info.requests, node.free),
+        *topology.filter_topology(topo, node),
     )
 
 
 def fit_machine(
-    pod_info: PodInfo, pod_topology: Topology, machine: PendingMachine
+    info: PodInfo, topo: Topology, machine: PendingMachine
 ) -> MachineFit | FilterFailures:
     """Return the narrowed machine if it can take the pod, otherwise the failures."""
     failures = (
-        *filters.filter_machine_base(pod_info, machine.base),
-        *find_conflicts(pod_info.exclusive_resources, machine.exclusive_resources),
-        *pod_topology.claim_conflicts,
+        *filters.filter_machine_base(info, machine.base),
+        *find_conflicts(info.exclusive_resources, machine.exclusive_resources),
+        *topo.claim_conflicts,
     )
     if failures:
         return failures
-    first_failures: FilterFailures = pod_info.new_node_failures
-    for alternative in pod_info.alternatives:
-        fit = _fit_alternative(pod_info, pod_topology, machine, alternative)
+    first_failures: FilterFailures = info.new_node_failures
+    for alternative in info.alternatives:
+        fit = _fit_alternative(info, topo, machine, alternative)
         if isinstance(fit, MachineFit):
             return fit
         first_failures = first_failures or fit
@@ -138,31 +134,31 @@ def fit_machine(
 
 
 def _fit_alternative(
-    pod_info: PodInfo, pod_topology: Topology, machine: PendingMachine, alternative: Requirements
+    info: PodInfo, topo: Topology, machine: PendingMachine, alternative: Requirements
 ) -> MachineFit | FilterFailures:
     conflict = machine.requirements.first_incompatibility(
         alternative, undefined=names.PROVIDER_LABELS
     )
     if conflict is not None:
         return (FilterFailure(Constraint.REQUIREMENTS, conflict.key, str(conflict)),)
-    requests = resources.add(machine.requests, pod_info.requests)
+    requests = resources.add(machine.requests, info.requests)
     requirements = machine.requirements.intersection(alternative)
     types = filter_instance_types(machine.types, requirements, requests)
     if not types:
         return (no_instance_type_failure(machine.types, requirements, requests),)
-    if pod_info.volumes:
+    if info.volumes:
         limits, counts = (
             machine.base.volume_limits,
-            count_by_driver((*machine.volumes, *pod_info.volumes)),
+            count_by_driver((*machine.volumes, *info.volumes)),
         )
-        attaching = tuple(kind for kind in types if limits.allows(kind, counts))
+        attaching = tuple(it for it in types if limits.allows(it, counts))
         if not attaching:
-            return _volume_limit_failures([limits.for_type(kind) for kind in types], counts)
+            return _volume_limit_failures([limits.for_type(it) for it in types], counts)
         types = attaching
     fit: MachineFit | FilterFailures = MachineFit(requirements, types)
-    for key in pod_topology.keys:
+    for key in topo.keys:
         if isinstance(fit, MachineFit):
-            fit = _narrow_to_domains(pod_topology, machine, fit, key, requests)
+            fit = _narrow_to_domains(topo, machine, fit, key, requests)
     return fit
 
 
@@ -186,27 +182,21 @@ def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int])
 
 
 def _narrow_to_domains(
-    pod_topology: Topology,
-    machine: PendingMachine,
-    current: MachineFit,
-    key: str,
-    requests: Resources,
+    topo: Topology, machine: PendingMachine, current: MachineFit, key: str, requests: Resources
 ) -> MachineFit | FilterFailures:
     """Narrow a machine to the domains of ``key`` that satisfy the pod's topology."""
     is_host = key == names.HOSTNAME
     requirements, types = current.requirements, current.types
     domains = machine.domains(key) if is_host else possible_label_values(key, requirements, types)
     if not domains:
-        if not pod_topology.requires_label(key):
+        if not topo.requires_label(key):
             return current
-        return (
-            pod_topology.missing_label_failure(key, "a new node has no known value for this label"),
-        )
-    ranked = sorted(domains, key=lambda domain: pod_topology.rank(key, domain))
-    allowed = [domain for domain in ranked if not pod_topology.filter_domains(key, domain)]
+        return (topo.missing_label_failure(key, "a new node has no known value for this label"),)
+    ranked = sorted(domains, key=lambda domain: topo.rank(key, domain))
+    allowed = [domain for domain in ranked if not topo.filter_domains(key, domain)]
     if not allowed:
-        return pod_topology.filter_domains(key, *ranked)
-    must_pin = pod_topology.must_pin(key)
+        return topo.filter_domains(key, *ranked)
+    must_pin = topo.must_pin(key)
     if is_host or (len(allowed) == len(domains) and not must_pin):
         return current
     for choice in [(domain,) for domain in allowed] if must_pin else [tuple(allowed)]:
@@ -227,12 +217,8 @@ class ReferenceScheduler:
     def __init__(self, state: ClusterState, existing: list[ExistingNode] | None = None) -> None:
         """Start from ``state``, or with ``existing`` in place of its nodes."""
         self.state = state
-        self.existing = existing or [
-            ExistingNode(state_node, state.view) for state_node in state.nodes
-        ]
-        self.machines = [
-            PendingMachine(machine.name, machine, machine.types) for machine in state.in_flight
-        ]
+        self.existing = existing or [ExistingNode(node, state.view) for node in state.nodes]
+        self.machines = [PendingMachine(m.name, m, m.types) for m in state.in_flight]
         self.remaining = {template.provisioner: template.remaining for template in state.templates}
         self.has_soft_taints = state.has_soft_taints
         self.watched: tuple[AffinityTerm, ...] = ()
@@ -240,30 +226,27 @@ class ReferenceScheduler:
         self.relaxed: dict[Key, tuple[str, ...]] = {}
 
     def solve(self, pods: Iterable[Pod]) -> SchedulingResult:
-        """Process the queue and return the result."""
         unschedulable: dict[Key, FilterFailures] = {}
         initial = {pod.key: self.get_pod_info(pod, 0) for pod in pods}
-        for key, pod_info in initial.items():
-            if failures := filters.prefilter_pod(pod_info):
+        for key, info in initial.items():
+            if failures := filters.prefilter_pod(info):
                 unschedulable[key] = failures
-        valid = (pod_info for key, pod_info in initial.items() if key not in unschedulable)
-        queue = deque(sorted(valid, key=lambda pod_info: queue_key(pod_info.pod, pod_info)))
+        valid = (info for key, info in initial.items() if key not in unschedulable)
+        queue = deque(sorted(valid, key=lambda info: queue_key(info.pod, info)))
         self.watched = topology.collect_watched_terms(queue)
         self._place_nominated(queue)
         failed = 0
         while queue and failed < len(queue):
-            pod_info = queue.popleft()
-            if self._place(pod_info):
+            info = queue.popleft()
+            if self._place(info):
                 failed = 0
-            elif pod_info.relaxation < max_relaxation(
-                pod_info.pod, has_soft_taints=self.has_soft_taints
-            ):
-                queue.append(self.get_pod_info(pod_info.pod, pod_info.relaxation + 1))
+            elif info.relaxation < max_relaxation(info.pod, has_soft_taints=self.has_soft_taints):
+                queue.append(self.get_pod_info(info.pod, info.relaxation + 1))
                 failed = 0
             else:
-                queue.append(pod_info)
+                queue.append(info)
                 failed += 1
-        unschedulable |= {pod_info.pod.key: self.explain(pod_info) for pod_info in queue}
+        unschedulable |= {info.pod.key: self.explain(info) for info in queue}
         return SchedulingResult(
             placements=self.placements,
             machines=tuple(self._build_new_machines()),
@@ -274,67 +257,55 @@ class ReferenceScheduler:
     def _place_nominated(self, queue: deque[PodInfo]) -> None:
         """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
         for _ in range(MAX_NOMINATION_ROUNDS):
-            pod_infos = {pod_info.pod.key: pod_info for pod_info in queue}
-            waiting = [
-                pod_infos[key] for key in nominated_pods_in_order(pod_infos, self.state.nominations)
-            ]
-            placed = {pod_info.pod.key for pod_info in waiting if self._try_nomination(pod_info)}
-            remaining = [pod_info for pod_info in queue if pod_info.pod.key not in placed]
+            infos = {info.pod.key: info for info in queue}
+            waiting = [infos[key] for key in nominated_pods_in_order(infos, self.state.nominations)]
+            placed = {info.pod.key for info in waiting if self._try_nomination(info)}
+            remaining = [info for info in queue if info.pod.key not in placed]
             queue.clear()
             queue.extend(remaining)
 
-    def _try_nomination(self, pod_info: PodInfo) -> bool:
-        """The pod relaxes as far as needed to fit its nominee, to avoid launching another
-        machine.
-        """
-        name = self.state.nominations[pod_info.pod.key]
+    def _try_nomination(self, info: PodInfo) -> bool:
+        """Relax the pod as far as needed to fit its nominee, to avoid launching a machine."""
+        name = self.state.nominations[info.pod.key]
         nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, self.machines)
         node = next((candidate for candidate in nodes if candidate.name == name), None)
-        levels = range(max_relaxation(pod_info.pod, has_soft_taints=self.has_soft_taints) + 1)
-        pod_infos = (self.get_pod_info(pod_info.pod, relaxation) for relaxation in levels)
+        levels = range(max_relaxation(info.pod, has_soft_taints=self.has_soft_taints) + 1)
+        infos = (self.get_pod_info(info.pod, relaxation) for relaxation in levels)
         return node is not None and any(
-            self._try_add(pod_info, self.get_topology(pod_info), node) for pod_info in pod_infos
+            self._try_add(info, self.get_topology(info), node) for info in infos
         )
 
     def watch(self, pods: Iterable[Pod]) -> None:
         """Record the spread selectors of these pods, ignoring invalid pods."""
-        pod_infos = (self.get_pod_info(pod, 0) for pod in pods)
-        valid = (pod_info for pod_info in pod_infos if not filters.prefilter_pod(pod_info))
-        ordered = sorted(valid, key=lambda pod_info: queue_key(pod_info.pod, pod_info))
+        infos = (self.get_pod_info(pod, 0) for pod in pods)
+        valid = (info for info in infos if not filters.prefilter_pod(info))
+        ordered = sorted(valid, key=lambda info: queue_key(info.pod, info))
         self.watched = topology.collect_watched_terms(ordered)
 
     def get_pod_info(self, pod: Pod, relaxation: int) -> PodInfo:
-        """Return the PodInfo with ``relaxation`` preferences dropped."""
         return build_pod_info(
             pod, self.state.view, relaxation, has_soft_taints=self.has_soft_taints
         )
 
     @property
     def nodes(self) -> list[SchedulingNode]:
-        """All existing nodes and pending machines."""
         return [*self.existing, *self.machines]
 
-    def get_topology(self, pod_info: PodInfo) -> Topology:
+    def get_topology(self, info: PodInfo) -> Topology:
         """Count the pod's topology constraints on the current placements."""
-        potential = self._find_potential_domains(pod_info)
-        return topology.build_topology(
-            pod_info, self.state.view, self.nodes, potential, self.watched
-        )
+        potential = self._find_potential_domains(info)
+        return topology.build_topology(info, self.state.view, self.nodes, potential, self.watched)
 
-    def _find_potential_domains(self, pod_info: PodInfo) -> PotentialDomains:
+    def _find_potential_domains(self, info: PodInfo) -> PotentialDomains:
         """Return the domains where a machine for this pod could be launched, by spread key."""
-        keys = {spread.key for spread in pod_info.spreads}
+        keys = {spread.key for spread in info.spreads}
         by_key: dict[str, frozenset[str]] = {}
         for template in self.state.templates if keys else ():
-            for alternative in (
-                pod_info.strict_alternatives if self._can_launch_for(template, pod_info) else ()
-            ):
-                if not template.requirements.is_compatible(
-                    alternative, undefined=names.PROVIDER_LABELS
-                ):
+            for alt in info.strict_alternatives if self._can_launch_for(template, info) else ():
+                if not template.requirements.is_compatible(alt, undefined=names.PROVIDER_LABELS):
                     continue
-                requirements = template.requirements.intersection(alternative)
-                requests = resources.add(template.daemon_overhead, pod_info.requests)
+                requirements = template.requirements.intersection(alt)
+                requests = resources.add(template.daemon_overhead, info.requests)
                 types = filter_instance_types(template.types, requirements, requests)
                 for key in sorted(keys) if types else ():
                     new = frozenset((topology.NEW_HOST,))
@@ -346,64 +317,57 @@ class ReferenceScheduler:
                     by_key[key] = by_key.get(key, frozenset()) | values
         return by_key
 
-    def _can_launch_for(self, template: MachineTemplate, pod_info: PodInfo) -> bool:
+    def _can_launch_for(self, template: MachineTemplate, info: PodInfo) -> bool:
         failures = find_conflicts(
-            pod_info.exclusive_resources, template.exclusive_resources
-        ) or filters.filter_machine_base(pod_info, template)
+            info.exclusive_resources, template.exclusive_resources
+        ) or filters.filter_machine_base(info, template)
         return template.max_machines != 0 and not failures
 
     def can_add_machine(self, template: MachineTemplate) -> bool:
         """Check the template's ``max_machines``, ignoring resource limits."""
         max_machines = template.max_machines
-        new_machines = (machine for machine in self.machines if not machine.is_in_flight)
+        new_machines = (m for m in self.machines if not m.is_in_flight)
         return (
             max_machines is None
-            or sum(machine.provisioner == template.provisioner for machine in new_machines)
-            < max_machines
+            or sum(m.provisioner == template.provisioner for m in new_machines) < max_machines
         )
 
-    def _place(self, pod_info: PodInfo) -> bool:
-        pod_topology = self.get_topology(pod_info)
-        order = sorted(
-            range(len(self.machines)), key=lambda index: (len(self.machines[index].pods), index)
-        )
+    def _place(self, info: PodInfo) -> bool:
+        topo = self.get_topology(info)
+        order = sorted(range(len(self.machines)), key=lambda i: (len(self.machines[i].pods), i))
         machines = (self.machines[index] for index in order)
         nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, machines)
-        if any(self._try_add(pod_info, pod_topology, node) for node in nodes):
+        if any(self._try_add(info, topo, node) for node in nodes):
             return True
         for template in filter(self.can_add_machine, self.state.templates):
             machine = self.next_machine(template)
-            fit = fit_machine(pod_info, pod_topology, machine)
+            fit = fit_machine(info, topo, machine)
             if isinstance(fit, MachineFit):
-                machine.add_pod(pod_info, fit.requirements, fit.types)
+                machine.add_pod(info, fit.requirements, fit.types)
                 self.machines.append(machine)
                 self._subtract_limits(template, fit.types)
-                return self._record_placement(pod_info, machine.name)
+                return self._record_placement(info, machine.name)
         return False
 
-    def _try_add(
-        self, pod_info: PodInfo, pod_topology: Topology, node: ExistingNode | PendingMachine
-    ) -> bool:
-        """Add the pod to the node or machine if it fits."""
+    def _try_add(self, info: PodInfo, topo: Topology, node: ExistingNode | PendingMachine) -> bool:
         if isinstance(node, ExistingNode):
-            if filter_existing_node(pod_info, pod_topology, node):
+            if filter_existing_node(info, topo, node):
                 return False
-            node.add_pod(pod_info)
-            return self._record_placement(pod_info, node.name)
-        fit = fit_machine(pod_info, pod_topology, node)
+            node.add_pod(info)
+            return self._record_placement(info, node.name)
+        fit = fit_machine(info, topo, node)
         if not isinstance(fit, MachineFit):
             return False
-        node.add_pod(pod_info, fit.requirements, fit.types)
-        return self._record_placement(pod_info, node.name)
+        node.add_pod(info, fit.requirements, fit.types)
+        return self._record_placement(info, node.name)
 
-    def _record_placement(self, pod_info: PodInfo, destination: str) -> bool:
-        self.placements[pod_info.pod.key] = destination
-        if pod_info.relaxed:
-            self.relaxed[pod_info.pod.key] = pod_info.relaxed
+    def _record_placement(self, info: PodInfo, destination: str) -> bool:
+        self.placements[info.pod.key] = destination
+        if info.relaxed:
+            self.relaxed[info.pod.key] = info.relaxed
         return True
 
     def next_machine(self, template: MachineTemplate) -> PendingMachine:
-        """Return the provisioner's next machine, without pods."""
         remaining = self.remaining[template.provisioner]
         types = (
             instance_type
@@ -424,12 +388,12 @@ class ReferenceScheduler:
         spent = {name: largest.get(name, 0) for name in limits}
         self.remaining[template.provisioner] = resources.subtract(limits, spent)
 
-    def explain(self, pod_info: PodInfo) -> FilterFailures:
+    def explain(self, info: PodInfo) -> FilterFailures:
         """Return why the pod is unschedulable: each provisioner's failures, nearest first.
 
         Those of a node or machine come first if it is nearer than any provisioner.
         """
-        by_node, by_provisioner = self.destinations(pod_info)
+        by_node, by_provisioner = self.destinations(info)
         nearest = min(by_node, key=rank_failures, default=None)
         if nearest is not None and (
             not by_provisioner or rank_failures(nearest) < min(map(rank_failures, by_provisioner))
@@ -440,59 +404,53 @@ class ReferenceScheduler:
             return (FilterFailure(Constraint.PROVISIONER, "", message),)
         return tuple(chain.from_iterable(by_provisioner))
 
-    def destinations(self, pod_info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
+    def destinations(self, info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
         """Return the failures of each node or machine, and of each provisioner, nearest first."""
-        pod_topology = self.get_topology(pod_info)
+        topo = self.get_topology(info)
         by_provisioner = sorted(
-            self._provisioner_failures(pod_info, pod_topology), key=rank_provisioner_failures
+            self._provisioner_failures(info, topo), key=rank_provisioner_failures
         )
-        return list(self._node_failures(pod_info, pod_topology)), by_provisioner
+        return list(self._node_failures(info, topo)), by_provisioner
 
-    def _provisioner_failures(
-        self, pod_info: PodInfo, pod_topology: Topology
-    ) -> list[FilterFailures]:
+    def _provisioner_failures(self, info: PodInfo, topo: Topology) -> list[FilterFailures]:
         """Provisioners that the pod excludes by name are skipped."""
         provisioners = [template.provisioner for template in self.state.templates]
         if (
             provisioners
-            and (unknown := diagnosis.check_provisioner_exists(pod_info, provisioners)) is not None
+            and (unknown := diagnosis.check_provisioner_exists(info, provisioners)) is not None
         ):
             return [(unknown,)]
         return [
-            with_destination(
-                template.provisioner, self._template_failures(pod_info, pod_topology, template)
-            )
-            for template in diagnosis.filter_selected_templates(pod_info, self.state.templates)
+            with_destination(template.provisioner, self._template_failures(info, topo, template))
+            for template in diagnosis.filter_selected_templates(info, self.state.templates)
         ]
 
-    def _node_failures(self, pod_info: PodInfo, pod_topology: Topology) -> Iterator[FilterFailures]:
+    def _node_failures(self, info: PodInfo, topo: Topology) -> Iterator[FilterFailures]:
         for machine in self.machines:
-            fit = fit_machine(pod_info, pod_topology, machine)
+            fit = fit_machine(info, topo, machine)
             if not isinstance(fit, MachineFit):  # The cost optimizer may have freed capacity on it.
                 yield with_destination(machine.name, fit)
         for node in self.existing:
-            yield with_destination(node.name, filter_existing_node(pod_info, pod_topology, node))
+            yield with_destination(node.name, filter_existing_node(info, topo, node))
 
     def _template_failures(
-        self, pod_info: PodInfo, pod_topology: Topology, template: MachineTemplate
+        self, info: PodInfo, topo: Topology, template: MachineTemplate
     ) -> FilterFailures:
         if template.problem:
             subject = INSUFFICIENT_CAPACITY if template.is_config_valid else template.provisioner
             return (FilterFailure(Constraint.PROVISIONER, subject, template.problem),)
         # Report other failures before limits, since raising a limit would not fix them.
         machine = PendingMachine(self._next_name(), template, template.types)
-        fit = fit_machine(pod_info, pod_topology, machine)
+        fit = fit_machine(info, topo, machine)
         if not isinstance(fit, MachineFit):
             if any(failure.constraint is Constraint.TAINT for failure in fit):
                 # A toleration helps only if nothing else fails, so report the rest too.
                 untainted = msgspec.structs.replace(template, taints=())
-                more = self._template_failures(pod_info, pod_topology, untainted)
+                more = self._template_failures(info, topo, untainted)
                 return tuple(dict.fromkeys((*fit, *more)))
             wider = without_type_defaults(template)
-            remaining_failures = (
-                () if wider is None else self._template_failures(pod_info, pod_topology, wider)
-            )
-            return explain_defaults(fit, template, pod_info, remaining_failures)
+            residual = () if wider is None else self._template_failures(info, topo, wider)
+            return explain_defaults(fit, template, info, residual)
         if template.hold is not None and not self.can_add_machine(template):
             return (FilterFailure(Constraint.ON_HOLD, template.provisioner, template.hold.message),)
         limits = RemainingLimits(
@@ -500,14 +458,9 @@ class ReferenceScheduler:
             amounts=self.remaining[template.provisioner],
             limits=template.limits,
             terms=template.terms,
-            has_in_flight=any(
-                machine.provisioner == template.provisioner for machine in self.machines
-            ),
+            has_in_flight=any(m.provisioner == template.provisioner for m in self.machines),
         )
-        return min(
-            (limits.check(instance_type.capacity) for instance_type in fit.types),
-            key=rank_limit_failures,
-        )
+        return min((limits.check(it.capacity) for it in fit.types), key=rank_limit_failures)
 
     def _build_new_machines(self) -> Iterator[NewMachine]:
         for machine in self.machines:

@@ -37,7 +37,6 @@ class DomainCounts:
     """Pod counts by domain."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.certain: Counter[str] = Counter()
         self.possible: Counter[str] = Counter()
         self.domains: set[str] = set()
@@ -51,12 +50,10 @@ class DomainCounts:
                 self.possible[domain] += pods
 
     def max_count(self, domain: str) -> int:
-        """Return certain plus possible pods."""
         return self.certain[domain] + self.possible[domain]
 
     @property
     def is_empty(self) -> bool:
-        """Whether there are no certain and no possible pods."""
         return not any(self.certain.values()) and not any(self.possible.values())
 
 
@@ -84,13 +81,11 @@ class Topology(msgspec.Struct, frozen=True):
         return tuple(sorted(keys))
 
     def requires_label(self, key: str) -> bool:
-        """Check whether a node must have the label ``key``."""
         return any(spread.key == key for spread, _ in self.spreads) or any(
             term.key == key for group in self.pod_affinity for term, _ in group
         )
 
     def missing_label_failure(self, key: str, message: str) -> FilterFailure:
-        """Return the failure of a node that lacks the required label ``key``."""
         is_spread = any(spread.key == key for spread, _ in self.spreads)
         return FilterFailure(
             Constraint.SPREAD if is_spread else Constraint.POD_AFFINITY, key, message
@@ -122,14 +117,12 @@ class Topology(msgspec.Struct, frozen=True):
         for group in self.pod_affinity:
             if not _can_bootstrap(self.pod_info, group):
                 failures += [
-                    _affinity_failure(
-                        key, [domain for domain in domains if not count.certain[domain]]
-                    )
+                    _affinity_failure(key, [d for d in domains if not count.certain[d]])
                     for term, count in group
                     if term.key == key
                 ]
         failures += [
-            _anti_affinity_failure(key, [domain for domain in domains if count.max_count(domain)])
+            _anti_affinity_failure(key, [d for d in domains if count.max_count(d)])
             for other, count in self.pod_anti_affinity
             if other == key
         ]
@@ -139,8 +132,8 @@ class Topology(msgspec.Struct, frozen=True):
 def collect_watched_terms(pod_infos: Iterable[PodInfo]) -> tuple[AffinityTerm, ...]:
     """Return the pods' distinct spread selectors, in order, except those on hostname."""
     terms: dict[Hashable, AffinityTerm] = {}
-    for pod_info in pod_infos:
-        for spread in pod_info.spreads:
+    for info in pod_infos:
+        for spread in info.spreads:
             if spread.key != names.HOSTNAME:
                 term = AffinityTerm(spread.key, spread.pod_selector)
                 terms.setdefault(term.content, term)
@@ -148,7 +141,7 @@ def collect_watched_terms(pod_infos: Iterable[PodInfo]) -> tuple[AffinityTerm, .
 
 
 def build_topology(
-    pod_info: PodInfo,
+    info: PodInfo,
     view: View,
     nodes: Sequence[SchedulingNode],
     potential: PotentialDomains,
@@ -156,30 +149,26 @@ def build_topology(
 ) -> Topology:
     """Count the pods relevant to this pod. For ``watched``, see :func:`collect_watched_terms`."""
     return Topology(
-        pod_info,
-        tuple(
-            (spread, _spread_count(pod_info, spread, nodes, potential))
-            for spread in pod_info.spreads
-        ),
+        info,
+        tuple((spread, _spread_count(info, spread, nodes, potential)) for spread in info.spreads),
         tuple(
             tuple((term, _affinity_count(group, term, nodes)) for term in group)
-            for group in pod_info.pod_affinity
+            for group in info.pod_affinity
         ),
         (
-            *_anti_affinity_counts(pod_info, nodes),
-            *_inverse_anti_affinity_counts(pod_info.pod, view, nodes),
+            *_anti_affinity_counts(info, nodes),
+            *_inverse_anti_affinity_counts(info.pod, view, nodes),
         ),
-        tuple(_find_claim_conflicts(pod_info, nodes)),
+        tuple(_find_claim_conflicts(info, nodes)),
         tuple(
             (term.key, _affinity_count((term,), term, nodes))
             for term in watched
-            if term.pod_selector.matches_pod(pod_info.pod)
+            if term.pod_selector.matches_pod(info.pod)
         ),
     )
 
 
 def filter_topology(topology: Topology, node: ExistingNode) -> tuple[FilterFailure, ...]:
-    """Return the pod's topology failures on an existing node."""
     failures = list(topology.claim_conflicts)
     for key in topology.keys:
         domains = node.domains(key)
@@ -191,59 +180,48 @@ def filter_topology(topology: Topology, node: ExistingNode) -> tuple[FilterFailu
 
 
 def _spread_count(
-    pod_info: PodInfo,
+    info: PodInfo,
     spread: SpreadConstraint,
     nodes: Iterable[SchedulingNode],
     potential: PotentialDomains,
 ) -> DomainCounts:
     count = DomainCounts()
-    keys = {spread.key, *(other.key for other in pod_info.spreads if other.is_hard)}
+    keys = {spread.key, *(other.key for other in info.spreads if other.is_hard)}
     for node in nodes:
-        if not all(node.domains(key) for key in keys) or not is_node_eligible(
-            pod_info, spread, node
-        ):
+        if not all(node.domains(key) for key in keys) or not is_node_eligible(info, spread, node):
             continue
         domains = node.domains(spread.key)
         is_existing = isinstance(node, ExistingNode)
-        count.domains |= {
-            domain
-            for domain in domains
-            if is_existing or is_domain_eligible(pod_info, spread, domain)
-        }
+        count.domains |= {d for d in domains if is_existing or is_domain_eligible(info, spread, d)}
         count.add(domains, sum(spread.counts(pod) for pod in node.pods))
     count.domains |= potential.get(spread.key, frozenset())
     return count
 
 
-def is_node_eligible(pod_info: PodInfo, spread: SpreadConstraint, node: SchedulingNode) -> bool:
+def is_node_eligible(info: PodInfo, spread: SpreadConstraint, node: SchedulingNode) -> bool:
     """Check the constraint's node inclusion policies."""
     taints = node.state_node.taints if isinstance(node, ExistingNode) else node.base.taints
-    if spread.honors_taints and not taint.tolerates_all(pod_info.tolerations, taints):
+    if spread.honors_taints and not taint.tolerates_all(info.tolerations, taints):
         return False
     if not spread.honors_affinity:
         return True
     if isinstance(node, ExistingNode):
-        return filters.matches_node_affinity(pod_info, node.state_node)
-    return any(
-        node.requirements.has_intersection(alternative)
-        for alternative in pod_info.spread_alternatives
-    )
+        return filters.matches_node_affinity(info, node.state_node)
+    return any(node.requirements.has_intersection(alt) for alt in info.spread_alternatives)
 
 
-def is_domain_eligible(pod_info: PodInfo, spread: SpreadConstraint, domain: str) -> bool:
+def is_domain_eligible(info: PodInfo, spread: SpreadConstraint, domain: str) -> bool:
     """Check whether a pending machine would be eligible in this domain.
 
     A domain that the pod's node affinity excludes counts neither for nodes nor for machines.
     """
     if not spread.honors_affinity or spread.key == names.HOSTNAME:
         return True
-    return any(
-        alternative.get(spread.key).allows(domain) for alternative in pod_info.spread_alternatives
-    )
+    return any(alt.get(spread.key).allows(domain) for alt in info.spread_alternatives)
 
 
 def _check_skew(
-    pod_info: PodInfo, spread: SpreadConstraint, count: DomainCounts, domains: Sequence[str]
+    info: PodInfo, spread: SpreadConstraint, count: DomainCounts, domains: Sequence[str]
 ) -> FilterFailure | None:
     """The shortfall is that of the domain closest to accepting the pod."""
     min_count, domain_count = (
@@ -255,7 +233,7 @@ def _check_skew(
         min_count = 0
         only = f"{pluralize(domain_count, 'domain')} of minDomains {spread.min_domains}"
         emptiest = f"the minimum counts as 0 with {only}"
-    self_match = spread.pod_selector.matches_pod(pod_info.pod)
+    self_match = spread.pod_selector.matches_pod(info.pod)
     over = {
         domain: count.max_count(domain) + self_match - min_count - spread.max_skew
         for domain in domains
@@ -284,17 +262,17 @@ def _affinity_count(
     return count
 
 
-def _can_bootstrap(pod_info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts], ...]) -> bool:
+def _can_bootstrap(info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts], ...]) -> bool:
     """The pod can be the first if no matching pod exists and it matches its own terms."""
     return all(count.is_empty for _, count in group) and all(
-        term.pod_selector.matches_pod(pod_info.pod) for term, _ in group
+        term.pod_selector.matches_pod(info.pod) for term, _ in group
     )
 
 
 def _anti_affinity_counts(
-    pod_info: PodInfo, nodes: Sequence[SchedulingNode]
+    info: PodInfo, nodes: Sequence[SchedulingNode]
 ) -> Iterable[tuple[str, DomainCounts]]:
-    for term in pod_info.pod_anti_affinity:
+    for term in info.pod_anti_affinity:
         count = DomainCounts()
         for node in nodes:
             count.add(
@@ -317,11 +295,11 @@ def _inverse_anti_affinity_counts(
 
 
 def _find_claim_conflicts(
-    pod_info: PodInfo, nodes: Sequence[SchedulingNode]
+    info: PodInfo, nodes: Sequence[SchedulingNode]
 ) -> Iterable[FilterFailure]:
-    for need in pod_info.volumes:
+    for need in info.volumes:
         if need.is_exclusive and any(
-            pod.namespace == pod_info.pod.namespace and need.claim in get_claim_names(pod)
+            pod.namespace == info.pod.namespace and need.claim in get_claim_names(pod)
             for node in nodes
             for pod in node.pods
         ):

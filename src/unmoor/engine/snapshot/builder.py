@@ -52,9 +52,8 @@ def build_cluster_state(
 ) -> ClusterState:
     """Build the state for a simulation. ``types`` are the cloud's current instance types.
 
-    ``without`` names nodes and machines to omit, with their pods. Deleting nodes are omitted too,
-    unless ``exclusions`` lists them as externally drained. Pods in ``rescheduling`` count on no
-    node.
+    Omitted with their pods are the nodes and machines named in ``without``, and deleting nodes that
+    are not externally drained. Pods in ``rescheduling`` count on no node.
     """
     return ClusterStateBuilder().build(
         view, types, without=without, rescheduling=rescheduling, exclusions=exclusions
@@ -68,14 +67,12 @@ class ClusterStateBuilder:
     """
 
     def __init__(self) -> None:
-        """Start with empty caches."""
         self._last: tuple[View, ChangeTracker, DaemonSetTracker] | None = None
         self._nodes = StateNodeCache()
         self._templates = TemplateBuilder()
 
     @property
     def cached_node_count(self) -> int:
-        """The number of cached nodes."""
         return len(self._nodes.entries)
 
     def release_view(self) -> None:
@@ -109,27 +106,18 @@ class ClusterStateBuilder:
             _, tracker, daemon_sets = last
             daemon_sets.update(last[0], view, changes.old_pods, changes.new_pods)
             node_cache.update(tracker.sources, changes.nodes, daemon_sets.all)
-        unlaunched = [
-            machine
-            for _, machine in sorted(tracker.unlaunched.items())
-            if machine.name not in removed
-        ]
+        unlaunched = [m for _, m in sorted(tracker.unlaunched.items()) if m.name not in removed]
         builder.update(view, types, daemon_sets.all, node_cache.volume_limits())
         in_flight = builder.build_in_flight(view, unlaunched)
         lost = [machine for machine in tracker.lost.values() if machine.name not in removed]
         nodes = builder.with_volume_limits(node_cache.list_nodes(removed))
-        provisioners = [
-            provisioner for provisioner in view.sorted(PROVISIONERS) if not provisioner.is_deleting
-        ]
+        provisioners = [p for p in view.sorted(PROVISIONERS) if not p.is_deleting]
         used = _sum_limited_capacity(
             frozenset(provisioner.name for provisioner in provisioners if provisioner.limits),
             [
                 *node_cache.capacity(removed).items(),
                 *((machine.provisioner, machine.capacity) for machine in in_flight),
-                *(
-                    (machine.provisioner_name, effective_capacity(None, machine))
-                    for machine in lost
-                ),
+                *((m.provisioner_name, effective_capacity(None, m)) for m in lost),
             ],
         )
         templates = builder.build_templates(provisioners, used, exclusions)
@@ -145,7 +133,6 @@ class ClusterStateBuilder:
 def _sum_limited_capacity(
     limited: frozenset[str], parts: Iterable[tuple[str, Resources]]
 ) -> dict[str, Resources]:
-    """Sum the capacity of each provisioner that has limits."""
     by_provisioner: dict[str, list[Resources]] = {name: [] for name in sorted(limited)}
     for provisioner, capacity in parts:
         if provisioner in by_provisioner:

@@ -45,7 +45,6 @@ class ChangeTracker:
     """The source objects of each StateNode in one view. Discard it after an exception."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.sources: dict[StateNodeKey, NodeSources] = {}
         self.unlaunched: dict[Key, Machine] = {}
         self.lost: dict[Key, Machine] = {}
@@ -85,13 +84,11 @@ class ChangeTracker:
         for machine in (machine for version in machines for machine in version):
             dirty_machines[machine.key] = None
         for provider_id in dict.fromkeys(
-            provider_id.provider_id for version in (*nodes, *machines) for provider_id in version
+            obj.provider_id for version in (*nodes, *machines) for obj in version
         ):
-            dirty_nodes |= dict.fromkeys(
-                node.key for node in view.nodes_by_provider_id(provider_id)
-            )
+            dirty_nodes |= dict.fromkeys(n.key for n in view.nodes_by_provider_id(provider_id))
             dirty_machines |= dict.fromkeys(
-                machine.key for machine in view.machines_by_provider_id(provider_id)
+                m.key for m in view.machines_by_provider_id(provider_id)
             )
         dirty_nodes |= {("", name): None for name in sorted(reader.overridden | self._overridden)}
         dirty_machines |= {key: None for key in dirty_nodes if key in reader.machines}
@@ -138,7 +135,6 @@ class ChangeTracker:
         return changed
 
     def _refresh_pods(self, names: Iterable[str]) -> list[StateNodeKey]:
-        """Update only the pods of these nodes."""
         changed: list[StateNodeKey] = []
         for name in names:
             node_key = (True, name)
@@ -223,7 +219,6 @@ class _ViewReader:
         return NodeSources(node=None, machine=machine, pods=(), has_name_conflict=has_name_conflict)
 
     def is_unlaunched(self, machine: Machine | None) -> bool:
-        """Check whether the machine has no instance yet."""
         return machine is not None and not machine.provider_id
 
     def is_lost(self, machine: Machine | None) -> bool:

@@ -66,8 +66,7 @@ class DaemonSetInfo(msgspec.Struct, frozen=True):
         """
         well_known = names.PROVIDER_LABELS
         return any(
-            requirements.is_compatible(alternative, undefined=well_known)
-            for alternative in self.alternatives
+            requirements.is_compatible(alt, undefined=well_known) for alt in self.alternatives
         )
 
 
@@ -75,7 +74,6 @@ class DaemonSetTracker:
     """Tracks DaemonSets across views. Discard it after an exception."""
 
     def __init__(self, view: View) -> None:
-        """Read the whole view."""
         self.all: tuple[DaemonSetInfo, ...]
         """Sorted by namespace and name, without deleting ones."""
         self._read_all(view)
@@ -164,13 +162,11 @@ def compute_overhead(
 ) -> tuple[dict[str, int], tuple[ExclusiveResource, ...]]:
     """Return the DaemonSet requests and exclusive resources on a future node."""
     matching = [
-        daemon
-        for daemon in daemons
-        if taint.tolerates_all(daemon.tolerations, taints) and daemon.is_compatible(requirements)
+        ds
+        for ds in daemons
+        if taint.tolerates_all(ds.tolerations, taints) and ds.is_compatible(requirements)
     ]
-    return resources.total(daemon.requests for daemon in matching), _all_exclusive_resources(
-        matching
-    )
+    return resources.total(ds.requests for ds in matching), _all_exclusive_resources(matching)
 
 
 def matching_daemon_sets(
@@ -179,11 +175,10 @@ def matching_daemon_sets(
     labels: Mapping[str, str],
     taints: tuple[Taint, ...],
 ) -> tuple[DaemonSetInfo, ...]:
-    """Return the DaemonSets that run a pod on such a node."""
     return tuple(
-        daemon
-        for daemon in daemons
-        if taint.tolerates_all(daemon.tolerations, taints) and daemon.matches_node(name, labels)
+        ds
+        for ds in daemons
+        if taint.tolerates_all(ds.tolerations, taints) and ds.matches_node(name, labels)
     )
 
 
@@ -214,9 +209,7 @@ def missing_daemon_exclusive_resources(
     if not with_exclusive:  # The common case.
         return ()
     present = {uid for pod in pods for uid in daemon_set_uids(pod)}
-    return _all_exclusive_resources(
-        daemon for daemon in with_exclusive if daemon.uid not in present
-    )
+    return _all_exclusive_resources(ds for ds in with_exclusive if ds.uid not in present)
 
 
 def _all_exclusive_resources(daemons: Iterable[DaemonSetInfo]) -> tuple[ExclusiveResource, ...]:
@@ -246,5 +239,4 @@ def _missing_requests(daemon: DaemonSetInfo, pods: list[Pod]) -> Resources:
 
 
 def _size_fields(spec: PodSpec) -> tuple[object, ...]:
-    """Return the spec fields that determine a pod's requests."""
     return (spec.containers, spec.init_containers, spec.overhead, spec.resources)

@@ -23,7 +23,6 @@ class StateNodeCache:
     """
 
     def __init__(self) -> None:
-        """Start empty."""
         self.entries: dict[StateNodeKey, CachedStateNode] = {}
         self._daemons: tuple[DaemonSetInfo, ...] = ()
         self._positions: dict[StateNodeKey, int] = {}
@@ -84,8 +83,8 @@ class StateNodeCache:
             by_pool: dict[str, list[tuple[str, dict[str, int]]]] = {}
             for entry in self.entries.values():
                 if entry.state_node.volume_limits:
-                    pool, kind, by_driver = _volume_limit_key(entry.state_node)
-                    by_pool.setdefault(pool, []).append((kind, by_driver))
+                    pool, type_name, by_driver = _volume_limit_key(entry.state_node)
+                    by_pool.setdefault(pool, []).append((type_name, by_driver))
             self._volume_limits = {
                 pool: lowest_volume_limits(nodes) for pool, nodes in by_pool.items()
             }

@@ -63,7 +63,6 @@ class NodeSources(msgspec.Struct, frozen=True):
         )
 
     def is_named(self, candidates: Collection[str]) -> bool:
-        """Check whether the node or the machine has one of these names."""
         return any(obj is not None and obj.name in candidates for obj in (self.node, self.machine))
 
 
@@ -130,15 +129,9 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
         ignored_taints = (*ignored_taints, *machine.spec.startup_taints)
         labels = {**names.with_aliases(labels), **labels}  # A CSI driver sets its own labels late.
     # The soft taint of likely candidates is ignored, so that no machine is launched to avoid it.
-    taints = tuple(
-        node_taint
-        for node_taint in taint.without(taints, ignored_taints)
-        if not taint.is_soft_taint(node_taint)
-    )
+    taints = tuple(t for t in taint.without(taints, ignored_taints) if not taint.is_soft_taint(t))
     if sources.has_overdue_taints:
-        taints += tuple(
-            node_taint for node_taint in node.spec.taints if taint.has(_EPHEMERAL, node_taint)
-        )
+        taints += tuple(t for t in node.spec.taints if taint.has(_EPHEMERAL, t))
     allocatable = _try_parse(node.status.allocatable)
     if machine is not None and not is_initialized and allocatable is not None:
         allocatable = fill_missing(allocatable, _try_parse(machine.status.allocatable))
@@ -196,10 +189,7 @@ def _try_parse(quantities: Quantities) -> dict[str, int] | None:
 
 def fill_missing(reported: dict[str, int], expected: Resources | None) -> dict[str, int]:
     """Fill the node's missing or zero resources from its machine's."""
-    return {
-        **(expected or {}),
-        **{name: amount for name, amount in reported.items() if amount},
-    }
+    return {**(expected or {}), **{name: amount for name, amount in reported.items() if amount}}
 
 
 def effective_capacity(node: Node | None, machine: Machine | None) -> dict[str, int]:

@@ -70,19 +70,18 @@ class _LaunchOptions(msgspec.Struct, frozen=True):
 
 
 class _Pool:
-    """A node class with its types. It compares by identity, so it can key what is derived."""
+    """A node class with its types. It compares by identity, so it can be a cache key."""
 
     def __init__(self, pool_class: PoolClass, base: tuple[InstanceType, ...]) -> None:
         self.pool_class, self.base = pool_class, base
         self.types = pool_class.resolve(base)
-        self.by_name = {kind.name: kind for kind in self.types}
+        self.by_name = {it.name: it for it in self.types}
 
 
 class TemplateBuilder:
     """Builds templates and in-flight machines, cached while their inputs are unchanged."""
 
     def __init__(self) -> None:
-        """Start with empty caches."""
         self._types: tuple[InstanceType, ...] = ()
         self._daemons: tuple[DaemonSetInfo, ...] = ()
         self._pools: dict[str, _Pool] = {}
@@ -101,7 +100,6 @@ class TemplateBuilder:
         daemons: tuple[DaemonSetInfo, ...],
         reported: ReportedLimits,
     ) -> None:
-        """Take in the cloud's types, the node classes, DaemonSets and CSINode limits."""
         offered = tuple(types)
         if offered != self._types or daemons != self._daemons:
             self._types, self._daemons = offered, daemons
@@ -129,10 +127,10 @@ class TemplateBuilder:
         starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
         for index, node in enumerate(starting):
             pool = self._pools.get(node.provisioner)
-            kind = pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, "")) if pool else None
-            if kind is None or node.volume_limits:
+            it = pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, "")) if pool else None
+            if it is None or node.volume_limits:
                 continue
-            if limits := self._volume_limits[node.provisioner].for_type(kind):
+            if limits := self._volume_limits[node.provisioner].for_type(it):
                 cached = before.get(node.name)
                 if cached is None or cached[0] is not node or cached[1].volume_limits != limits:
                     cached = (node, msgspec.structs.replace(node, volume_limits=limits))
@@ -185,8 +183,8 @@ class TemplateBuilder:
         if options is None or filter_available(options.types, options.requirements):
             return options
         types = (
-            self._forced_available.setdefault(id(kind), (kind, _mark_available(kind)))[1]
-            for kind in options.types
+            self._forced_available.setdefault(id(it), (it, _mark_available(it)))[1]
+            for it in options.types
         )
         return msgspec.structs.replace(options, types=tuple(types))
 
@@ -247,16 +245,10 @@ def _build_launch_options(
         labels.pop(names.INSTANCE_TYPE, None)
     from_labels = Requirements.from_labels(labels)
     requirements = from_labels.intersection(
-        Requirements.all_of(
-            requirement for requirement in declared if requirement.key not in from_labels
-        )
+        Requirements.all_of(req for req in declared if req.key not in from_labels)
     )
-    type_requirement = requirements.get(names.INSTANCE_TYPE)
-    type_names = (
-        by_name
-        if type_requirement.is_complement
-        else sorted(type_requirement.values & by_name.keys())
-    )
+    type_req = requirements.get(names.INSTANCE_TYPE)
+    type_names = by_name if type_req.is_complement else sorted(type_req.values & by_name.keys())
     compatible = _with_reported_offering(
         _compatible_types((by_name[name] for name in type_names), requirements), from_labels
     )
@@ -266,7 +258,7 @@ def _build_launch_options(
         types=filter_available(compatible, requirements) or compatible,
         daemon_overhead=overhead,
         exclusive_resources=exclusive,
-        capacity=resources.max_resources(*(instance_type.capacity for instance_type in compatible)),
+        capacity=resources.max_resources(*(it.capacity for it in compatible)),
     )
 
 
@@ -281,14 +273,12 @@ def _with_reported_offering(
     if any(
         (offering.zone, offering.capacity_type) == (zone, capacity_type)
         and zone_id in {"", offering.zone_id}
-        for instance_type in types
-        for offering in instance_type.offerings
+        for it in types
+        for offering in it.offerings
     ):
         return types
     reported = (Offering(zone=zone, capacity_type=capacity_type, zone_id=zone_id),)
-    return tuple(
-        msgspec.structs.replace(instance_type, offerings=reported) for instance_type in types
-    )
+    return tuple(msgspec.structs.replace(it, offerings=reported) for it in types)
 
 
 def _build_template(
@@ -322,9 +312,7 @@ def _build_template(
         )
     compatible = _compatible_types(types, requirements)
     not_avoided = (
-        tuple(instance_type.without(excluded.avoided) for instance_type in compatible)
-        if excluded.avoided
-        else compatible
+        tuple(it.without(excluded.avoided) for it in compatible) if excluded.avoided else compatible
     )
     available = filter_available(not_avoided, requirements)
     fault = cause = retry_at = ""
@@ -364,14 +352,10 @@ def _excluded_by_defaults(
     chosen = provisioner.defaulted_keys & INSTANCE_TYPE_KEYS
     if not chosen:
         return ()
-    others = Requirements.all_of(
-        requirement for requirement in requirements if requirement.key not in chosen
-    )
-    included = {instance_type.name for instance_type in available}
+    others = Requirements.all_of(req for req in requirements if req.key not in chosen)
+    included = {it.name for it in available}
     compatible = filter_available(_compatible_types(types, others), others)
-    return tuple(
-        instance_type for instance_type in compatible if instance_type.name not in included
-    )
+    return tuple(it for it in compatible if it.name not in included)
 
 
 def _explain_invalid_requirements(
@@ -381,25 +365,23 @@ def _explain_invalid_requirements(
     compatible: tuple[InstanceType, ...],
 ) -> str:
     """Return what is wrong with the requirements, or "" if some offering satisfies them."""
-    for requirement in requirements:
-        if requirement.is_unsatisfiable:
-            return f"{requirement}, because they contradict each other; change one of them"
+    for req in requirements:
+        if req.is_unsatisfiable:
+            return f"{req}, because they contradict each other; change one of them"
     if cause := diagnosis.explain_requirements(requirements, types, provisioner.defaulted_keys, 1):
         return cause
     return "" if compatible else "no instance type satisfies them; relax them"
 
 
 def _explain_unavailable(
-    requirements: Requirements,
-    compatible: tuple[InstanceType, ...],
-    excluded: _ExcludedOfferings,
+    requirements: Requirements, compatible: tuple[InstanceType, ...], excluded: _ExcludedOfferings
 ) -> tuple[str, str]:
     """Return why no offering is available, and when the first is tried again."""
     avoided = [
         name
-        for instance_type in compatible
-        for offering in available_offerings(instance_type, requirements)
-        if (name := str(OfferingName(instance_type.name, offering.zone, offering.capacity_type)))
+        for it in compatible
+        for offering in available_offerings(it, requirements)
+        if (name := str(OfferingName(it.name, offering.zone, offering.capacity_type)))
         in excluded.avoided
     ]
     if avoided:
@@ -409,22 +391,19 @@ def _explain_unavailable(
             f"failed to start there; the first is tried again at {until}: investigate the "
             "failures, or relax the requirements"
         ), until
-    type_names = {instance_type.name for instance_type in compatible}
+    type_names = {it.name for it in compatible}
     end_times = [
-        end_time
-        for name, end_time in excluded.unavailable.items()
-        if name.rsplit(" ", 2)[0] in type_names
+        end for name, end in excluded.unavailable.items() if name.rsplit(" ", 2)[0] in type_names
     ]
     retry_note = f"; the first is tried again at {min(end_times)}" if end_times else ""
     return (
         f"insufficient capacity for "
-        f"{_format_names([instance_type.name for instance_type in compatible])} in the allowed "
+        f"{_format_names([it.name for it in compatible])} in the allowed "
         f"zones and capacity types{retry_note}; wait, or relax the requirements"
     ), min(end_times, default="")
 
 
 def _format_names(items: Sequence[str]) -> str:
-    """List the first names and count the rest."""
     more = f" and {len(items) - MAX_NAMES_SHOWN} more" if len(items) > MAX_NAMES_SHOWN else ""
     return ", ".join(items[:MAX_NAMES_SHOWN]) + more
 
@@ -433,14 +412,11 @@ def _compatible_types(
     types: Iterable[InstanceType], requirements: Requirements
 ) -> tuple[InstanceType, ...]:
     """Return the compatible types, available or not."""
-    if any(requirement.is_unsatisfiable for requirement in requirements):
+    if any(req.is_unsatisfiable for req in requirements):
         return ()
     return filter_compatible(types, requirements)
 
 
 def _mark_available(instance_type: InstanceType) -> InstanceType:
-    """Return the type with every offering available."""
-    offerings = (
-        msgspec.structs.replace(offering, is_available=True) for offering in instance_type.offerings
-    )
+    offerings = (msgspec.structs.replace(o, is_available=True) for o in instance_type.offerings)
     return msgspec.structs.replace(instance_type, offerings=tuple(offerings))

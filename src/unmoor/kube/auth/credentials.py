@@ -51,7 +51,6 @@ class CredentialSource(Protocol):
 def new_credential_source(
     config: RestConfig, clock: Clock, environ: Mapping[str, str] = os.environ
 ) -> CredentialSource:
-    """Build the source for a configuration. Exec plugins inherit ``environ``."""
     base = _new_base_source(config.auth, clock, environ)
     return _ClientCertSource(base, config, clock) if config.certificate else base
 
@@ -81,8 +80,6 @@ def _is_terminal() -> bool:
 
 
 class _StaticSource:
-    """A fixed Authorization header."""
-
     def __init__(self, header: str) -> None:
         self._credentials = RequestCredentials(header=Secret(header))
 
@@ -144,11 +141,9 @@ class _ClientCertSource:
         )
 
     async def get(self) -> RequestCredentials:
-        credentials = await self._base.get()
-        certificate, key = self._key_pair.get()
-        return RequestCredentials(
-            header=credentials.header, certificate=certificate, key=Secret(key)
-        )
+        base = await self._base.get()
+        cert, key = self._key_pair.get()
+        return RequestCredentials(header=base.header, certificate=cert, key=Secret(key))
 
     async def refresh(self, rejected: RequestCredentials) -> bool:
         self._key_pair.reload()

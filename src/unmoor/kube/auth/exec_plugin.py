@@ -50,7 +50,6 @@ def new_fetcher(
     is_terminal: Callable[[], bool],
     timeout_s: float = TIMEOUT_S,
 ) -> CredentialFetcher:
-    """Return a function that runs ``plugin``, which inherits ``environ``."""
 
     async def fetch() -> IssuedCredentials:
         has_terminal = is_terminal()
@@ -64,17 +63,14 @@ def new_fetcher(
         env = dict(environ) | {name: value.reveal() for name, value in plugin.environment}
         env[EXEC_INFO_ENV] = build_exec_info(plugin, is_interactive=is_interactive)
         limit_s = INTERACTIVE_TIMEOUT_S if is_interactive else timeout_s
-        process = await _start_process(plugin, env, is_interactive=is_interactive)
-        output = await _collect_output(
-            plugin, process, limit_s, has_process_group=not is_interactive
-        )
+        proc = await _start_process(plugin, env, is_interactive=is_interactive)
+        output = await _collect_output(plugin, proc, limit_s, has_process_group=not is_interactive)
         return parse_exec_credential(plugin, output)
 
     return fetch
 
 
 def build_exec_info(plugin: ExecAuth, *, is_interactive: bool) -> str:
-    """Build the value of ``KUBERNETES_EXEC_INFO``."""
     spec: dict[str, object] = {"interactive": is_interactive}
     if plugin.cluster_info:
         spec["cluster"] = json.loads(plugin.cluster_info.reveal())

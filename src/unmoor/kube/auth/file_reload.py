@@ -39,7 +39,6 @@ class ReloadingFiles:
         clock: Clock,
         is_valid: Callable[[Sequence[str]], bool],
     ) -> None:
-        """Start with the initial ``contents``."""
         self._contents = tuple(contents)
         self._files = files
         self._clock = clock
@@ -57,7 +56,6 @@ class ReloadingFiles:
         return self._contents
 
     def reload(self) -> None:
-        """Reload the files now."""
         if not self._files:
             return
         self._read_at_s = self._clock.now().mono

@@ -156,7 +156,6 @@ class OidcTokenSource:
     """Holds and refreshes the OIDC tokens of one kubeconfig user."""
 
     def __init__(self, auth: OidcAuth, clock: Clock) -> None:
-        """Start with the configured tokens, without contacting the issuer."""
         self._auth = auth
         self._clock = clock
         self._id_token = auth.id_token
@@ -170,7 +169,6 @@ class OidcTokenSource:
         )
 
     def initial_credentials(self) -> IssuedCredentials | None:
-        """Return the configured ID token, if any, without a refresh."""
         return _credentials_from_token(self._id_token) if self._id_token else None
 
     async def refresh(self) -> IssuedCredentials:
@@ -240,10 +238,8 @@ class OidcTokenSource:
     async def _request_tokens(self) -> _TokenResponse:
         auth = self._auth
         try:
-            context = new_verifying_context(
-                self._ca.get()[0], auth.origin, "idp-certificate-authority"
-            )
-            connector = ConnectionPool(limit=1, tls=context)
+            tls = new_verifying_context(self._ca.get()[0], auth.origin, "idp-certificate-authority")
+            connector = ConnectionPool(limit=1, tls=tls)
             async with aiohttp.ClientSession(connector=connector, timeout=NO_TIMEOUT) as session:
                 metadata = await self._discover(session)
                 return await self._redeem_refresh_token(session, metadata)

@@ -47,7 +47,6 @@ class RefreshingSource:
     def __init__(
         self, fetch: CredentialFetcher, clock: Clock, initial: IssuedCredentials | None = None
     ) -> None:
-        """Use ``initial``, if given, until the first fetch is due."""
         self._fetch = fetch
         self._clock = clock
         self._issued = initial
@@ -56,7 +55,6 @@ class RefreshingSource:
         self._fetched_at_s = self._forced_at_s = float("-inf")
 
     async def get(self) -> RequestCredentials:
-        """Return valid credentials, fetching them if needed. Raises AuthError."""
         now, issued = self._clock.now(), self._issued
         if issued is None or _expires_before(issued, now.wall + timedelta(seconds=EXPIRY_MARGIN_S)):
             try:
@@ -67,7 +65,6 @@ class RefreshingSource:
         return issued.credentials
 
     async def refresh(self, rejected: RequestCredentials) -> bool:
-        """Fetch unless already refreshed. Return True if ``rejected`` was replaced."""
         if self._issued is not None and self._issued.credentials != rejected:
             return True
         if self._fetch_task is None:
@@ -77,7 +74,6 @@ class RefreshingSource:
         return (await self._fetch_shared()).credentials != rejected
 
     async def close(self) -> None:
-        """Cancel any fetch in progress."""
         if self._fetch_task is not None:
             self._fetch_task.cancel()
             await asyncio.wait({self._fetch_task})

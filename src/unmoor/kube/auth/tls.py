@@ -59,10 +59,7 @@ class TlsContextCache:
 def new_verifying_context(
     ca_data: str, origin: str, field: str = "certificate-authority"
 ) -> ssl.SSLContext:
-    """Return a context that trusts ``ca_data``, or the system roots if it is empty.
-
-    Raises ConfigError.
-    """
+    """Trust ``ca_data``, or the system roots if it is empty. Raises ConfigError."""
     context = _new_context()
     if not ca_data:
         context.load_default_certs()
@@ -106,7 +103,6 @@ def load_client_certificate(
 
 
 def is_valid_ca(text: str) -> bool:
-    """Check that the text contains loadable CA certificates."""
     try:
         new_verifying_context(text, "")
     except ConfigError:
@@ -115,7 +111,6 @@ def is_valid_ca(text: str) -> bool:
 
 
 def is_valid_key_pair(certificate: str, key: Secret) -> bool:
-    """Check that the certificate and key load as a matching pair."""
     try:
         load_client_certificate(_new_context(), certificate, key, "")
     except ConfigError:

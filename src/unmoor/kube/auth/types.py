@@ -103,7 +103,6 @@ Auth: TypeAlias = AnonymousAuth | TokenAuth | TokenFileAuth | BasicAuth | ExecAu
 
 
 def is_valid_token(text: str) -> bool:
-    """Check that the text can be sent as a bearer token."""
     return bool(text) and text.isascii() and text.isprintable() and " " not in text
 
 
@@ -137,15 +136,12 @@ class Impersonation(msgspec.Struct, frozen=True, kw_only=True):
     extra: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
     def headers(self) -> list[tuple[str, str]]:
-        """Return the Impersonate-* headers, one per group and per extra value."""
         headers = [("Impersonate-User", self.user)]
         if self.uid:
             headers.append(("Impersonate-Uid", self.uid))
         headers += [("Impersonate-Group", group) for group in self.groups]
         for name, values in self.extra:
-            headers += [
-                (f"Impersonate-Extra-{_escape_header_name(name)}", value) for value in values
-            ]
+            headers += [(f"Impersonate-Extra-{_escape_header_name(name)}", v) for v in values]
         return headers
 
 

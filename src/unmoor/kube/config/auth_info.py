@@ -124,10 +124,7 @@ class _RawAuthInfo(msgspec.Struct, frozen=True, rename="kebab"):
 def parse_auth_info(
     reader: EntryReader, name: str, cluster_info: Mapping[str, Any], environ: Mapping[str, str]
 ) -> AuthInfo:
-    """Parse a user entry. Raises ConfigError.
-
-    ``cluster_info`` is passed to exec plugins that set ``provideClusterInfo``.
-    """
+    """Exec plugins that set ``provideClusterInfo`` get ``cluster_info``. Raises ConfigError."""
     user = reader.decode(_RawAuthInfo)
     certificate, key = reader.read_pem("client-certificate"), reader.read_pem("client-key")
     if bool(certificate.text) != bool(key.text):
@@ -192,9 +189,9 @@ def _parse_exec(
             f"use one of {', '.join(_INTERACTIVE_MODES)}",
             mode or None,
         )
-    for index, variable in enumerate(plugin.env or []):
-        name = variable.name or ""
-        if not name or "=" in name or "\0" in name + (variable.value or ""):
+    for index, var in enumerate(plugin.env or []):
+        name = var.name or ""
+        if not name or "=" in name or "\0" in name + (var.value or ""):
             reader.fail(
                 f"exec.env[{index}].name", "invalid environment variable", "set a valid name", name
             )
@@ -204,9 +201,7 @@ def _parse_exec(
         command=_resolve_command(plugin, reader, environ),
         api_version=version,
         arguments=tuple(Secret(argument) for argument in plugin.args or []),
-        environment=tuple(
-            (variable.name or "", Secret(variable.value or "")) for variable in plugin.env or []
-        ),
+        environment=tuple((var.name or "", Secret(var.value or "")) for var in plugin.env or []),
         interactive_mode=_INTERACTIVE_MODES[mode],
         install_hint=" ".join((plugin.install_hint or "").split()),
         cluster_info=Secret(cluster if plugin.provide_cluster_info else ""),

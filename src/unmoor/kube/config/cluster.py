@@ -51,7 +51,6 @@ class _Extension(msgspec.Struct, frozen=True):
 
 
 def parse_cluster(reader: EntryReader, environ: Mapping[str, str]) -> KubeconfigCluster:
-    """Parse a cluster entry. Raises ConfigError."""
     cluster = reader.decode(_RawCluster)
     server = _validate_server_url(cluster.server or "", reader)
     ca = reader.read_pem("certificate-authority")

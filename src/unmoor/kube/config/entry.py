@@ -68,24 +68,19 @@ class EntryReader:
     """Reads and validates an entry's fields. ``origin`` names the entry in errors."""
 
     def __init__(self, entry: KubeconfigEntry, origin: str) -> None:
-        """Wrap the entry without parsing it."""
         self._entry = entry
         self.origin = origin
 
     @property
     def file(self) -> Path:
-        """The kubeconfig file that contains the entry."""
         return self._entry.file
 
     def fail(self, field: str, problem: str, remedy: str, value: object = None) -> NoReturn:
         """Raise ConfigError for a field, quoting ``value`` unless it may be secret."""
-        formatted = format_public_value(field, value)
-        raise ConfigError(
-            self.origin, field, f"{formatted}: {problem}" if formatted else problem, remedy
-        )
+        text = format_public_value(field, value)
+        raise ConfigError(self.origin, field, f"{text}: {problem}" if text else problem, remedy)
 
     def decode(self, struct_type: type[T]) -> T:
-        """Convert the whole entry to ``struct_type``."""
         try:  # Reject YAML values that could not be encoded later.
             msgspec.json.encode(self._entry.body, enc_hook=str)
         except (UnicodeEncodeError, RecursionError):
@@ -147,7 +142,6 @@ class PemData(msgspec.Struct, frozen=True):
     file: Path | None = None
 
     def base64(self) -> str:
-        """Encode the text for a kubeconfig ``-data`` field."""
         return base64.b64encode(self.text.encode()).decode()
 
     def __repr__(self) -> str:

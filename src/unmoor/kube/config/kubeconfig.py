@@ -36,11 +36,7 @@ class _MergedConfig(msgspec.Struct):
 
 
 def load(
-    paths: Sequence[Path],
-    context: str = "",
-    *,
-    environ: Mapping[str, str],
-    must_exist: bool = True,
+    paths: Sequence[Path], context: str = "", *, environ: Mapping[str, str], must_exist: bool = True
 ) -> RestConfig:
     """Load one context, by default ``current-context``. Raises ConfigError.
 
@@ -131,7 +127,6 @@ def _parse_file(path: Path) -> dict[str, Any]:
 
 
 def _iter_entries(path: Path, section: str, entries: object) -> Iterable[KubeconfigEntry]:
-    """Yield the entries of ``clusters``, ``users`` or ``contexts``."""
     if entries is None:
         return
     if not isinstance(entries, list):
@@ -151,24 +146,20 @@ def _resolve_context(
     merged: _MergedConfig, context: KubeconfigEntry, environ: Mapping[str, str]
 ) -> RestConfig:
     origin = f"{context.file}: context {context.name!r}"
-    context_spec = EntryReader(context, origin).decode(_Context)
-    entry = _find_entry(merged.clusters, context_spec.cluster, origin, "cluster")
-    reader = EntryReader(
-        entry, f"{entry.file}: context {context.name!r}: cluster {context_spec.cluster!r}"
-    )
+    spec = EntryReader(context, origin).decode(_Context)
+    entry = _find_entry(merged.clusters, spec.cluster, origin, "cluster")
+    reader = EntryReader(entry, f"{entry.file}: context {context.name!r}: cluster {spec.cluster!r}")
     cluster = parse_cluster(reader, environ)
-    if context_spec.user:
-        entry = _find_entry(merged.users, context_spec.user, origin, "user")
+    if spec.user:
+        entry = _find_entry(merged.users, spec.user, origin, "user")
     else:
         entry = KubeconfigEntry(context.file, "user", "", {})
-    reader = EntryReader(
-        entry, f"{entry.file}: context {context.name!r}: user {context_spec.user!r}"
-    )
+    reader = EntryReader(entry, f"{entry.file}: context {context.name!r}: user {spec.user!r}")
     user = auth_info.parse_auth_info(reader, entry.name, cluster.exec_info, environ)
     return RestConfig(
         server=cluster.server,
         origin=origin,
-        namespace=context_spec.namespace or "default",
+        namespace=spec.namespace or "default",
         auth=user.auth,
         ca_data=cluster.ca.text,
         ca_file=cluster.ca.file,

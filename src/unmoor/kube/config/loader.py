@@ -30,10 +30,7 @@ def load(
     environ: Mapping[str, str] = os.environ,
     service_account: Path = SERVICE_ACCOUNT_DIR,
 ) -> RestConfig:
-    """Load the configuration. Raises ConfigError.
-
-    ``path`` names a kubeconfig and ``context`` one of its contexts.
-    """
+    """``path`` names a kubeconfig and ``context`` one of its contexts. Raises ConfigError."""
     home = Path(environ.get("HOME", "/nonexistent")) / ".kube" / "config"
     if path:
         return kubeconfig.load([Path(path)], context, environ=environ)
@@ -52,9 +49,7 @@ def load(
     )
 
 
-def load_in_cluster(
-    environ: Mapping[str, str], directory: Path = SERVICE_ACCOUNT_DIR
-) -> RestConfig:
+def load_in_cluster(environ: Mapping[str, str], root: Path = SERVICE_ACCOUNT_DIR) -> RestConfig:
     """Load the configuration from the pod's service account. Raises ConfigError."""
     origin = "service account of this pod"
     host, port = environ.get("KUBERNETES_SERVICE_HOST"), environ.get("KUBERNETES_SERVICE_PORT")
@@ -65,24 +60,22 @@ def load_in_cluster(
             "both must be set",
             "the kubelet sets them in every pod; outside a pod, use a kubeconfig",
         )
-    token = directory / "token"
+    token = root / "token"
     try:
         read_token(token)
     except AuthError as error:
         raise ConfigError(
             origin, "token", str(error), "set automountServiceAccountToken: true on the pod"
         ) from None
-    namespace = (
-        _read_file(directory / "namespace").strip() if (directory / "namespace").exists() else ""
-    )
+    namespace = _read_file(root / "namespace").strip() if (root / "namespace").exists() else ""
     server = f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
     return RestConfig(
         server=server,
         origin=origin,
         namespace=namespace or "default",
         auth=TokenFileAuth(token),
-        ca_data=_read_ca(directory / "ca.crt", origin),
-        ca_file=directory / "ca.crt",
+        ca_data=_read_ca(root / "ca.crt", origin),
+        ca_file=root / "ca.crt",
         proxy=proxy_from_environment(server, environ),
     )
 

@@ -29,12 +29,9 @@ MAX_NODE_EFFECTS_PER_STEP = 1_000
 
 
 def clean_up(view: View, moment: Moment) -> Step[Any]:
-    """Roll back nodes without a running command, and prune the history."""
     prunable = find_prunable(view, moment)
     if view.identity.is_observing:
-        return Step(
-            effects=tuple(_delete_all(command for command in prunable if command.spec.is_observed))
-        )
+        return Step(effects=tuple(_delete_all(c for c in prunable if c.spec.is_observed)))
     effects: list[AnyEffect] = []
     verdicts: list[Verdict] = []
     for node in _marked_nodes(view):
@@ -90,32 +87,23 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     """
     finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]
     # A replacement Machine's cleanup depends on the outcome of its command.
-    referenced = {
-        machine.replacement_for for machine in replacement_cleanup.find_replacements(view)
-    }
-    finished = [
-        command
-        for command in finished
-        if not command.is_deleting and command.name not in referenced
-    ]
+    referenced = {m.replacement_for for m in replacement_cleanup.find_replacements(view)}
+    finished = [c for c in finished if not c.is_deleting and c.name not in referenced]
     finished.sort(key=lambda command: command.sort_key)
     prunable: list[Disruption] = []
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
         counted = [command for command in group if not command.exceeded_limits]
         recent = counted[::-1][: view.settings.max_consecutive_failures]
-        recent_failures = {command.name for command in recent if command.has_failed}
+        failed = {command.name for command in recent if command.has_failed}
         excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
         prunable += [
-            command
-            for command in excess
-            if command.name not in recent_failures and not _is_still_needed(view, command, moment)
+            c for c in excess if c.name not in failed and not _is_still_needed(view, c, moment)
         ]
     return prunable[:MAX_DELETIONS_PER_STEP]
 
 
 def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
-    """Check whether a backoff or cooldown depends on the command."""
     if command.spec.is_observed:
         return False
     settings, finished_at = view.settings, command.status.finished_at

@@ -35,36 +35,26 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
-    """Count the active pauses by scope."""
     by_scope = {
         "cluster": [pause.get_cluster_pause(view, moment)],
-        "provisioner": [
-            pause.get_provisioner_pause(provisioner, moment)
-            for provisioner in view.sorted(PROVISIONERS)
-        ],
+        "provisioner": [pause.get_provisioner_pause(p, moment) for p in view.sorted(PROVISIONERS)],
         "node": [pause.get_node_pause(node, moment) for node in view.all(NODES).values()],
     }
-    for scope, pauses in by_scope.items():
-        yield MetricSample(
-            "deprovisioning_paused", {"scope": scope}, len(pauses) - pauses.count(None)
-        )
+    for key, items in by_scope.items():
+        yield MetricSample("deprovisioning_paused", {"scope": key}, len(items) - items.count(None))
 
 
 def circuit_breaker_gauges(
     breakers: Mapping[str, circuit_breakers.OpenBreaker | None],
 ) -> Iterator[MetricSample]:
-    """Yield 1 for each open circuit breaker and 0 for the others."""
     for name, cause in breakers.items():
         yield MetricSample("deprovisioning_braked", {"brake": name}, float(bool(cause)))
 
 
 def running_command_gauges(commands: Iterable[Disruption]) -> Iterator[MetricSample]:
-    """Count these running commands by method."""
-    count = Counter(command.spec.method for command in commands)
-    for method in (str(method_spec.method) for method_spec in methods_registry.METHODS):
-        yield MetricSample(
-            "deprovisioning_running_commands", {"deprovisioner": method}, count[method]
-        )
+    runs = Counter(command.spec.method for command in commands)
+    for name in (str(method_spec.method) for method_spec in methods_registry.METHODS):
+        yield MetricSample("deprovisioning_running_commands", {"deprovisioner": name}, runs[name])
 
 
 CONDITIONS_WAIT_S = 30.0
@@ -73,7 +63,6 @@ MAX_EVENTS_PER_PASS = 100
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step. ``key`` is constant."""
     del key
     if memory is not None:
         memory.simulator.drop_stale_views(view)
@@ -104,21 +93,17 @@ def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 
 
 def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    observed_step = disruption_observe_mode.reconcile(view, memory, moment)
+    observed = disruption_observe_mode.reconcile(view, memory, moment)
     if _awaits_conditions(view, memory, moment):
-        requeue_at = moment.after(view.settings.timing.disruption_requeue_delay_s)
-        new_memory = Memory(simulator=memory.simulator)
+        due = moment.after(view.settings.timing.disruption_requeue_delay_s)
+        fresh = Memory(simulator=memory.simulator)
         return join(
-            observed_step,
-            Step(
-                effects=live_reads.cloud_queries_due(view, moment),
-                memory=new_memory,
-                wake_at=requeue_at,
-            ),
+            observed,
+            Step(effects=live_reads.cloud_queries_due(view, moment), memory=fresh, wake_at=due),
         )
     result = _propose(view, memory, moment)
     proposal, command = result.proposal, result.proposal.command
-    verdict_events, event_offset = _next_events(proposal, memory.event_offset)
+    verdict_events, page = _next_events(proposal, memory.event_offset)
     queries = live_reads.cloud_queries_due(view, moment) if result.is_simulated else ()
     effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
     # A later method must not overtake one that awaits the cloud's first response.
@@ -126,18 +111,12 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         offerings.get_observed_types(view) is None or live_reads.is_discovery_pending(view)
     )
     if command is not None and not awaits_cloud:
-        observed_events = (
-            disruption_observe_mode.observed_events(command) if result.is_observed else ()
-        )
-        effects = (commit(view, command, moment), *observed_events, *effects)
-    observed_offset = (
-        observed_step.memory.observed_offset if observed_step.memory is not None else 0
-    )
+        events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
+        effects = (commit(view, command, moment), *events, *effects)
+    offset = observed.memory.observed_offset if observed.memory is not None else 0
     step = Step(
         effects=effects,
-        memory=Memory(
-            event_offset=event_offset, observed_offset=observed_offset, simulator=memory.simulator
-        ),
+        memory=Memory(event_offset=page, observed_offset=offset, simulator=memory.simulator),
         verdicts=proposal.verdicts,
         wake_at=(
             _next_pass_at(view, moment)
@@ -146,7 +125,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         ),
         metrics=(*_eligible_metrics(proposal), *disruption_observe_mode.observed_gauges(view)),
     )
-    return join(observed_step, step)
+    return join(observed, step)
 
 
 def _next_pass_at(view: View, moment: Moment) -> float:
@@ -178,7 +157,6 @@ class _SearchResult(msgspec.Struct, frozen=True):
 
 
 def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
-    """Search for a command to run; if there is none, for one to record as observed."""
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(view, moment, memory.simulator, excluded)
     proposal = Proposal() if view.identity.is_observing else methods_registry.propose(ctx)
@@ -192,20 +170,16 @@ def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
         is_observing=True,
         assumed_removed=get_assumed_removed(view),
     )
-    observed_proposal = methods_registry.propose(observe_ctx)
+    observed = methods_registry.propose(observe_ctx)
     is_simulated = ctx.is_simulated or observe_ctx.is_simulated
-    return _SearchResult(
-        _merge_proposals(proposal, observed_proposal), is_simulated, is_observed=True
-    )
+    return _SearchResult(_merge_proposals(proposal, observed), is_simulated, is_observed=True)
 
 
 def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
-    """Merge both proposals. The first wins where both have a verdict for a node and method."""
+    """The first wins where both have a verdict for a node and method."""
     verdicts = [verdict for verdict in first.verdicts if verdict.reason is not Reason.OBSERVED]
     covered = {(verdict.subject, verdict.method) for verdict in verdicts}
-    extra = [
-        verdict for verdict in second.verdicts if (verdict.subject, verdict.method) not in covered
-    ]
+    extra = [v for v in second.verdicts if (v.subject, v.method) not in covered]
     evaluated = (*first.eligible, *second.eligible)
     return Proposal(
         command=second.command,

@@ -30,24 +30,20 @@ from unmoor.policy.verdict import Reason, Verdict
 
 
 def progress_verdict(command: Disruption, message: str) -> Verdict:
-    """Report the progress of a command."""
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
 
 def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload]) -> Verdict:
-    """Report the workload that the command waits for."""
     message = f"waiting for evicted workloads to recover: {owners[0]}"
     return _command_verdict(command, Reason.WORKLOADS_RECOVERING, message, "DeprovisioningWaiting")
 
 
 def launching_verdict(command: Disruption, machines: Sequence[Machine]) -> Verdict:
-    """Report the replacements that the command waits for."""
     message = f"waiting for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
 
 def replacement_failed_verdict(command: Disruption, errors: Mapping[str, str]) -> Verdict:
-    """Report failed replacements, with the error of the first."""
     first = min(errors)
     more = f" and {len(errors) - 1} more" if len(errors) > 1 else ""
     message = (
@@ -59,18 +55,15 @@ def replacement_failed_verdict(command: Disruption, errors: Mapping[str, str]) -
 
 
 def unreplaced_exclusion(verdict: Verdict, reason: ExclusionReason) -> NodeExclusion:
-    """Return the status entry of a node that is kept because it was not replaced."""
     return NodeExclusion(reason=reason, message=truncate_text(verdict.message))
 
 
 def recovery_abandoned_verdict(command: Disruption, message: str) -> Verdict:
-    """Report that the command stopped waiting for a workload."""
     event = "DeprovisioningUnsettled"
     return _command_verdict(command, Reason.RECOVERY_ABANDONED, message, event, is_warning=True)
 
 
 def cancelled_verdict(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
-    """Report a cancellation on the node that a user uncordoned."""
     return Verdict(
         subject=object_ref(nodes[0]),
         method=get_method(command),
@@ -82,19 +75,15 @@ def cancelled_verdict(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
 
 
 def partial_cancel_verdicts(
-    command: Disruption, remaining: Sequence[Node], uncordoned_nodes: tuple[Node, ...]
+    command: Disruption, remaining: Sequence[Node], uncordoned: tuple[Node, ...]
 ) -> tuple[Verdict, ...]:
     """Report the undeleted nodes that are kept because a user uncordoned some (R65)."""
-    cause = (
-        f"{describe_uncordon(uncordoned_nodes)} while {command.name} was deleting its other nodes"
-    )
+    cause = f"{describe_uncordon(uncordoned)} while {command.name} was deleting its other nodes"
     return tuple(
         Verdict(
             subject=object_ref(node),
             method=get_method(command),
-            reason=Reason.CANCELLED_BY_UNCORDON
-            if node in uncordoned_nodes
-            else Reason.VALIDATION_FAILED,
+            reason=Reason.CANCELLED_BY_UNCORDON if node in uncordoned else Reason.VALIDATION_FAILED,
             message=f"keeping node {node.name}: {cause}; those deletions continue",
             evidence={"disruption": command.name},
             event="DeprovisioningCancelled",
@@ -104,17 +93,14 @@ def partial_cancel_verdicts(
 
 
 def describe_uncordon(nodes: tuple[Node, ...]) -> str:
-    """Describe which nodes a user uncordoned."""
     return f"a user uncordoned {format_names(tuple(node.name for node in nodes))}"
 
 
 def uncordon_exclusion(node: Node) -> NodeExclusion:
-    """Return the status entry of a node that a user uncordoned."""
     return NodeExclusion(reason=ExclusionReason.UNCORDONED, message=describe_uncordon((node,)))
 
 
 def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
-    """Return the status entry of a node that the command continues without."""
     return NodeExclusion(
         reason=_EXCLUSION_REASONS.get(verdict.reason, ExclusionReason.INELIGIBLE),
         message=verdict.message,
@@ -122,7 +108,6 @@ def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
 
 
 def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, ...]:
-    """Return an event for each node that explains its cordon."""
     message = f"cordoned for {command.action}: {command.spec.reason} ({command.name})"
     return tuple(
         Publish(regarding=object_ref(node), reason="DeprovisioningCordoned", message=message)
@@ -131,7 +116,6 @@ def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, 
 
 
 def describe_no_candidates(command: Disruption) -> str:
-    """Explain why a command has no nodes left, by its first excluded node."""
     message = "no candidates remain"
     excluded = command.status.excluded
     first = next((node for node in command.spec.nodes if node.name in excluded), None)
@@ -154,7 +138,6 @@ _EXCLUSION_REASONS = {
 
 
 def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) -> Verdict:
-    """Report a node that is excluded because the API server rejects writes to it."""
     error = truncate_text(problem.message)
     return Verdict(
         subject=object_ref(node),
@@ -172,7 +155,6 @@ def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) ->
 
 
 def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
-    """Report a node that is kept because its replacement was lost."""
     return Verdict(
         subject=object_ref(node),
         method=get_method(command),
@@ -184,14 +166,11 @@ def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Ver
 
 
 def terminating_events(node: Node, identity: DisruptedNode, command: Disruption) -> list[Publish]:
-    """Return the events on a node and its Machine that announce their deletion."""
-    message = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
+    msg = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
     refs = [object_ref(node)]
     if identity.machine:
         refs.append(Ref("Machine", identity.machine, uid=identity.machine_uid))
-    return [
-        Publish(regarding=ref, reason="DeprovisioningTerminating", message=message) for ref in refs
-    ]
+    return [Publish(regarding=ref, reason="DeprovisioningTerminating", message=msg) for ref in refs]
 
 
 def _command_verdict(
@@ -210,7 +189,7 @@ def _command_verdict(
 
 
 def phase_status(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
-    """Return the status fields for a phase. ``phaseSince`` changes only with the phase."""
+    """``phaseSince`` changes only with the phase."""
     status: dict[str, Any] = {"phase": phase}
     if phase is not command.phase:
         status["phaseSince"] = moment.wall

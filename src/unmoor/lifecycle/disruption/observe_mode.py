@@ -52,17 +52,14 @@ MAX_NODE_EVENTS = 20
 
 
 def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    """Revalidate the next batch of observed commands."""
     active = sorted(observe_mode.list_active_observed(view), key=_sort_key)
     new = [command for command in active if command.phase is not DisruptionPhase.OBSERVED]
     effects = [_patch_phase(command, DisruptionPhase.OBSERVED, moment) for command in new]
     start = memory.observed_offset if memory.observed_offset < len(active) else 0
-    for index, command in enumerate(
-        active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start
-    ):
+    for i, command in enumerate(active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start):
         if command in new:
             continue
-        earlier_nodes = [node.name for earlier in active[:index] for node in earlier.nodes]
+        earlier_nodes = [node.name for earlier in active[:i] for node in earlier.nodes]
         if cause := _revalidate(view, command, earlier_nodes, memory, moment):
             effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause))
     new_memory = msgspec.structs.replace(memory, observed_offset=start + MAX_REVALIDATIONS_PER_PASS)
@@ -70,7 +67,6 @@ def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 
 
 def observed_gauges(view: View) -> tuple[MetricSample, ...]:
-    """Return, by method, the observed commands, their nodes and their hourly savings."""
     active = observe_mode.list_active_observed(view)
     samples: list[MetricSample] = []
     for method_spec in methods_registry.METHODS:
@@ -80,9 +76,7 @@ def observed_gauges(view: View) -> tuple[MetricSample, ...]:
         samples += (
             MetricSample("deprovisioning_observed_commands", labels, len(commands)),
             MetricSample(
-                "deprovisioning_observed_machines",
-                labels,
-                sum(len(command.nodes) for command in commands),
+                "deprovisioning_observed_machines", labels, sum(len(c.nodes) for c in commands)
             ),
             MetricSample("deprovisioning_observed_saving_usd_per_hour", labels, savings),
         )
@@ -99,7 +93,6 @@ def _savings(command: Disruption) -> float:
 
 
 def observed_events(command: Command) -> tuple[Publish, ...]:
-    """Return events that describe the observed command on its nodes."""
     message = f"observed only: would start {command.action} of {command.summary}: {command.reason}"
     return tuple(
         Publish(
@@ -117,13 +110,10 @@ def drop_writes(step: Step[M]) -> Step[M]:
     Machine conditions are recorded in the view instead, since the methods depend on them.
     """
     kept = (_filter_effect(effect) for effect in step.effects)
-    return msgspec.structs.replace(
-        step, effects=tuple(effect for effect in kept if effect is not None)
-    )
+    return msgspec.structs.replace(step, effects=tuple(e for e in kept if e is not None))
 
 
 def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
-    """Keep queries, events, in-memory updates and writes to Disruptions."""
     match effect:
         case Observe() | Publish() | Nominate() | Avoid() | Suppose():
             return effect

@@ -103,7 +103,6 @@ def _excluded_marked_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
 def reconcile(
     view: View, command: Disruption, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
-    """Take one step of a running command, and uncordon the nodes that it excluded."""
     if command.is_observed or view.identity.is_observing:
         return Step(memory=memory)
     state = memory_for_phase(command, memory or Memory(), moment)
@@ -123,13 +122,9 @@ def _reconcile_phase(
 ) -> Step[Memory]:
     match phase:
         case MarkingNodes(nodes):
-            patches = tuple(
-                _cordon_node(node, command) for node in nodes[:MAX_NODE_WRITES_PER_STEP]
-            )
-            cordon_events = events.cordon_events(command, nodes[:MAX_NODE_EVENTS])
-            return Step(
-                effects=(*patches, *cordon_events), memory=track_writes(phase, memory, moment)
-            )
+            patches = tuple(_cordon_node(n, command) for n in nodes[:MAX_NODE_WRITES_PER_STEP])
+            notices = events.cordon_events(command, nodes[:MAX_NODE_EVENTS])
+            return Step(effects=(*patches, *notices), memory=track_writes(phase, memory, moment))
         case AwaitingValidation(since, read_step, message):
             waiting = report_step(events.progress_verdict(command, message))
             state = msgspec.structs.replace(memory, ready_at=since, writing_uids=())
@@ -159,7 +154,6 @@ def _reconcile_phase(
 def _reconcile_replacements(
     view: View, command: Disruption, phase: ReplacementPhase | TemporarilyBlocked, moment: Moment
 ) -> Step[Memory]:
-    """Launch the replacements and wait until they are ready."""
     requeue_at = moment.after(replacements.poll_interval_s(view, command, moment))
     match phase:
         case CreatingReplacements(new):
@@ -190,22 +184,20 @@ def _transition(
     moment: Moment,
 ) -> Step[Memory]:
     match phase:
-        case Transitioning(next_phase, eviction_priorities):
+        case Transitioning(target, eviction_priorities):
             was_launching = command.phase is DisruptionPhase.LAUNCHING
             metrics = (replacements.wait_time_metric(command, moment),) if was_launching else ()
             moved = (
-                _late_workloads(view, command, moment)
-                if next_phase is DisruptionPhase.DELETING
-                else ()
+                _late_workloads(view, command, moment) if target is DisruptionPhase.DELETING else ()
             )
             actual = (
                 NodePricer(view).record_actual(command)
-                if next_phase is DisruptionPhase.DELETING
+                if target is DisruptionPhase.DELETING
                 else ()
             )
             patch = _patch_status(
                 command,
-                next_phase,
+                target,
                 moment,
                 metrics=metrics,
                 moved=moved,
@@ -244,9 +236,7 @@ def _finish_or_exclude(
             return _cancel(command, nodes, moment)
         case ExcludingNodes(verdicts):
             # Record the exclusion first; the next step uncordons the nodes.
-            excluded = {
-                verdict.subject.name: events.verdict_exclusion(verdict) for verdict in verdicts
-            }
+            excluded = {v.subject.name: events.verdict_exclusion(v) for v in verdicts}
             patch = _patch_status(command, command.phase, moment, left_out=excluded)
             return Step(
                 effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
@@ -280,7 +270,6 @@ def _exclude_all(
 def _fail(
     view: View, command: Disruption, failed: ReplacementsFailed, moment: Moment
 ) -> Step[Memory]:
-    """Cancel the command after a replacement failed."""
     errors = failed.errors
     verdict = events.replacement_failed_verdict(command, errors)
     patch = _patch_status(
@@ -328,7 +317,6 @@ def _uncordon_node(node: Node, command: Disruption) -> Patch:
 
 
 def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Step[Memory]:
-    """Cancel the command because a user uncordoned one of its nodes."""
     verdict = events.cancelled_verdict(command, nodes)
     patch = _patch_status(
         command,
@@ -341,12 +329,8 @@ def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Ste
 
 
 def _delete_nodes(
-    view: View,
-    command: Disruption,
-    phase: DeletingNodes,
-    moment: Moment,
+    view: View, command: Disruption, phase: DeletingNodes, moment: Moment
 ) -> Step[Memory]:
-    """Delete the nodes and wait for the termination controller."""
     by_name = {recorded.name: recorded for recorded in command.spec.nodes}
     effects: list[AnyEffect] = []
     for node in phase.pending[:MAX_NODE_WRITES_PER_STEP]:
@@ -362,18 +346,14 @@ def _delete_nodes(
 
 def _delete_effect(node: Node, cluster: str, command: Disruption) -> AnyEffect:
     labels = {"reason": command.action, "provisioner": node.provisioner_name}
-    metrics = (MetricSample("machines_terminated", labels),)
-    return delete_node(
-        node, cluster, cause=f"{command.name}: {command.spec.reason}", metrics=metrics
-    )
+    count = (MetricSample("machines_terminated", labels),)
+    return delete_node(node, cluster, cause=f"{command.name}: {command.spec.reason}", metrics=count)
 
 
 def _succeed(command: Disruption, phase: Completing, moment: Moment) -> Step[Memory]:
-    succeeded, message = DisruptionPhase.SUCCEEDED, phase.message
-    patch = _patch_status(
-        command, succeeded, moment, message=message, unschedulable=phase.unschedulable
-    )
-    if not message:
+    done, note = DisruptionPhase.SUCCEEDED, phase.message
+    patch = _patch_status(command, done, moment, message=note, unschedulable=phase.unschedulable)
+    if not note:
         return Step(effects=(patch,))
-    verdict = events.recovery_abandoned_verdict(command, message)
+    verdict = events.recovery_abandoned_verdict(command, note)
     return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))

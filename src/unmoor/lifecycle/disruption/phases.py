@@ -174,7 +174,6 @@ Phase: TypeAlias = (
 
 
 def determine_phase(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    """Derive the phase from the Disruption and its nodes."""
     match command.phase:
         case DisruptionPhase.PENDING:
             return _while_pending(view, command, memory, moment)
@@ -280,28 +279,26 @@ def _validate(
     quiet_s, message = quiet
     since = moment.mono if memory.ready_at is None else memory.ready_at
     method = get_method(command)
-    candidate_nodes = [candidate.node for candidate in nodes]
-    read_step = live_reads.ensure_pods_listed(
-        view, candidate_nodes, method, since + quiet_s, moment
-    )
-    if read_step is not None:
-        return AwaitingValidation(since, read_step, message)
+    cordoned = [candidate.node for candidate in nodes]
+    step = live_reads.ensure_pods_listed(view, cordoned, method, since + quiet_s, moment)
+    if step is not None:
+        return AwaitingValidation(since, step, message)
     if validation.can_skip_simulation(command, nodes):
         return None
-    instance_types = offerings.get_observed_types(view)
-    if instance_types is None:
+    types = offerings.get_observed_types(view)
+    if types is None:
         return AwaitingValidation(
             since, Step(effects=live_reads.cloud_queries_due(view, moment)), message
         )
-    if instance_types.problem is not None and _should_wait_for_cloud(view, command, memory, moment):
-        again_at = offerings.get_refresh_time(view, instance_types)
-        read_step = Step(effects=live_reads.cloud_queries_due(view, moment), wake_at=again_at)
+    if types.problem is not None and _should_wait_for_cloud(view, command, memory, moment):
+        again_at = offerings.get_refresh_time(view, types)
+        step = Step(effects=live_reads.cloud_queries_due(view, moment), wake_at=again_at)
         return AwaitingValidation(
-            since, read_step, f"{message}; waiting for the cloud to list instance types"
+            since, step, f"{message}; waiting for the cloud to list instance types"
         )
-    if instance_types.problem is not None:
+    if types.problem is not None:
         return ValidationFailed(
-            validation.build_types_unknown_verdict(command, instance_types.problem.message)
+            validation.build_types_unknown_verdict(command, types.problem.message)
         )
     ctx = _build_context(view, memory, moment)
     failure = validation.validate_command(ctx, command, nodes)
@@ -336,11 +333,7 @@ def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Mem
 def _blocking_verdicts(
     results: Sequence[CandidateResult], ignore: Reason | None = None
 ) -> tuple[Verdict, ...]:
-    """Return the first verdict of each blocked node, ignoring the reason ``ignore``."""
-    per_node = (
-        [verdict for verdict in result.verdicts if verdict.reason is not ignore]
-        for result in results
-    )
+    per_node = ([v for v in result.verdicts if v.reason is not ignore] for result in results)
     return tuple(
         verdicts[0]
         for result, verdicts in zip(results, per_node, strict=True)
@@ -363,7 +356,7 @@ def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Mom
     if not nodes:
         return NodesDeleted()
     remaining = tuple(node for node in nodes if not node.is_deleting)
-    # Every node was cordoned earlier.
+    # Every node was cordoned in the Pending phase, so a schedulable one was uncordoned by a user.
     if uncordoned := tuple(node for node in remaining if not node.is_cordoned):
         if len(remaining) == len(command.nodes):
             return NodesUncordoned(uncordoned)
@@ -390,19 +383,16 @@ def _exclude_unwritable(
     state = track_writes(phase, memory, moment)
     if moment.mono < state.writing_since + view.settings.timing.rejected_write_timeout_s:
         return phase
-    observations = ((node, view.observation(QueryKind.WRITE, node.uid)) for node in phase.pending)
+    writes = ((node, view.observation(QueryKind.WRITE, node.uid)) for node in phase.pending)
     rejected = tuple(
-        events.write_rejected_verdict(command, node, observation.problem)
-        for node, observation in observations
-        if observation is not None
-        and observation.problem
-        and observation.at.mono > state.writing_since
+        events.write_rejected_verdict(command, node, obs.problem)
+        for node, obs in writes
+        if obs is not None and obs.problem and obs.at.mono > state.writing_since
     )
     return ExcludingNodes(rejected) if rejected else phase
 
 
 def track_writes(phase: MarkingNodes | DeletingNodes, memory: Memory, moment: Moment) -> Memory:
-    """Record since when this set of nodes has been written to."""
     uids = tuple(node.uid for node in phase.pending)
     if memory.writing_uids == uids:
         return memory
@@ -430,7 +420,6 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
 
 
 def _existing_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
-    """Return the command's nodes that still exist with the same UID."""
     pairs = ((view.node(recorded.name), recorded) for recorded in command.nodes)
     return tuple(node for node, recorded in pairs if node is not None and node.uid == recorded.uid)
 

@@ -47,7 +47,7 @@ def commit(view: View, command: Command, moment: Moment) -> Create:
     """
     is_observed = any(_is_observed(view, command, node) for node in command.nodes)
     name = command_name(view, command)
-    machine_names = replacement_names(view, name, command.replacements)
+    renamed = replacement_names(view, name, command.replacements)
     has_replacements = bool(command.replacements)
     spec = DisruptionSpec(
         method=command.method,
@@ -57,13 +57,10 @@ def commit(view: View, command: Command, moment: Moment) -> Create:
         summary=command.summary,
         nodes=command.nodes,
         replacement_summary=_summarize_replacements(command.replacements),
-        replacements=tuple(
-            _to_replacement(machine, machine_names[machine.name])
-            for machine in command.replacements
-        ),
+        replacements=tuple(_to_replacement(m, renamed[m.name]) for m in command.replacements),
         saving_per_hour=_format_signed(command.saving_usd_per_h),
         moved_pods=len(command.plan.placements),
-        moves=_moves(view, command.plan, machine_names),
+        moves=_moves(view, command.plan, renamed),
         moved=()
         if is_observed
         else workload_recovery.record_baseline(view, command.nodes, moment)[:MAX_TRACKED_WORKLOADS],
@@ -102,7 +99,6 @@ def _describe(command: Command, spec: DisruptionSpec) -> str:
 
 
 def command_name(view: View, command: Command) -> str:
-    """Name a command after its method and nodes, with a suffix if the name is taken."""
     uids = "\n".join(sorted(node.uid for node in command.nodes))
     digest = hashlib.sha256(uids.encode()).hexdigest()[:HASH_CHARS]
     name = base = f"{command.method}-{digest}"
@@ -114,7 +110,6 @@ def command_name(view: View, command: Command) -> str:
 
 
 def _is_name_taken(view: View, name: str) -> bool:
-    """Check whether a finished, deleting or undecodable Disruption has this name."""
     existing = view.disruption(name)
     if existing is not None:
         return not existing.is_running
@@ -165,7 +160,6 @@ def _to_replacement(machine: NewMachine, name: str) -> ReplacementSpec:
 
 
 def _parse_price(text: str) -> float | None:
-    """Return None for anything but a finite, non-negative number."""
     try:
         amount = float(text)
     except ValueError:
@@ -193,17 +187,15 @@ def _summarize_types(machine: NewMachine) -> str:
 
 
 def _moves(
-    view: View, plan: SchedulingResult, machine_names: Mapping[str, str]
+    view: View, plan: SchedulingResult, renamed: Mapping[str, str]
 ) -> dict[str, tuple[str, ...]]:
-    by_destination: dict[str, list[str]] = {}
+    by_target: dict[str, list[str]] = {}
     for is_new in (True, False):
         for pod, target in plan.placements.items():
-            if (target in machine_names) is is_new:
-                by_destination.setdefault(_destination(view, target, machine_names), []).append(
-                    "/".join(pod)
-                )
+            if (target in renamed) is is_new:
+                by_target.setdefault(_destination(view, target, renamed), []).append("/".join(pod))
     remaining, moves = MAX_RECORDED_MOVES, {}
-    for destination, pods in by_destination.items():
+    for destination, pods in by_target.items():
         if remaining > 0:
             moves[destination] = tuple(pods[:remaining])
             remaining -= len(pods)

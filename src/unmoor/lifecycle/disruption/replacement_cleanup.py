@@ -37,11 +37,8 @@ METRIC_REASON = "replacement_not_needed"
 
 
 def find_replacements(view: View) -> list[Machine]:
-    """Return the managed Machines that have the replacement annotation, sorted by name."""
     annotated = [machine for machine in view.all(MACHINES).values() if machine.replacement_for]
-    managed = [
-        machine for machine in annotated if not machine.is_deleting and _is_managed(view, machine)
-    ]
+    managed = [m for m in annotated if not m.is_deleting and _is_managed(view, m)]
     return sorted(managed, key=lambda machine: machine.name)
 
 
@@ -50,7 +47,6 @@ def _is_managed(view: View, machine: Machine) -> bool:
 
 
 def clean_up(view: View, moment: Moment) -> Step[Any]:
-    """Keep or delete the replacements of commands that are no longer running."""
     effects: list[AnyEffect] = []
     verdicts: list[Verdict] = []
     wake_times: list[float] = []
@@ -111,7 +107,7 @@ def _release(machine: Machine, cause: str) -> Patch:
 def _describe_use(view: View, machine: Machine, moment: Moment) -> str:
     """Describe why the Machine is in use, or return "" if it is not."""
     timeouts = pods.get_stuck_timeouts(view)
-    nominated = nomination.find_machine_nominee(view, machine, moment)
+    nominee = nomination.find_machine_nominee(view, machine, moment)
     for node in view.nodes_by_provider_id(machine.provider_id):
         if names.DO_NOT_DISRUPT in node.metadata.annotations:
             return f'node {node.name} has the annotation "{names.DO_NOT_DISRUPT}"'
@@ -119,9 +115,5 @@ def _describe_use(view: View, machine: Machine, moment: Moment) -> str:
             return f"a pod on node {node.name} cannot be decoded"
         for pod in pods.filter_counted(view.pods_on(node.name), moment, timeouts):
             return f"pod {pod.namespace}/{pod.name} is on node {node.name}"
-        nominated = nominated or nomination.find_nominated_pod(view, node, moment)
-    return (
-        ""
-        if nominated is None
-        else f"pod {nominated.namespace}/{nominated.name} is nominated to it"
-    )
+        nominee = nominee or nomination.find_nominated_pod(view, node, moment)
+    return "" if nominee is None else f"pod {nominee.namespace}/{nominee.name} is nominated to it"

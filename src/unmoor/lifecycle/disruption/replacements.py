@@ -74,28 +74,20 @@ ReplacementState: TypeAlias = (
 
 
 def determine_state(view: View, command: Disruption, moment: Moment) -> ReplacementState:
-    """Derive the state of the command's replacements from the view."""
     specs = command.spec.replacements
     pairs = [(replacement, view.machine(replacement.name)) for replacement in specs]
-    errors = {
-        replacement.name: _failure_cause(view, command, replacement, machine, moment)
-        for replacement, machine in pairs
-    }
+    errors = {r.name: _failure_cause(view, command, r, m, moment) for r, m in pairs}
     if failed := {name: error for name, error in errors.items() if error}:
         return ReplacementsFailed(failed)
     if pending := tuple(replacement for replacement, machine in pairs if machine is None):
-        over_limits = reservations.find_over_limits(
-            view, [node.name for node in command.nodes], pending
-        )
+        over_limits = reservations.find_over_limits(view, [n.name for n in command.nodes], pending)
         return (
             ReplacementsFailed(over_limits, ExclusionReason.LIMIT_EXCEEDED)
             if over_limits
             else CreatingReplacements(pending)
         )
     machines = [machine for _, machine in pairs if machine is not None]
-    if unrecorded := tuple(
-        machine for machine in machines if machine.name not in command.status.launched
-    ):
+    if unrecorded := tuple(m for m in machines if m.name not in command.status.launched):
         return RecordingReplacements(unrecorded)
     not_ready = tuple(machine for machine in machines if describe_not_ready(view, machine))
     return AwaitingReplacements(not_ready) if not_ready else ReplacementsReady()
@@ -162,18 +154,12 @@ def _create_blocker(
 
 def _create_error(view: View, command: Disruption, provisioner: Provisioner) -> str:
     """Return the provisioner's last create error since this phase began, or ""."""
-    observation = view.observation(QueryKind.CREATION, provisioner.uid)
+    obs = view.observation(QueryKind.CREATION, provisioner.uid)
     since = command.status.phase_since
-    if (
-        observation is None
-        or observation.problem is None
-        or since is None
-        or observation.at.wall < since
-    ):
+    if obs is None or obs.problem is None or since is None or obs.at.wall < since:
         return ""
     return create_backoff.describe_rejection(
-        CreateBackoff(observation.problem, observation.at.mono, 1, observation.at.mono),
-        "the Machine",
+        CreateBackoff(obs.problem, obs.at.mono, 1, obs.at.mono), "the Machine"
     )
 
 
@@ -198,19 +184,16 @@ def create(view: View, command: Disruption, pending: tuple[ReplacementSpec, ...]
     purpose = MachinePurpose(
         reason=command.action, command=command.name, replaced_types=replaced_types(view, command)
     )
-    for replacement in pending[:MAX_CREATES_PER_STEP]:
-        provisioner, planned = (
-            view.provisioner(replacement.provisioner),
-            record.to_new_machine(command, replacement),
-        )
-        assert provisioner is not None, replacement.provisioner
+    for spec in pending[:MAX_CREATES_PER_STEP]:
+        pool, planned = (view.provisioner(spec.provisioner), record.to_new_machine(command, spec))
+        assert pool is not None, spec.provisioner
         effects.append(
             machine_template.create(
                 view,
-                provisioner,
+                pool,
                 planned,
-                replacement.name,
-                node_classes.resolve_for_pool(view, replacement.provisioner),
+                spec.name,
+                node_classes.resolve_for_pool(view, spec.provisioner),
                 purpose,
             )
         )
@@ -223,14 +206,11 @@ def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
     if method_spec is None or not method_spec.is_cost_driven:
         return ()
     nodes = (view.node(node.name) for node in command.nodes)
-    types = {
-        node.metadata.labels.get(names.INSTANCE_TYPE, "") for node in nodes if node is not None
-    }
+    types = {n.metadata.labels.get(names.INSTANCE_TYPE, "") for n in nodes if n is not None}
     return tuple(sorted(types - {""}))
 
 
 def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
-    """Return an event for each Machine that names the nodes it replaces."""
     nodes = command.spec.summary
     message = f"launching for {command.action} of {nodes}: {command.spec.reason} ({command.name})"
     return tuple(
@@ -240,24 +220,19 @@ def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[P
 
 
 def waiting_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
-    """Return an event for each Machine that the command waits for."""
     message = f"waiting for the machine to become ready ({command.name})"
     return tuple(
-        Publish(
-            regarding=object_ref(machine), reason="DeprovisioningWaitingReadiness", message=message
-        )
-        for machine in machines[:MAX_EVENTS_PER_STEP]
+        Publish(regarding=object_ref(m), reason="DeprovisioningWaitingReadiness", message=message)
+        for m in machines[:MAX_EVENTS_PER_STEP]
     )
 
 
 def wait_time_metric(command: Disruption, moment: Moment) -> MetricSample:
-    """Return the time spent waiting for replacements, whatever the outcome."""
     waited_s = moment.since_s(command.status.phase_since)
     return MetricSample("deprovisioning_replacement_machine_initialized_seconds", value=waited_s)
 
 
 def failure_metric(command: Disruption, failures: int) -> MetricSample:
-    """Count replacements that failed to launch."""
     return MetricSample(
         "deprovisioning_replacement_machine_launch_failure_counter",
         {"deprovisioner": command.action},
@@ -279,12 +254,9 @@ def fail_on_timeout(
     state: CreatingReplacements | RecordingReplacements | AwaitingReplacements,
     limit_s: float,
 ) -> ReplacementsFailed:
-    """Fail the replacements that are not ready after ``limit_s``."""
     match state:
         case CreatingReplacements(pending):
-            errors = {
-                replacement.name: "the Machine could not be created" for replacement in pending
-            }
+            errors = {spec.name: "the Machine could not be created" for spec in pending}
         case RecordingReplacements(machines) | AwaitingReplacements(machines):
             errors = {
                 machine.name: describe_not_ready(view, machine) or "its UID was not recorded"

@@ -49,7 +49,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Keep the taint on the likely next candidates and on no other node. ``key`` is constant."""
     del key
     if view.identity.is_observing:
         return Step(memory=memory)
@@ -62,9 +61,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     desired = _desired_nodes(view, state, moment)
     tainted_uids = {node.uid for node in tainted}
     stale = [n for n in tainted if n.uid not in desired and not n.is_deleting]
-    missing = [
-        node for uid, node in desired.items() if uid not in tainted_uids and _can_taint(node)
-    ]
+    missing = [n for uid, n in desired.items() if uid not in tainted_uids and _can_taint(n)]
     effects = [*map(_remove_taint, stale), *map(_add_taint, missing)][:MAX_WRITES_PER_STEP]
     untainting = {patch.ref.uid for patch in effects[: len(stale)]}
     state = msgspec.structs.replace(
@@ -84,7 +81,6 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 
 
 def _linger_until(view: View, state: Memory) -> float:
-    """Return when the taints are removed unless another command starts."""
     finished_at = inf if state.finished_at is None else state.finished_at
     return finished_at + view.settings.timing.soft_taint_ttl_s
 
@@ -92,7 +88,6 @@ def _linger_until(view: View, state: Memory) -> float:
 def _update_cooldowns(
     view: View, state: Memory, tainted: tuple[Node, ...], moment: Moment
 ) -> Memory:
-    """Start a cooldown for nodes whose taint a user removed."""
     tainted_uids = {node.uid for node in tainted}
     accounted_for = {*tainted_uids, *state.untainting}
     until = moment.after(view.settings.timing.uncordon_cooldown_s)
@@ -102,7 +97,6 @@ def _update_cooldowns(
 
 
 def _select_nodes(view: View, state: Memory, running: Disruption | None, moment: Moment) -> Memory:
-    """Select the likely next candidates, once per command."""
     if running is None:
         finished_at = moment.mono if state.finished_at is None else state.finished_at
         return msgspec.structs.replace(state, command="", finished_at=finished_at)
@@ -147,17 +141,14 @@ def _can_taint(node: Node) -> bool:
 def _track_placements(
     view: View, state: Memory, running: Disruption | None
 ) -> tuple[Memory, tuple[MetricSample, ...]]:
-    """When a command ends, compare where its pods were scheduled with the plan."""
     expected = state.expected
     metrics: tuple[MetricSample, ...] = ()
     if expected is not None and (running is None or running.name != expected.command):
         finished = view.disruption(expected.command)
         if finished is not None and finished.phase is DisruptionPhase.SUCCEEDED:
             metrics = tuple(
-                MetricSample("moved_pods_landed_total", {"where": str(destination)}, float(count))
-                for destination, count in placement_accuracy.count_placements(
-                    view, expected
-                ).items()
+                MetricSample("moved_pods_landed_total", {"where": str(where)}, float(n))
+                for where, n in placement_accuracy.count_placements(view, expected).items()
             )
         expected = None
     if expected is None and running is not None and running.phase in PRE_EVICTION_PHASES:

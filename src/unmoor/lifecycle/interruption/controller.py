@@ -69,7 +69,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step for the notice whose id is ``key``."""
     delivery: Observation[Interruption] | None = view.observation(QueryKind.INTERRUPTION, key)
     if delivery is None or delivery.result is None:
         return Step()
@@ -91,11 +90,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     return reduce(join, _report(view, notice, machines), done)
 
 
-def _awaits_launch(view: View, notice: Interruption, waited_s: float) -> bool:
-    """Return whether an unknown instance may belong to a Machine without a provider id."""
-    if waited_s >= UNMATCHED_WAIT_S or all(
-        map(view.machines_with_instance_id, notice.instance_ids)
-    ):
+def _awaits_launch(view: View, notice: Interruption, age_s: float) -> bool:
+    if age_s >= UNMATCHED_WAIT_S or all(map(view.machines_with_instance_id, notice.instance_ids)):
         return False
     return bool(view.decode_errors(MACHINES)) or any(
         is_managed_machine(machine, view.identity) for machine in view.machines_without_instance()
@@ -144,7 +140,7 @@ def _delete_if_stopped(
 ) -> Step[Memory] | None:
     """Confirm with the cloud first: a late message may refer to a restarted instance."""
     provider_id = machine.provider_ids[0]
-    observation = view.instance(provider_id)
+    obs = view.instance(provider_id)
     query_step = Step[Memory](
         effects=(
             Observe(
@@ -154,18 +150,16 @@ def _delete_if_stopped(
             ),
         )
     )
-    if observation is None or observation.requested_at < memory.first_seen_at:
+    if obs is None or obs.requested_at < memory.first_seen_at:
         return query_step
-    state = observation.result.state if observation.result is not None else None
+    state = obs.result.state if obs.result is not None else None
     is_up = state in {InstanceState.PENDING, InstanceState.RUNNING}
-    if proves_absence(view, observation, provider_id) or (state is not None and not is_up):
+    if proves_absence(view, obs, provider_id) or (state is not None and not is_up):
         return _delete(view, notice, machine, moment)
-    age_s = max(
-        observation.requested_at - memory.first_seen_at, observation.at.since_s(notice.sent_at)
-    )
+    age_s = max(obs.requested_at - memory.first_seen_at, obs.at.since_s(notice.sent_at))
     if is_up and age_s >= STATE_LAG_S:
         return None
-    retry_at = observation.retry_at(STATE_POLL_S)
+    retry_at = obs.retry_at(STATE_POLL_S)
     return query_step if moment.mono >= retry_at else Step(wake_at=retry_at)
 
 
@@ -188,7 +182,6 @@ def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) 
 
 
 def _report(view: View, notice: Interruption, machines: list[Machine]) -> list[Step[Memory]]:
-    """Publish the notices that change nothing."""
     if notice.kind is InterruptionKind.MALFORMED:
         return [report_step(_malformed(view, notice))]
     if notice.kind is not InterruptionKind.REBALANCE:
@@ -202,15 +195,13 @@ def _announce(view: View, notice: Interruption, machine: Machine) -> Step[Memory
 
 
 def _verdict(view: View, notice: Interruption, machine: Machine) -> Verdict:
-    event, description = _EVENTS[notice.kind]
+    event, what = _EVENTS[notice.kind]
     detail = f" ({notice.detail})" if notice.detail else ""
     return Verdict(
         subject=object_ref(machine),
         method=Method.INTERRUPTION,
         reason=Reason.INTERRUPTED,
-        message=(
-            f"instance {machine.provider_ids[0]} of machine {machine.name} {description}{detail}"
-        ),
+        message=(f"instance {machine.provider_ids[0]} of machine {machine.name} {what}{detail}"),
         evidence={"kind": str(notice.kind)},
         event=event,
         is_warning=notice.kind is not InterruptionKind.REBALANCE,

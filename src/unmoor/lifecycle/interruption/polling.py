@@ -44,7 +44,6 @@ def receive(view: View, key: str, failures: int | None, moment: Moment) -> Step[
 
 
 def find_scheduled(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
-    """Poll for scheduled events, with or without a queue."""
     del key, memory
     cluster = view.identity.cluster
     if not cluster or not view.identity.has_interruptions:

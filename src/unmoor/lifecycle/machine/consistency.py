@@ -43,7 +43,6 @@ class ConsistencyIssue(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Check the Machine named ``key``, at most once per ``timing.consistencyCheckInterval``."""
     machine = view.machine(key)
     if machine is None or not is_managed_machine(machine, view.identity) or not machine.provider_id:
         return Step()

@@ -112,7 +112,6 @@ Phase: TypeAlias = (
 
 
 def determine_phase(view: View, key: str, moment: Moment) -> Phase:
-    """Derive the Machine's phase from the view."""
     machine = view.machine(key)
     if machine is None:
         return MachineIgnored()
@@ -158,7 +157,6 @@ def liveness_deadline(view: View, machine: Machine, moment: Moment) -> float:
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step for the Machine named ``key``."""
     step = _reconcile_phase(view, determine_phase(view, key, moment), memory, moment)
     verdict = _check_duplicate_claim(view, key)
     return step if verdict is None else join(step, report_step(verdict))
@@ -232,9 +230,7 @@ def _reconcile_initialization(
 def _report_unmanaged(view: View, machine: Machine) -> Step[Memory]:
     """Publish an event only if the Machine is annotated as ours, or its deletion is stuck."""
     is_annotated = has_managed_by_annotation(machine.metadata.annotations, view.identity)
-    is_finalizing = (
-        machine.is_deleting and names.TERMINATION_FINALIZER in machine.metadata.finalizers
-    )
+    is_stuck = machine.is_deleting and names.TERMINATION_FINALIZER in machine.metadata.finalizers
     event = "MachineUnknown" if is_annotated else "NotOurs"
     verdict = Verdict(
         subject=object_ref(machine),
@@ -242,7 +238,7 @@ def _report_unmanaged(view: View, machine: Machine) -> Step[Memory]:
         reason=Reason.MACHINE_UNKNOWN if is_annotated else Reason.NOT_MANAGED,
         message=explain_unmanaged_machine(machine, view.identity),
         evidence={"provider_id": machine.provider_id},
-        event=event if is_annotated or is_finalizing else "",
+        event=event if is_annotated or is_stuck else "",
         is_warning=is_annotated,
     )
     return report_step(verdict)
@@ -332,7 +328,6 @@ def _usual_cause(view: View, machine: Machine) -> str:
 
 
 def _describe_backoff(machine: Machine, failure: RegistrationFailure | None) -> str:
-    """Describe the offering that is now avoided, if it is known."""
     if failure is None:
         return ""
     streak = f" ({failure.attempts} consecutive failures)" if failure.attempts > 1 else ""

@@ -90,7 +90,6 @@ Phase: TypeAlias = (
 
 
 def determine_phase(view: View, machine: Machine) -> Phase:
-    """Derive the phase of a deleted Machine that has the termination finalizer."""
     provider_id = find_provider_id(view, machine)
     if others := other_claimants(view, machine, provider_id):
         return InstanceShared(machine, provider_id, others)
@@ -156,7 +155,6 @@ def _is_launch_unknown(view: View, machine: Machine) -> bool:
 
 
 def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
-    """Return the other Machines, managed or not, that claim the instance and are not deleted."""
     return tuple(
         other
         for other in view.machines_claiming(provider_id)
@@ -168,17 +166,14 @@ def _is_instance_finished(view: View, machine: Machine, provider_id: str) -> boo
     if instance_status.is_terminating_or_gone(view, provider_id, machine):
         return True
     # A link that the cloud rejects as malformed has no instance behind it.
-    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    obs = view.observation(QueryKind.TERMINATION, provider_id)
     is_malformed = (
-        observation is not None
-        and observation.problem is not None
-        and observation.problem.kind is ProblemKind.INVALID
+        obs is not None and obs.problem is not None and obs.problem.kind is ProblemKind.INVALID
     )
     return is_malformed and not machine.provider_id
 
 
 def reconcile(view: View, phase: Phase, moment: Moment) -> Step[Any]:
-    """Take one step for a deleted machine."""
     match phase:
         case InstanceShared():
             return _release_shared(view, phase)
@@ -203,13 +198,13 @@ def reconcile(view: View, phase: Phase, moment: Moment) -> Step[Any]:
 def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
     """Transfer the node to the other Machines first, in a separate step."""
     machine, others = phase.machine, phase.others
-    other_names = ", ".join(other.name for other in others)
+    listed = ", ".join(other.name for other in others)
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.CLAIMED_TWICE,
         message=(
-            f"removing machine {machine.name} only: machine {other_names} also claims instance "
+            f"removing machine {machine.name} only: machine {listed} also claims instance "
             f"{phase.provider_id}, so the instance and its node are kept; delete that Machine too "
             "to terminate them"
         ),
@@ -228,9 +223,7 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
     )
     if transfers:
         return Step(effects=transfers, verdicts=(verdict,))
-    release = _remove_termination_finalizer(
-        machine, f"machine {other_names} also claims its instance"
-    )
+    release = _remove_termination_finalizer(machine, f"machine {listed} also claims its instance")
     return Step(effects=(release, *publish(verdict)), verdicts=(verdict,))
 
 
@@ -262,9 +255,7 @@ def _delete_nodes(
     )
     cause = f"its machine {machine.name} is being deleted"
     deletions = tuple(
-        delete_node(node, view.identity.cluster, cause=cause)
-        for node in nodes
-        if not node.is_deleting
+        delete_node(n, view.identity.cluster, cause=cause) for n in nodes if not n.is_deleting
     )
     # Poll: node events do not enqueue a Machine whose status lacks the providerID.
     requeue_at = moment.after(view.settings.timing.resync_interval_s)

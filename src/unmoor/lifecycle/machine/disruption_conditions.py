@@ -99,13 +99,9 @@ def check_drift(
         return ConditionResult(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
     result = detect_drift(view, machine, provisioner)
     queries: tuple[Observe, ...] = ()
-    observation = view.instance(machine.provider_id)
+    obs = view.instance(machine.provider_id)
     if needs_instance_lookup(view, machine, provisioner):
-        due_at = (
-            moment.mono
-            if observation is None
-            else _next_poll_at(observation, timing.drift_check_interval_s)
-        )
+        due_at = moment.mono if obs is None else _next_poll_at(obs, timing.drift_check_interval_s)
         if moment.mono >= due_at:
             queries = (Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id),)
         else:
@@ -114,10 +110,8 @@ def check_drift(
         wake_at = min(wake_at, moment.after(timing.pending_pod_retry_interval_s))
     if not result.differences:
         existing = machine.condition(MACHINE_DRIFTED)
-        is_inconclusive = existing is not None and result.is_undetermined(existing.reason)
-        return ConditionResult(
-            MACHINE_DRIFTED, existing if is_inconclusive else None, wake_at, queries
-        )
+        is_kept = existing is not None and result.is_undetermined(existing.reason)
+        return ConditionResult(MACHINE_DRIFTED, existing if is_kept else None, wake_at, queries)
     condition = conditions.true(MACHINE_DRIFTED, result.differences[0].reason, result.message)
     return ConditionResult(MACHINE_DRIFTED, condition, wake_at, queries)
 
@@ -148,12 +142,10 @@ def check_emptiness(
             wake_at=moment.after(view.settings.timing.nominated_node_check_interval_s),
         )
     limit_s = view.settings.timing.stuck_terminating_timeout_s
-    workload_pods = pods.filter_counted(
-        view.pods_on(node.name), moment, pods.StuckPodTimeouts(limit_s)
-    )
-    if workload_pods:
+    counted = pods.filter_counted(view.pods_on(node.name), moment, pods.StuckPodTimeouts(limit_s))
+    if counted:
         # A terminating pod counts until it is gone or stuck, and no event signals the latter (R5).
-        stop_times = [pod.stops_by for pod in workload_pods if pod.stops_by is not None]
+        stop_times = [pod.stops_by for pod in counted if pod.stops_by is not None]
         stuck_at = [moment.at(add_seconds(end, limit_s + STUCK_SLACK_S)) for end in stop_times]
         return ConditionResult(MACHINE_EMPTY, wake_at=earliest(*stuck_at))
     return ConditionResult(MACHINE_EMPTY, conditions.true(MACHINE_EMPTY))
@@ -198,13 +190,11 @@ def reconcile(
 def with_hashes(
     machine: Machine, provisioner: Provisioner, hashes: dict[str, str]
 ) -> tuple[Machine, Provisioner]:
-    """Return both objects as if their hash annotations had been written."""
     annotations = {names.PROVISIONER_HASH: provisioner_hash(provisioner)}
     return with_annotations(machine, hashes), with_annotations(provisioner, annotations)
 
 
 def has_stale_conditions(view: View, moment: Moment) -> bool:
-    """Check whether a managed Machine has expired or drifted but lacks the condition."""
     for stored in view.sorted(PROVISIONERS):
         provisioner = with_annotations(stored, {names.PROVISIONER_HASH: provisioner_hash(stored)})
         for machine in () if validate(stored) else view.machines_launched_by(stored.name):
@@ -243,7 +233,6 @@ def _sync_node_annotation(
 
 
 def apply_results(machine: Machine, results: Sequence[ConditionResult], moment: Moment) -> Machine:
-    """Return the Machine with these results applied to its conditions."""
     after = conditions.merge(
         machine.status.conditions,
         [result.condition for result in results if result.condition is not None],
@@ -278,10 +267,8 @@ def patch_conditions(
 
 
 def _disruption_metrics(machine: Machine, condition: Condition) -> Iterator[MetricSample]:
-    provisioner = machine.provisioner_name
+    pool = machine.provisioner_name
     kind = condition.type.removeprefix("Machine").lower()
-    yield MetricSample("machines_disrupted", {"type": kind, "provisioner": provisioner})
+    yield MetricSample("machines_disrupted", {"type": kind, "provisioner": pool})
     if condition.type == MACHINE_DRIFTED:
-        yield MetricSample(
-            "machines_drifted", {"type": condition.reason, "provisioner": provisioner}
-        )
+        yield MetricSample("machines_drifted", {"type": condition.reason, "provisioner": pool})

@@ -65,7 +65,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Compare Machines with instances. ``key`` is constant."""
     del key
     if not view.identity.cluster or not view.identity.scheme:
         return Step()  # Nothing is managed without a cluster name and a cloud.
@@ -94,14 +93,12 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
             if len(batch) < len(suspects):
                 due = moment.mono
     # Deletions publish their own events; only skipped objects are reported here.
-    effects += publish_all(
-        (verdict for verdict in verdicts if verdict.reason in SKIP_REASONS), MAX_EVENTS_PER_STEP
-    )
+    effects += publish_all((v for v in verdicts if v.reason in SKIP_REASONS), MAX_EVENTS_PER_STEP)
     return Step(tuple(effects), state, tuple(verdicts), due)
 
 
 def _next_list_at(view: View, memory: Memory) -> float:
-    """List every 10 s after startup, to find what a crash leaked; then every 2 min."""
+    """List often after startup, to find what a crash leaked."""
     if memory.listed_at is None:
         return 0.0
     timing = view.settings.timing
@@ -111,13 +108,9 @@ def _next_list_at(view: View, memory: Memory) -> float:
     )
 
 
-def _limit_batch(suspects: list[Step[Memory]]) -> list[Step[Memory]]:
-    with_effects = [index for index, step in enumerate(suspects) if step.effects]
-    return (
-        suspects
-        if len(with_effects) <= MAX_SUSPECTS_PER_STEP
-        else suspects[: with_effects[MAX_SUSPECTS_PER_STEP]]
-    )
+def _limit_batch(steps: list[Step[Memory]]) -> list[Step[Memory]]:
+    active = [index for index, step in enumerate(steps) if step.effects]
+    return steps if len(active) <= MAX_SUSPECTS_PER_STEP else steps[: active[MAX_SUSPECTS_PER_STEP]]
 
 
 InstanceList = Observation[tuple[CloudInstance, ...]]
@@ -126,22 +119,16 @@ InstanceList = Observation[tuple[CloudInstance, ...]]
 def _machines_without_instance(
     view: View, listed: InstanceList, moment: Moment
 ) -> list[Step[Memory]]:
-    alive = {
-        instance.provider_id
-        for instance in listed.result or ()
-        if not instance.state.is_terminating
-    }
+    alive = {i.provider_id for i in listed.result or () if not i.state.is_terminating}
     steps = []
     still_alive: list[Machine] = []
-    unlisted = [
-        machine for machine in view.all(MACHINES).values() if machine.provider_id not in alive
-    ]
+    unlisted = [m for m in view.all(MACHINES).values() if m.provider_id not in alive]
     for machine in sorted(unlisted, key=lambda machine: machine.key):
         if not _is_collectable_machine(view, machine, listed):
             continue
-        observation = view.instance(machine.provider_id)
-        if observation is None or observation.at.mono < listed.at.mono:
-            if observation is not None and moment.mono < observation.retry_at(0.0):
+        obs = view.instance(machine.provider_id)
+        if obs is None or obs.at.mono < listed.at.mono:
+            if obs is not None and moment.mono < obs.retry_at(0.0):
                 continue  # Honour the cloud's Retry-After.
             query = Observe(
                 kind=QueryKind.INSTANCE,
@@ -151,22 +138,21 @@ def _machines_without_instance(
             steps.append(Step[Memory](effects=(query,)))
         elif is_missing_but_alive(view, machine.provider_id, moment):
             still_alive.append(machine)
-        elif proves_absence(view, observation, machine.provider_id) or (
-            observation.result is not None and observation.result.state.is_terminating
+        elif proves_absence(view, obs, machine.provider_id) or (
+            obs.result is not None and obs.result.state.is_terminating
         ):
             steps.append(_collect_machine(machine, moment))
-        elif observation.problem is not None and not observation.is_not_found:
+        elif obs.problem is not None and not obs.is_not_found:
             cause = f"checking whether instance {machine.provider_id} exists"
             query = Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id, cause=cause)
             verdict = live_reads.read_error_verdict(
-                object_ref(machine), Method.LIFECYCLE, query, observation.problem
+                object_ref(machine), Method.LIFECYCLE, query, obs.problem
             )
             steps.append(Step(verdicts=(verdict,)))
     return [*steps, _report_missing_but_alive(view, still_alive, moment)]
 
 
 def _is_collectable_machine(view: View, machine: Machine, listed: InstanceList) -> bool:
-    """Check that the Machine is managed, not deleted, and launched well before the list."""
     if machine.is_deleting or not machine.provider_id:
         return False
     launched_at = machine.since(MACHINE_LAUNCHED)
@@ -239,7 +225,6 @@ def _instances_without_machine(
 
 
 def _in_flight_tokens(view: View) -> frozenset[str]:
-    """Return the launch tokens of all Machines, managed or not, that have no providerID."""
     machines = view.all(MACHINES).values()
     tokens = {machine.launch_token for machine in machines if not machine.provider_id}
     return frozenset(tokens - {""})
@@ -303,10 +288,8 @@ def _confirm_orphaned(
 def _observed_since_list(
     view: View, query: Observe, listed: InstanceList
 ) -> Observation[Any] | None:
-    observation = view.observation(query.kind, query.subject)
-    return (
-        observation if observation is not None and observation.at.mono >= listed.at.mono else None
-    )
+    obs = view.observation(query.kind, query.subject)
+    return obs if obs is not None and obs.at.mono >= listed.at.mono else None
 
 
 def _is_abandoned_launch(view: View, instance: CloudInstance) -> bool:
@@ -333,7 +316,6 @@ def _undecodable_verdict(view: View, name: str) -> Verdict:
 
 
 def _unknown_provisioner_verdict(view: View, instance: CloudInstance, provisioner: str) -> Verdict:
-    """Report an instance that is kept because its provisioner does not exist (T03)."""
     return _skipped_verdict(
         view,
         instance,
@@ -344,34 +326,28 @@ def _unknown_provisioner_verdict(view: View, instance: CloudInstance, provisione
 
 
 def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> Step[Memory]:
-    message = f"instance {instance.provider_id} has no machine"
+    msg = f"instance {instance.provider_id} has no machine"
     nodes = view.nodes_by_provider_id(instance.provider_id)
     if not nodes and (undecodable := sorted(view.decode_errors(NODES))):
         node_name = undecodable[0][1]
-        message += (
+        msg += (
             f", but node {node_name} cannot be decoded and may belong to it; fix or delete that "
             "node"
         )
-        return Step(verdicts=(_skipped_verdict(view, instance, Reason.NODE_AMBIGUOUS, message),))
+        return Step(verdicts=(_skipped_verdict(view, instance, Reason.NODE_AMBIGUOUS, msg),))
     if not nodes:
-        return _terminate(view, instance, message, moment)
+        return _terminate(view, instance, msg, moment)
     unclaimed = tuple(node for node in nodes if _is_unclaimed(view, node))
     if unclaimed and instance.token:
         cluster = view.identity.cluster
-        adoptions = tuple(adopt(node, cluster, cause=message) for node in unclaimed)
-        return Step(
-            effects=adoptions, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, message),)
-        )
+        adopts = tuple(adopt(node, cluster, cause=msg) for node in unclaimed)
+        return Step(effects=adopts, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, msg),))
     if not all(is_managed_node(view, node) for node in nodes):
-        message += f", but is kept because node {nodes[0].name} is not managed by unmoor"
-        return Step(verdicts=(_skipped_verdict(view, instance, Reason.NOT_MANAGED, message),))
+        msg += f", but is kept because node {nodes[0].name} is not managed by unmoor"
+        return Step(verdicts=(_skipped_verdict(view, instance, Reason.NOT_MANAGED, msg),))
     cluster = view.identity.cluster
-    deletions = tuple(
-        delete_node(node, cluster, cause=message) for node in nodes if not node.is_deleting
-    )
-    return Step(
-        effects=deletions, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, message),)
-    )
+    deletes = tuple(delete_node(n, cluster, cause=msg) for n in nodes if not n.is_deleting)
+    return Step(effects=deletes, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, msg),))
 
 
 def _is_unclaimed(view: View, node: Node) -> bool:
@@ -391,12 +367,10 @@ def _terminate(view: View, instance: CloudInstance, message: str, moment: Moment
         return Step(verdicts=(verdict,))
     due = termination_retry_at(view, instance.provider_id)
     if due is not None and moment.mono < due:
-        error_verdict = termination_error_verdict(
+        error = termination_error_verdict(
             view, verdict.subject, Method.LIFECYCLE, instance.provider_id
         )
-        return Step(
-            verdicts=(verdict, _attach_to_objects(view, instance, error_verdict)), wake_at=due
-        )
+        return Step(verdicts=(verdict, _attach_to_objects(view, instance, error)), wake_at=due)
     terminate = Terminate(provider_id=instance.provider_id, cause="no Machine claims the instance")
     return Step(effects=(terminate,), verdicts=(verdict,))
 

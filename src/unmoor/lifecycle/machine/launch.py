@@ -111,12 +111,10 @@ Phase: TypeAlias = (
 
 
 def may_have_launched(problem: Problem) -> bool:
-    """True when an instance may exist under the token although the launch call failed."""
     return problem.kind in _INCONCLUSIVE or problem.keeps_token
 
 
 def determine_phase(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Phase:
-    """Derive the phase of a Machine that is not launched yet."""
     if linked := machine.linked_to:
         return _linked_phase(view, linked, moment)  # T125
     token = machine.launch_token
@@ -139,21 +137,17 @@ def determine_phase(view: View, machine: Machine, lost_responses: int, moment: M
 
 
 def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
-    observation = view.instance(linked)
-    if observation is None:
+    obs = view.instance(linked)
+    if obs is None:
         return LinkingInstance(linked)
-    if observation.result is not None:
-        return RecordingInstance(observation.result)
-    assert observation.problem is not None
-    is_absent = instance_status.proves_absence(view, observation, linked)
+    if obs.result is not None:
+        return RecordingInstance(obs.result)
+    assert obs.problem is not None
+    is_absent = instance_status.proves_absence(view, obs, linked)
     if is_absent and not node_heartbeat.find_liveness_evidence(view, linked, moment):
         return LinkedInstanceMissing(linked)
-    until = observation.retry_at(view.settings.timing.link_retry_interval_s)
-    return (
-        LaunchBackoff(until, observation.problem)
-        if moment.mono < until
-        else LinkingInstance(linked)
-    )
+    until = obs.retry_at(view.settings.timing.link_retry_interval_s)
+    return LaunchBackoff(until, obs.problem) if moment.mono < until else LinkingInstance(linked)
 
 
 def _attempt_number(machine: Machine) -> int:
@@ -208,11 +202,9 @@ def _launch(
         requests = resources.parse_resources(machine.spec.resources.requests)
     except QuantityError as error:
         return _invalid(machine, "spec.resources.requests", str(error))
-    for spec_requirement in machine.spec.requirements:
+    for req in machine.spec.requirements:
         try:
-            Requirement.parse(
-                spec_requirement.key, spec_requirement.operator, spec_requirement.values
-            )
+            Requirement.parse(req.key, req.operator, req.values)
         except RequirementError as error:
             return _invalid(machine, "spec.requirements", str(error))
     findings = ErrorList(f"machine/{machine.name}")
@@ -228,10 +220,7 @@ def _launch(
         token=token,
         cluster=view.identity.cluster,
         machine=machine.name,
-        requirements=tuple(
-            (requirement.key, requirement.operator, requirement.values)
-            for requirement in machine.spec.requirements
-        ),
+        requirements=tuple((r.key, r.operator, r.values) for r in machine.spec.requirements),
         requests=requests,
         labels=machine.metadata.labels,
         tags={names.PROVISIONER_NAME: machine.provisioner_name},
@@ -250,7 +239,6 @@ def _launch(
 
 
 def _invalid(machine: Machine, field: str, problem: str) -> Step[int]:
-    """Report an invalid Machine and leave it unchanged."""
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
@@ -348,12 +336,10 @@ def delete_failed_machine(
 
 def _record_instance(machine: Machine, instance: CloudInstance, moment: Moment) -> Step[int]:
     desired = merge_labels(machine, instance)
-    missing = {key: value for key, value in desired.items() if key not in machine.metadata.labels}
-    if missing:
-        annotations, cause = _price_annotations(instance), "recording the launched instance"
-        return Step(
-            effects=(patch_metadata(machine, labels=missing, annotations=annotations, cause=cause),)
-        )
+    new = {key: value for key, value in desired.items() if key not in machine.metadata.labels}
+    if new:
+        prices, cause = _price_annotations(instance), "recording the launched instance"
+        return Step(effects=(patch_metadata(machine, labels=new, annotations=prices, cause=cause),))
     status: dict[str, Any] = {
         "providerID": instance.provider_id,
         "capacity": resources.render(instance.capacity),
@@ -374,30 +360,21 @@ def _price_annotations(instance: CloudInstance) -> dict[str, str]:
 
 def merge_labels(machine: Machine, instance: CloudInstance) -> dict[str, str]:
     """Merge by precedence: cloud labels < single-valued requirements < the Machine's labels."""
-    offering_labels = {
+    offering = {
         names.INSTANCE_TYPE: instance.instance_type,
         names.ZONE: instance.zone,
         names.CAPACITY_TYPE: instance.capacity_type,
     }
-    cloud_labels = {
-        **instance.labels,
-        **{key: value for key, value in offering_labels.items() if value},
-    }
-    return {
-        **cloud_labels,
-        **_single_valued_labels(machine, cloud_labels),
-        **machine.metadata.labels,
-    }
+    cloud = {**instance.labels, **{key: value for key, value in offering.items() if value}}
+    return {**cloud, **_single_valued_labels(machine, cloud), **machine.metadata.labels}
 
 
 def _single_valued_labels(machine: Machine, cloud_labels: Mapping[str, str]) -> dict[str, str]:
     """Return the single-valued requirements that the launched instance does not contradict."""
     values = {}
-    for spec_requirement in machine.spec.requirements:
+    for req in machine.spec.requirements:
         try:
-            requirement = Requirement.parse(
-                spec_requirement.key, spec_requirement.operator, spec_requirement.values
-            )
+            requirement = Requirement.parse(req.key, req.operator, req.values)
         except RequirementError:
             continue
         value = requirement.only_value

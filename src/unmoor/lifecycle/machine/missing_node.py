@@ -48,7 +48,6 @@ def is_node_missing(view: View, machine: Machine) -> bool:
 
 
 def missing_since(machine: Machine, moment: Moment) -> datetime:
-    """Return since when the Machine has had no node. The time is stored in a condition."""
     condition = machine.condition(MACHINE_REGISTERED)
     since = None if condition is None or condition.is_true else condition.last_transition_time
     return since or moment.wall  # No condition yet: the timeout starts now.
@@ -60,7 +59,6 @@ def confirm_missing(view: View, machine: Machine, moment: Moment) -> Step[Any] |
 
 
 def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    """Warn that the node is missing, with the deadline for it to come back."""
     if not is_node_missing(view, machine):
         return Step()
     until = add_seconds(missing_since(machine, moment), view.settings.timing.missing_node_timeout_s)
@@ -74,7 +72,6 @@ def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
 
 
 def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    """Delete a Machine whose node stayed missing, unless pods are still bound to it."""
     read_step = confirm_missing(view, machine, moment)
     if read_step is not None:
         return read_step

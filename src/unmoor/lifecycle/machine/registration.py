@@ -60,7 +60,6 @@ STARTUP_TAINTS_EXIST = "StartupTaintsExist"
 
 
 def find_node(view: View, machine: Machine) -> Node | PendingReason:
-    """Return the Machine's only node, or the reason why there is none."""
     if not machine.is_launched:
         return NOT_LAUNCHED, "the instance has not been launched"
     nodes = view.nodes_by_provider_id(machine.provider_id)
@@ -75,14 +74,11 @@ def find_node(view: View, machine: Machine) -> Node | PendingReason:
 
 
 def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    """Take one step towards registration."""
     node = find_node(view, machine)
     if not isinstance(node, Node):
-        not_registered = conditions.false(MACHINE_REGISTERED, *node)
-        not_initialized = conditions.false(MACHINE_INITIALIZED, *node)
-        return Step(
-            effects=conditions.update(machine, not_registered, not_initialized, moment=moment)
-        )
+        registered = conditions.false(MACHINE_REGISTERED, *node)
+        initialized = conditions.false(MACHINE_INITIALIZED, *node)
+        return Step(effects=conditions.update(machine, registered, initialized, moment=moment))
     if node.is_deleting:
         return Step()  # The Machine is deleted along with its node.
     if not is_registered(node):
@@ -104,7 +100,6 @@ def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
 
 
 def is_registered(node: Node) -> bool:
-    """Check whether :func:`registration_patch` has been applied to the node."""
     is_labelled = node.metadata.labels.get(names.REGISTERED) == names.TRUE
     return is_labelled and names.TERMINATION_FINALIZER in node.metadata.finalizers
 
@@ -161,13 +156,9 @@ def restore_registration(view: View, machine: Machine) -> Step[Any]:
 
     A node with neither label nor finalizer was re-created by its kubelet, and is registered anew.
     """
-    machine_node = find_node(view, machine)
-    if (
-        isinstance(machine_node, Node)
-        and not machine_node.is_deleting
-        and not _was_registered(machine_node)
-    ):
-        return Step(effects=(registration_patch(machine, machine_node),))
+    own = find_node(view, machine)
+    if isinstance(own, Node) and not own.is_deleting and not _was_registered(own):
+        return Step(effects=(registration_patch(machine, own),))
     effects = tuple(
         set_labels(node, {names.REGISTERED: names.TRUE}, cause="restoring the registered label")
         for node in view.nodes_by_provider_id(machine.provider_id)
@@ -182,7 +173,6 @@ def _was_registered(node: Node) -> bool:
 
 
 def reinitialize(view: View, machine: Machine) -> Step[Any]:
-    """Set the initialized label on a node that was re-created after initialization."""
     node = find_node(view, machine)
     if not isinstance(node, Node) or node.is_deleting or node.is_initialized:
         return Step()
@@ -233,7 +223,6 @@ def _set_not_initialized(machine: Machine, blocker: PendingReason, moment: Momen
 
 
 def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None:
-    """Return the first thing that keeps a node from being initialized."""
     if not node.is_ready:
         return "NodeNotReady", f"node {node.name} is not Ready"
     for startup_taint in machine.spec.startup_taints:

@@ -71,7 +71,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step. ``key`` is constant."""
     del key
     if not view.identity.cluster or not view.identity.scheme:
         return Step()  # Nothing can be launched without a cluster name and a cloud.
@@ -111,7 +110,6 @@ def _update_batch(view: View, demand: PendingPods, memory: Memory, moment: Momen
 
 
 def _batch_ends_at(batch: Memory, settings: Settings) -> float | None:
-    """Return when the batch has been idle, or open, for long enough."""
     if batch.batch_started_at is None:
         return None
     idle_at = batch.last_added_at + settings.batch_idle_duration_s
@@ -119,21 +117,16 @@ def _batch_ends_at(batch: Memory, settings: Settings) -> float | None:
 
 
 def _run_pass(view: View, demand: PendingPods, batch: Memory, moment: Moment) -> Step[Memory]:
-    """Provision once the instance types and selector results are available."""
-    instance_types = offerings.get_observed_types(view)
+    types = offerings.get_observed_types(view)
     queries = live_reads.types_due(view, moment)
-    if instance_types is None or instance_types.problem is not None:
-        waiting = Step(effects=queries, memory=batch, verdicts=demand.verdicts)
-        return (
-            waiting
-            if instance_types is None
-            else join(waiting, _report_types_unknown(view, demand, instance_types))
-        )
-    assert instance_types.result is not None
+    if types is None or types.problem is not None:
+        wait = Step(effects=queries, memory=batch, verdicts=demand.verdicts)
+        return wait if types is None else join(wait, _report_types_unknown(view, demand, types))
+    assert types.result is not None
     queries += live_reads.discoveries_due(view, moment)
     if live_reads.is_discovery_pending(view):
         return Step(effects=queries, memory=batch, verdicts=demand.verdicts)
-    step = _provision(view, demand, instance_types.result, batch, moment)
+    step = _provision(view, demand, types.result, batch, moment)
     return msgspec.structs.replace(step, effects=(*queries, *step.effects))
 
 
@@ -146,11 +139,7 @@ def _report_types_unknown(
 
 
 def _provision(
-    view: View,
-    demand: PendingPods,
-    types: tuple[InstanceType, ...],
-    batch: Memory,
-    moment: Moment,
+    view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> Step[Memory]:
     backoffs, errors = create_backoff.update_backoffs(view, batch.backoffs, moment)
     batch = msgspec.structs.replace(batch, backoffs=backoffs)
@@ -221,7 +210,7 @@ def schedule_pods(
 def build_cluster_state(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> ClusterState:
-    """Return the cluster state for these pods, without reservations."""
+    """Reservations are not included."""
     displaced = [pod.key for pod in demand.displaced]
     excluded = exclusions.find_exclusions(view, batch.backoffs, moment)
     types = offerings.mark_unavailable(types, excluded.unavailable)
@@ -269,7 +258,6 @@ class MachineBatch:
         )
 
     def result(self) -> ProvisioningResult:
-        """Return the outcome of the pass."""
         in_flight = [node.name for node in self._cluster.nodes if not node.is_node]
         in_flight += [machine.name for machine in self._cluster.in_flight]
         refs = {name: MACHINES.ref(to_machine_name(name)) for name in in_flight}

@@ -41,28 +41,25 @@ def update_backoffs(
     """
     backoffs = {}
     for provisioner in view.sorted(PROVISIONERS):
-        observation = view.observation(QueryKind.CREATION, provisioner.uid)
-        if observation is None or observation.problem is None:
+        obs = view.observation(QueryKind.CREATION, provisioner.uid)
+        if obs is None or obs.problem is None:
             continue
         last = previous.get(provisioner.name)
-        if last is not None and last.at == observation.at.mono:
+        if last is not None and last.at == obs.at.mono:
             backoffs[provisioner.name] = msgspec.structs.replace(last, is_new=False)
             continue
         count = 1 if last is None else last.count + 1
-        until = observation.retry_at(_backoff_s(view, count))
-        backoffs[provisioner.name] = CreateBackoff(
-            observation.problem, observation.at.mono, count, until
-        )
+        until = obs.retry_at(_backoff_s(view, count))
+        backoffs[provisioner.name] = CreateBackoff(obs.problem, obs.at.mono, count, until)
     verdicts = [
-        _verdict(provisioner, backoffs[provisioner.name], moment)
-        for provisioner in view.sorted(PROVISIONERS)
-        if provisioner.name in backoffs
+        _verdict(p, backoffs[p.name], moment)
+        for p in view.sorted(PROVISIONERS)
+        if p.name in backoffs
     ]
     return backoffs, tuple(verdicts)
 
 
 def describe_rejection(backoff: CreateBackoff, subject: str = "its Machines") -> str:
-    """Describe the API server's error."""
     problem = backoff.problem
     detail = problem.message or "no details given"
     return f"the API server rejected {subject} ({problem.kind}): {detail}"

@@ -94,11 +94,7 @@ def build_verdicts(demand: PendingPods, result: ProvisioningResult) -> tuple[Ver
     return (
         *_skipped_verdicts(result.cluster),
         *_created_verdicts(result),
-        *(
-            verdict
-            for pod in demand.unschedulable
-            for verdict in _pending_pod_verdicts(pod, result)
-        ),
+        *(v for pod in demand.unschedulable for v in _pending_pod_verdicts(pod, result)),
         *(verdict for pod in demand.displaced for verdict in _evicted_pod_verdicts(pod, result)),
     )
 
@@ -110,7 +106,6 @@ def build_events(
     published: PublishedEvents,
     moment: Moment,
 ) -> tuple[tuple[Publish, ...], PublishedEvents]:
-    """Return the events for pending pods, and the updated record of published events."""
     nominated, failed = {}, {}
     tokens = published.tokens + NOMINATED_RATE_PER_S * max(moment.mono - published.refilled_at, 0.0)
     tokens = min(tokens, NOMINATED_BURST)
@@ -159,7 +154,6 @@ class _Causes:
         self._cache: dict[int, str] = {}
 
     def get(self, pod: Pod) -> str:
-        """Return the pod's cause; "" if it has none or was not diagnosed."""
         failures = self._plan.unschedulable.get(pod.key)
         if not failures:
             return ""
@@ -208,14 +202,11 @@ class _OverdueTaints:
         if self._moment.since_s(since) < self._timeout_s:
             return ()
         machines = self._view.machines_by_provider_id(node.provider_id)
-        startup_taints = [
-            startup for machine in machines for startup in machine.spec.startup_taints
-        ]
+        startup_taints = [t for m in machines for t in m.spec.startup_taints]
         return tuple(
-            node_taint
-            for node_taint in node.spec.taints
-            if taint.has(startup_taints, node_taint)
-            or node_taint.identity in names.EPHEMERAL_TAINTS
+            t
+            for t in node.spec.taints
+            if taint.has(startup_taints, t) or t.identity in names.EPHEMERAL_TAINTS
         )
 
 
@@ -233,7 +224,6 @@ def _next_failure(
 
 
 def types_unknown_verdict(pod: Pod, problem: Problem) -> Verdict:
-    """Report, on one pod, that provisioning cannot run without instance types."""
     return Verdict(
         subject=object_ref(pod),
         method=Method.PROVISIONING,
@@ -311,9 +301,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
 
     Misconfigured provisioners come last: the first is explained, the others only named.
     """
-    groups = [
-        list(group) for _, group in groupby(failures, key=lambda failure: failure.destination)
-    ]
+    groups = [list(group) for _, group in groupby(failures, key=lambda f: f.destination)]
     usable = [group for group in groups if not _is_misconfigured(group)]
     misconfigured = [group for group in groups if _is_misconfigured(group)]
     targets_by_message: dict[str, list[str]] = {}
@@ -328,7 +316,7 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
 
 
 def _is_misconfigured(group: list[FilterFailure]) -> bool:
-    """Check for a provisioner that can launch nothing, whatever the cloud has available."""
+    """True for a provisioner that can launch nothing, whatever capacity the cloud has."""
     return bool(group[0].destination) and all(
         failure.constraint is Constraint.PROVISIONER and failure.subject != INSUFFICIENT_CAPACITY
         for failure in group
@@ -360,7 +348,6 @@ def _failed_scheduling(pod: Pod, message: str) -> Verdict:
 
 
 def _verdict(pod: Pod, reason: Reason, message: str, *, is_refusal: bool = True) -> Verdict:
-    """Return a verdict that is only logged."""
     return Verdict(
         subject=object_ref(pod),
         method=Method.PROVISIONING,

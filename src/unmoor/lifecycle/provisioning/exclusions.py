@@ -26,7 +26,7 @@ from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_pro
 def find_exclusions(
     view: View, backoffs: Mapping[str, CreateBackoff], moment: Moment
 ) -> Exclusions:
-    """Return the current exclusions. ``backoffs``: create errors by provisioner."""
+    """``backoffs``: create errors by provisioner."""
     unready_nodes, unavailable = (
         find_overdue_nodes(view, moment),
         offerings.get_unavailable_offerings(view, moment),

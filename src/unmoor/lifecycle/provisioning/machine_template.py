@@ -50,7 +50,6 @@ class MachinePurpose(msgspec.Struct, frozen=True):
 
     @property
     def annotations(self) -> dict[str, str]:
-        """The annotations that record the purpose on the Machine."""
         values = {
             names.REPLACEMENT: "" if self.reason == PROVISIONING_REASON else names.TRUE,
             names.REPLACEMENT_FOR: self.command,
@@ -67,7 +66,6 @@ def create(
     types_by_name: Mapping[str, InstanceType],
     purpose: MachinePurpose = MachinePurpose(),
 ) -> Create:
-    """Return the effect that creates the planned machine under ``name``."""
     types, offerings = format_names(planned.instance_types), _describe_offerings(planned)
     body: JSON = {
         "apiVersion": MACHINES.api_version,
@@ -96,12 +94,11 @@ def create(
 
 
 def name_for_pod(view: View, provisioner: str, pod: Pod, used_names: Collection[str]) -> str:
-    """Return the name of the Machine for a pod. ``used_names``: those this plan assigned."""
+    """``used_names``: those that this plan has assigned."""
     return generate_name(view, provisioner, pod.uid, used_names)
 
 
 def generate_name(view: View, provisioner: str, seed: str, used_names: Collection[str]) -> str:
-    """Return a free Machine name derived from ``seed``."""
     digest = hashlib.sha256(seed.encode()).hexdigest()[:HASH_CHARS]
     name = base = f"{provisioner[:MAX_PREFIX_CHARS].rstrip('.-')}-{digest}"
     number = 1
@@ -125,19 +122,14 @@ def count_bound(view: View, pods: Iterable[Key]) -> int:
 
 
 def format_to_evict(count: int) -> str:
-    """Return the clause that follows a pod count in a message."""
     return f", {count:,} of them still to be evicted" if count else ""
 
 
 def _describe_offerings(planned: NewMachine) -> str:
-    zone, capacity_type = (
-        planned.requirements.get(key) for key in (names.ZONE, names.CAPACITY_TYPE)
-    )
+    zone, capacity = (planned.requirements.get(key) for key in (names.ZONE, names.CAPACITY_TYPE))
     zones = "any zone" if zone.is_complement else format_names(tuple(sorted(zone.values)))
-    capacity_types = (
-        "" if capacity_type.is_complement else f"{' or '.join(sorted(capacity_type.values))} "
-    )
-    return f"{capacity_types}in {zones}"
+    prefix = "" if capacity.is_complement else f"{' or '.join(sorted(capacity.values))} "
+    return f"{prefix}in {zones}"
 
 
 def _describe_price(planned: NewMachine) -> str:

@@ -37,7 +37,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def is_relevant(node: Node) -> bool:
-    """Check whether the force-detach timeout applies to this node's volumes."""
     return (
         bool(node.status.volumes_in_use)
         and not node.is_ready
@@ -46,15 +45,12 @@ def is_relevant(node: Node) -> bool:
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Warn about pending and completed forced detaches on the node named ``key``."""
     node = view.node(key)
     if node is None or not is_relevant(node):
         return Step()
     previous = memory if memory is not None and memory.uid == node.uid else Memory(node.uid)
     volumes = get_lost_node_status(view, node, moment).volumes
-    attached = {
-        (volume.name, volume.attachment): volume for volume in volumes if not volume.is_detaching
-    }
+    attached = {(v.name, v.attachment): v for v in volumes if not v.is_detaching}
     mounted: dict[tuple[str, str], float | None] = {}
     pending, forced = [], []
     for pair, since in (dict.fromkeys(attached) | previous.mounted).items():

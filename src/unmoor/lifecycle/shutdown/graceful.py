@@ -1,6 +1,6 @@
 """The state machine of the node shutdown manager.
 
-``reconcile(state, input, moment)`` returns the new state, effects and a wake time. Three parts
+``reconcile(state, event, moment)`` returns the new state, effects and a wake time. Three parts
 advance independently, so that none blocks on another's port: the logind connection (``inhibitor``),
 the shutdown in progress (``phases``) and the Node's status (``NodeMarks``).
 """
@@ -113,7 +113,6 @@ class ShutdownState(FrozenValue):
 
     @property
     def is_finished(self) -> bool:
-        """True when the phases are over and the lock is released."""
         return self.run is not None and isinstance(self.run.stage, phases.ShutdownFinished)
 
     @property

@@ -85,7 +85,6 @@ class LogindConnection(FrozenValue):
 
 
 def call(conn: LogindConnection, stage: CallingLogind, out: list[Effect]) -> LogindConnection:
-    """Make the next call."""
     out.append(stage.call)
     return replace(conn, stage=stage)
 
@@ -98,7 +97,6 @@ def release(conn: LogindConnection, out: list[Effect]) -> LogindConnection:
 
 
 def acquire(conn: LogindConnection, out: list[Effect]) -> LogindConnection:
-    """Take a new lock; raise logind's limit first if it is too short."""
     is_short = conn.limit_s < conn.requested_s
     return call(
         conn,
@@ -108,7 +106,6 @@ def acquire(conn: LogindConnection, out: list[Effect]) -> LogindConnection:
 
 
 def watch(conn: LogindConnection) -> LogindConnection:
-    """End the start sequence."""
     return replace(conn, stage=WatchingLogind(), has_started=True, failures=0, error="")
 
 
@@ -176,10 +173,8 @@ def _handle_limit(
     if conn.limit_s >= conn.requested_s:
         return acquire(conn, out)
     if attempt <= len(POLL_WAITS_S):
-        next_read = CallingLogind(LogindCall("delay_limit_s"), attempt + 1)
-        return replace(
-            conn, stage=LogindBackoff(moment.after(POLL_WAITS_S[attempt - 1]), next_read)
-        )
+        read = CallingLogind(LogindCall("delay_limit_s"), attempt + 1)
+        return replace(conn, stage=LogindBackoff(moment.after(POLL_WAITS_S[attempt - 1]), read))
     error = (
         f"node shutdown manager was timed out after {attempt} attempts waiting for logind "
         f"InhibitDelayMaxSec to update to {format_go(conn.requested_s)} (ShutdownGracePeriod), "

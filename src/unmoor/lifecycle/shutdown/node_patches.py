@@ -92,7 +92,6 @@ def maintenance_backoff_s(writes: int) -> float:
 
 
 def is_cordon_lifted(node: Node) -> bool:
-    """True when the agent claims a cordon that is no longer there."""
     return node.has_shutdown_claim and not node.is_cordoned
 
 

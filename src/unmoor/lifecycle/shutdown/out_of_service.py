@@ -62,7 +62,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def is_relevant(view: View, node: Node) -> bool:
-    """Check whether this node may need a patch or an event."""
     if (
         names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
         or out_of_service_taint.get_out_of_service_taints(node)
@@ -74,25 +73,22 @@ def is_relevant(view: View, node: Node) -> bool:
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step for the node named ``key``."""
     node = view.node(key)
     if node is None:
         return Step()
-    previous = memory if memory is not None and memory.uid == node.uid else Memory(node.uid)
+    last = memory if memory is not None and memory.uid == node.uid else Memory(node.uid)
     if node.is_ready:
-        ready_at = moment.mono if previous.ready_at is None else previous.ready_at
+        ready_at = moment.mono if last.ready_at is None else last.ready_at
         state = Memory(node.uid, ready_at=ready_at)
     else:
-        state = Memory(
-            node.uid, power_state.update_heartbeat(view, node, previous.heartbeat, moment)
-        )
+        state = Memory(node.uid, power_state.update_heartbeat(view, node, last.heartbeat, moment))
     step = _decide(view, node, state, moment)
-    if previous.removal_reason and out_of_service_taint.get_managed_taint(view, node) is None:
-        step = join(step, report_step(_removed_verdict(node, previous.removal_reason)))
-    effects, published = event_dedupe.deduplicate(view, step.effects, previous.published, moment)
-    new_memory = msgspec.structs.replace(step.memory or state, published=published)
+    if last.removal_reason and out_of_service_taint.get_managed_taint(view, node) is None:
+        step = join(step, report_step(_removed_verdict(node, last.removal_reason)))
+    effects, published = event_dedupe.deduplicate(view, step.effects, last.published, moment)
+    updated = msgspec.structs.replace(step.memory or state, published=published)
     return msgspec.structs.replace(
-        step, effects=effects, memory=new_memory if is_relevant(view, node) else None
+        step, effects=effects, memory=updated if is_relevant(view, node) else None
     )
 
 
@@ -121,18 +117,14 @@ def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Mome
         return Step(
             wake_at=min(silent_at, moment.after(view.settings.timing.power_poll_interval_s))
         )
-    query_step = tainting.query_power_state(view, node, silent_at, moment)
+    poll = tainting.query_power_state(view, node, silent_at, moment)
     reading = power_state.read_power_state(view, node, silent_at, moment)
     if reading is None:
-        return query_step
+        return poll
     if reading.state is not PowerState.OFF:
-        return (
-            query_step
-            if query_step.effects
-            else join(query_step, report_step(_unproven_verdict(node, reading)))
-        )
+        return poll if poll.effects else join(poll, report_step(_unproven_verdict(node, reading)))
     if blocker := out_of_service_taint.check_taint_blocked(view, node, moment):
-        return join(query_step, report_step(_blocked_verdict(node, reading, blocker)))
+        return join(poll, report_step(_blocked_verdict(node, reading, blocker)))
     # Taint even if the next query is due: behind a long work queue, it always would be.
     return Step(effects=(tainting.add(view, node, reading, moment, by="controller"),))
 
@@ -140,8 +132,8 @@ def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Mome
 def _reconcile_own_taint(
     view: View, node: Node, own_taint: Taint, state: Memory, moment: Moment
 ) -> Step[Memory]:
-    situation = get_lost_node_status(view, node, moment)
-    is_clean = situation.is_clean
+    lost = get_lost_node_status(view, node, moment)
+    is_clean = lost.is_clean
     waiting = Step[Memory](wake_at=moment.after(view.settings.timing.power_poll_interval_s))
     heartbeat, reason = state.heartbeat, ""
     if heartbeat is None:
@@ -155,42 +147,35 @@ def _reconcile_own_taint(
         reading = power_state.read_power_state(view, node, heartbeat.silent_at, moment)
         reason = "powered-on" if reading is not None and reading.is_running else ""
     if not reason or view.identity.is_observing:
-        return join(waiting, _report(view, node, situation, moment))
+        return join(waiting, _report(view, node, lost, moment))
     removal = tainting.remove(node, (own_taint,), reason)
     return Step(effects=(removal,), memory=msgspec.structs.replace(state, removal_reason=reason))
 
 
-def _report(view: View, node: Node, situation: LostNodeStatus, moment: Moment) -> Step[Memory]:
+def _report(view: View, node: Node, lost: LostNodeStatus, moment: Moment) -> Step[Memory]:
     """Report a tainted node. For our own taint, the message omits the pods that are left."""
     record = (
         out_of_service_taint.read_taint_record(node)
         if out_of_service_taint.get_controller_taint(node)
         else None
     )
-    requeue_at = moment.after(view.settings.timing.event_dedupe_ttl_s)
+    due = moment.after(view.settings.timing.event_dedupe_ttl_s)
     if node.is_ready:
-        is_own_taint = out_of_service_taint.get_managed_taint(view, node) is not None
-        return report_step(
-            _ready_but_tainted_verdict(node, is_own_taint=is_own_taint), wake_at=requeue_at
-        )
+        is_own = out_of_service_taint.get_managed_taint(view, node) is not None
+        return report_step(_ready_but_tainted_verdict(node, is_own_taint=is_own), wake_at=due)
     cause = (
-        record.proof
-        if record
-        else "; ".join(("a user set the taint", *describe_next_steps(situation)))
+        record.proof if record else "; ".join(("a user set the taint", *describe_next_steps(lost)))
     )
     verdict = Verdict(
         subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.OUT_OF_SERVICE,
         message=f"node {node.name} is tainted out-of-service: {cause}",
-        evidence={
-            "pods_left": len(situation.pods_left),
-            "volumes_left": len(situation.volumes_left),
-        },
+        evidence={"pods_left": len(lost.pods_left), "volumes_left": len(lost.volumes_left)},
         event="OutOfService",
         is_refusal=False,
     )
-    return report_step(verdict, wake_at=requeue_at)
+    return report_step(verdict, wake_at=due)
 
 
 def _ready_but_tainted_verdict(node: Node, *, is_own_taint: bool) -> Verdict:

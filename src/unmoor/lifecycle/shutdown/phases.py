@@ -193,7 +193,6 @@ def record_end(run: ShutdownRun, moment: Moment, out: list[Effect]) -> SaveRecor
 
 
 def still_mounted(pods: Sequence[Pod], mounts: Mounts) -> list[str]:
-    """Return one error for each pod that has mounted volumes."""
     return [
         f"pod {pod.namespace}/{pod.name}: mounted volumes=[{' '.join(sorted(mounts[pod.uid]))}]: "
         "deadline exceeded"
@@ -213,11 +212,9 @@ def handle_result(
         return run
     match outcome:
         case CallDone(ListPods(), Sequence() as pods):
-            pending_groups = tuple(
-                group for group in schedule.group_by_priority(run.buckets, pods) if group.pods
-            )
+            groups = tuple(g for g in schedule.group_by_priority(run.buckets, pods) if g.pods)
             until = min(run.started + ANNOUNCE_S, run.deadline)
-            return replace(run, pending_groups=pending_groups, stage=AnnouncingShutdown(until))
+            return replace(run, pending_groups=groups, stage=AnnouncingShutdown(until))
         case CallDone(CheckVolumes() as call, Mapping() as mounts) if still_mounted(
             call.pods, mounts
         ):
@@ -239,23 +236,16 @@ def add_late(run: ShutdownRun, pod: Pod, moment: Moment, out: list[Effect]) -> S
     if owner is not None and owner.uid in run.owners and not node_patches.is_repelled_by_taint(pod):
         return run  # A replacement pod, whose own replacement would be bound here too.
     run = replace(run, late_pods=run.late_pods + 1)
-    (pod_group,) = (group for group in schedule.group_by_priority(run.buckets, [pod]) if group.pods)
+    (phase,) = (group for group in schedule.group_by_priority(run.buckets, [pod]) if group.pods)
     if isinstance(stage, AwaitingKills | FlushingStatuses):
-        pod_group = replace(pod_group, ends_by_s=max(pod_group.ends_by_s, run.ends_by_s))
-        return _kill_next(replace(run, pending_groups=(pod_group,)), moment, out)
-    is_later_phase = (pod_group.bucket.priority, pod_group.ends_by_s) > (
-        run.priority,
-        run.ends_by_s,
-    )
+        phase = replace(phase, ends_by_s=max(phase.ends_by_s, run.ends_by_s))
+        return _kill_next(replace(run, pending_groups=(phase,)), moment, out)
+    is_later_phase = (phase.bucket.priority, phase.ends_by_s) > (run.priority, run.ends_by_s)
     if isinstance(stage, AnnouncingShutdown) or is_later_phase:
         waiting = [queued for group in run.pending_groups for queued in group.pods]
-        pending_groups = tuple(
-            group
-            for group in schedule.group_by_priority(run.buckets, [*waiting, pod])
-            if group.pods
-        )
-        return replace(run, pending_groups=pending_groups)
-    left_s = min(max(int(stage.until - moment.mono), 0), pod_group.bucket.period_s)
+        queue = tuple(g for g in schedule.group_by_priority(run.buckets, [*waiting, pod]) if g.pods)
+        return replace(run, pending_groups=queue)
+    left_s = min(max(int(stage.until - moment.mono), 0), phase.bucket.period_s)
     return replace(
         _kill(run, (pod,), left_s, out), stage=KillingPods(stage.until, (*stage.pods, pod))
     )
@@ -264,7 +254,6 @@ def add_late(run: ShutdownRun, pod: Pod, moment: Moment, out: list[Effect]) -> S
 def proceed(
     run: ShutdownRun, moment: Moment, out: list[Effect], *, is_announced: bool
 ) -> ShutdownRun:
-    """Leave every stage whose work is done or whose time is up."""
     while not isinstance(stage := run.stage, ShutdownFinished):
         if isinstance(stage, KillingPods) and run.killing.isdisjoint(pod.uid for pod in stage.pods):
             check = CheckVolumes(run.number, stage.pods)

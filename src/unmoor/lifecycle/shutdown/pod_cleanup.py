@@ -27,20 +27,17 @@ MAX_DELETIONS_PER_STEP = 100
 
 
 def is_ended_by_shutdown(pod: Pod) -> bool:
-    """True for a finished pod with one of the shutdown manager's two messages."""
     return pod.is_terminal and pod.status.message.endswith((TERMINATED_MESSAGE, REJECTED_MESSAGE))
 
 
 def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
-    """Take one step for the pods of the controller whose uid is ``key``."""
+    """``key`` is the UID of the pods' controller."""
     del memory
     keep = view.settings.shutdown_pod_history_limit
     if keep is None:
         return Step()
     pods = [pod for pod in view.pods_owned_by(key) if not pod.is_deleting]
-    terminated = sorted(
-        filter(is_ended_by_shutdown, pods), key=lambda pod: (_created_at(pod), pod.name)
-    )
+    terminated = sorted(filter(is_ended_by_shutdown, pods), key=lambda p: (_created_at(p), p.name))
     surplus = terminated[: max(len(terminated) - keep, 0)]
     if not surplus:
         return Step()
@@ -58,38 +55,30 @@ def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[None]:
     return Step(effects=effects[:MAX_DELETIONS_PER_STEP], wake_at=requeue_at)
 
 
-def _filter_replaced(view: View, terminated: list[Pod], pods: list[Pod]) -> list[Pod]:
-    """Return the terminated pods that their owner has replaced."""
+def _filter_replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]:
     others = [pod for pod in pods if not is_ended_by_shutdown(pod)]
     ready = [pod for pod in others if pod.is_ready]
-    owner, namespace = terminated[0].metadata.controller, terminated[0].namespace
+    owner, namespace = ended[0].metadata.controller, ended[0].namespace
     if owner is None or owner.kind == STATEFUL_SETS.kind:
         return []  # its replacement needs its name, so the StatefulSet deletes it
     if owner.kind == DAEMON_SETS.kind:
         covered_nodes = {pod.node_name for pod in ready}
-        return [pod for pod in terminated if pod.node_name in covered_nodes]
+        return [pod for pod in ended if pod.node_name in covered_nodes]
     if owner.kind == JOBS.kind:
         job = view.get(JOBS, owner.name, namespace)
-        return (
-            terminated
-            if job and job.uid == owner.uid and _is_job_satisfied(job, len(ready))
-            else []
-        )
+        return ended if job and job.uid == owner.uid and _is_job_satisfied(job, len(ready)) else []
     replica_set = view.get(REPLICA_SETS, owner.name, namespace)
     if replica_set is not None and replica_set.uid == owner.uid:
-        return terminated if len(ready) >= replica_set.spec.desired else []
+        return ended if len(ready) >= replica_set.spec.desired else []
     healthy = (pod for pod in others if pod.is_ready or pod.status.phase == "Succeeded")
     newest = max(map(_created_at, healthy), default=MIN_TIME)
-    return [pod for pod in terminated if _created_at(pod) < newest]
+    return [pod for pod in ended if _created_at(pod) < newest]
 
 
 def _is_job_satisfied(job: Job, ready: int) -> bool:
     """Check that the Job is complete or fully running. A failed Job's pods are evidence."""
     if job.is_finished:
-        return any(
-            condition.type == "Complete" and condition.is_true
-            for condition in job.status.conditions
-        )
+        return any(c.type == "Complete" and c.is_true for c in job.status.conditions)
     desired = job.spec.parallelism or 1
     if job.spec.completions is not None:
         desired = min(desired, job.spec.completions - job.status.succeeded)

@@ -52,17 +52,14 @@ class PodGracePeriod(FrozenValue):
 
 
 def begin(pod: Pod, override_s: int, moment: Moment) -> PodGracePeriod:
-    """Start the grace period of a pod to which its phase gives ``override_s``."""
     return PodGracePeriod(moment.mono, schedule.get_effective_grace_s(pod, override_s))
 
 
 def is_retryable(code: int) -> bool:
-    """True for an HTTP status after which the same request may succeed."""
     return code in _TRANSIENT or code >= _SERVER_ERROR
 
 
 def backoff_s(retries: int, retry_after_s: float | None) -> float:
-    """Return the wait before the next retry. The server's ``Retry-After`` takes precedence."""
     return retry_after_s or exponential_delay_s(MIN_BACKOFF_S, retries, RETRY_S)
 
 

@@ -193,5 +193,4 @@ def discard(event: Input) -> tuple[ReleaseLock, ...]:
 
 
 def limit_s(call: Call) -> float:
-    """Return the timeout of a call, in seconds."""
     return schedule.get_kill_timeout_s(call.grace_s) if isinstance(call, KillPod) else CALL_LIMIT_S

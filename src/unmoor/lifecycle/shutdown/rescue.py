@@ -100,13 +100,11 @@ def _before_taint(
     moment: Moment,
 ) -> RescueProgress:
     if node.is_ready:
-        detail = (
+        why = (
             "the node is Ready; if it has just gone down, try again in a minute, when Kubernetes "
             "has noticed. To empty a running node, use `unmoor drain`"
         )
-        return RescueProgress(
-            RescueState.REFUSED, (RescueCheck("node-not-ready", "failed", detail),)
-        )
+        return RescueProgress(RescueState.REFUSED, (RescueCheck("node-not-ready", "failed", why),))
     checks = [RescueCheck("node-not-ready", "ok", "the node is not Ready")]
     if heartbeat.has_renewed:
         return RescueProgress(
@@ -122,18 +120,16 @@ def _before_taint(
     if reading is None or queries:
         return RescueProgress(RescueState.CHECKING, tuple(checks), queries)
     if reading.state is not PowerState.OFF:
-        detail = f"{reading.detail}; tainting a machine that may be running can corrupt data"
+        why = f"{reading.detail}; tainting a machine that may be running can corrupt data"
         return RescueProgress(
-            RescueState.REFUSED, (*checks, RescueCheck("powered-off", "failed", detail))
+            RescueState.REFUSED, (*checks, RescueCheck("powered-off", "failed", why))
         )
     checks.append(RescueCheck("powered-off", "ok", reading.detail))
     patch = tainting.add(view, node, reading, moment, by="rescue", effect=request.effect)
     taint = msgspec.structs.replace(out_of_service_taint.TAINT, effect=request.effect)
     spec = msgspec.structs.replace(node.spec, taints=(*node.spec.taints, taint))
-    tainted_situation = get_lost_node_status(view, msgspec.structs.replace(node, spec=spec), moment)
-    return RescueProgress(
-        RescueState.TAINTING, tuple(checks), (patch,), describe_next_steps(tainted_situation)
-    )
+    lost = get_lost_node_status(view, msgspec.structs.replace(node, spec=spec), moment)
+    return RescueProgress(RescueState.TAINTING, tuple(checks), (patch,), describe_next_steps(lost))
 
 
 def _after_taint(
@@ -143,15 +139,15 @@ def _after_taint(
     heartbeat: power_state.LeaseHeartbeat,
     moment: Moment,
 ) -> RescueProgress:
-    taints, situation = (
+    taints, lost = (
         out_of_service_taint.get_out_of_service_taints(node),
         get_lost_node_status(view, node, moment),
     )
     is_back = node.is_ready or heartbeat.is_renewing(moment)
     tainted = RescueCheck("tainted", "ok", ", ".join(map(str, taints)))
-    checks = (tainted, *_check_pods_moved(view, node, situation, is_back=is_back))
-    moving = RescueProgress(RescueState.MOVING, checks, (), describe_next_steps(situation))
-    if not situation.is_clean:
+    checks = (tainted, *_check_pods_moved(view, node, lost, is_back=is_back))
+    moving = RescueProgress(RescueState.MOVING, checks, (), describe_next_steps(lost))
+    if not lost.is_clean:
         return moving if node.is_ready else _check_still_off(view, node, moving, heartbeat, moment)
     if is_back:
         detail = (
@@ -205,9 +201,9 @@ def _check_still_off(
 
 
 def _check_pods_moved(
-    view: View, node: Node, situation: LostNodeStatus, *, is_back: bool
+    view: View, node: Node, lost: LostNodeStatus, *, is_back: bool
 ) -> list[RescueCheck]:
-    """Check that the pods have moved, up to the first check that does not pass."""
+    """Stops at the first check that does not pass."""
     record = out_of_service_taint.read_taint_record(node)
     workloads = [
         view.get_by_ref(Ref(kind=kind, name=name, namespace=namespace))
@@ -219,17 +215,14 @@ def _check_pods_moved(
         for workload in workloads
         if workload is not None and workload.status.ready_replicas < workload.spec.desired
     )
-    ready_detail = "all replicas are ready" if record else "not checked: the taint was set by hand"
+    detail = "all replicas are ready" if record else "not checked: the taint was set by hand"
     if unready and is_back:
-        unready, ready_detail = (
-            (),
-            f"skipped: {format_items(unready, 'workload')} may need this node",
-        )
+        unready, detail = ((), f"skipped: {format_items(unready, 'workload')} may need this node")
     checks = []
     for name, remaining, noun, ok_detail in (
-        ("pods-gone", situation.pods_left, "pod", "no pod is left to delete"),
-        ("volumes-detached", situation.volumes_left, "volume", "no volume is left to detach"),
-        ("workloads-ready", unready, "workload", ready_detail),
+        ("pods-gone", lost.pods_left, "pod", "no pod is left to delete"),
+        ("volumes-detached", lost.volumes_left, "volume", "no volume is left to detach"),
+        ("workloads-ready", unready, "workload", detail),
     ):
         checks.append(
             RescueCheck(name, "waiting", format_items(remaining, noun))

@@ -33,15 +33,11 @@ MAX_BACKOFF_POLLS = 6
 def query_power_state(view: View, node: Node, since: float, moment: Moment) -> Step[Any]:
     """Query each power state source that is due. Results before ``since`` are stale."""
     poll_s = view.settings.timing.power_poll_interval_s
-    interval_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_BACKOFF_POLLS * poll_s)
-    effects, wake_at = [], moment.after(interval_s)
+    every_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_BACKOFF_POLLS * poll_s)
+    effects, wake_at = [], moment.after(every_s)
     for kind, subject in power_state.list_power_queries(view, node):
-        observation = view.observation(kind, subject)
-        due = (
-            since
-            if observation is None
-            else observation.retry_at(interval_s if observation.requested_at >= since else 0.0)
-        )
+        obs = view.observation(kind, subject)
+        due = since if obs is None else obs.retry_at(every_s if obs.requested_at >= since else 0.0)
         if moment.mono < due:
             wake_at = min(wake_at, due)
         else:
@@ -59,7 +55,6 @@ def add(
     by: Literal["controller", "rescue"],
     effect: str = NO_EXECUTE,
 ) -> Patch:
-    """Add the out-of-service taint and its record."""
     at = moment.wall.replace(microsecond=0)  # the API keeps whole seconds
     to_delete = get_lost_node_status(view, node, moment).pods_left
     workloads = {
@@ -77,7 +72,7 @@ def add(
 
 
 def remove(node: Node, taints: Collection[Taint], reason: str) -> Patch:
-    """Remove these taints and the record. ``reason`` is the metric's label."""
+    """Also removes the record. ``reason`` is the metric's label."""
     kept = tuple(node_taint for node_taint in node.spec.taints if node_taint not in taints)
     metrics = (
         (MetricSample("out_of_service_taints_removed_total", {"reason": reason}),) if taints else ()

@@ -42,7 +42,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Resolve the selectors of the template named ``key``, and update its status."""
     template = view.get(NODE_TEMPLATES, key)
     if template is None or template.is_deleting or ("", key) in view.decode_errors(NODE_TEMPLATES):
         return Step()
@@ -51,10 +50,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     errors = validate(template)
     if errors:
         return report_step(
-            *(
-                _warning(template, Reason.INVALID, str(error))
-                for error in errors[:MAX_REPORTED_ERRORS]
-            )
+            *(_warning(template, Reason.INVALID, str(e)) for e in errors[:MAX_REPORTED_ERRORS])
         )
     return _sync_status(
         view, template, memory or Memory(template_selectors(template).subject), moment
@@ -65,14 +61,8 @@ def _is_managed(view: View, template: AWSNodeTemplate) -> bool:
     """Check that a provisioner uses the template and has managed Machines, or none yet."""
     if not view.identity.cluster or not view.identity.scheme:
         return False
-    users = [
-        provisioner
-        for provisioner in view.sorted(PROVISIONERS)
-        if get_node_template(view, provisioner) is template
-    ]
-    machines = [
-        machine for provisioner in users for machine in view.machines_launched_by(provisioner.name)
-    ]
+    users = [p for p in view.sorted(PROVISIONERS) if get_node_template(view, p) is template]
+    machines = [m for p in users for m in view.machines_launched_by(p.name)]
     if not machines:
         return bool(users)
     return any(is_managed_machine(machine, view.identity) for machine in machines)
@@ -81,13 +71,11 @@ def _is_managed(view: View, template: AWSNodeTemplate) -> bool:
 def _sync_status(
     view: View, template: AWSNodeTemplate, memory: Memory, moment: Moment
 ) -> Step[Memory]:
-    selectors = template_selectors(template)
-    observation: Observation[Selection] | None = view.observation(
-        QueryKind.SELECTION, selectors.subject
-    )
-    if observation is None or moment.mono >= (refresh_at := _refresh_at(view, observation)):
+    terms = template_selectors(template)
+    obs: Observation[Selection] | None = view.observation(QueryKind.SELECTION, terms.subject)
+    if obs is None or moment.mono >= (refresh_at := _refresh_at(view, obs)):
         return Step(
-            effects=(Observe(kind=QueryKind.SELECTION, subject=selectors.subject),), memory=memory
+            effects=(Observe(kind=QueryKind.SELECTION, subject=terms.subject),), memory=memory
         )
     annotations = {names.NODE_TEMPLATE_HASH: template_hash(template)}
     is_hash_current = (
@@ -96,23 +84,19 @@ def _sync_status(
     if not is_hash_current:
         patch = patch_metadata(template, annotations=annotations, cause="static fields changed")
         return Step(effects=(patch,), memory=memory, wake_at=refresh_at)
-    selection = observation.result or Selection()
-    if observation.problem is not None:
-        problems = [f"cannot resolve its selectors: {observation.problem.message}"]
+    selection = obs.result or Selection()
+    if obs.problem is not None:
+        problems = [f"cannot resolve its selectors: {obs.problem.message}"]
     else:
-        problems = [
-            _describe_empty(template, path) for path in find_empty_selectors(selectors, selection)
-        ]
+        problems = [_describe_empty(template, p) for p in find_empty_selectors(terms, selection)]
     verdicts = [
         _warning(template, Reason.NOTHING_SELECTED, f"awsnodetemplate/{template.name}: {problem}")
         for problem in problems
     ]
     step: Step[Memory] = report_step(*verdicts, wake_at=refresh_at)
-    # After a restart, drift checks the first result against the stored status, so that stays.
-    is_first_result = observation.previous is None and selectors.subject == memory.first_selectors
-    keeps_status = observation.problem is not None or (
-        is_first_result and bool(template.status.subnets)
-    )
+    # Keep the stored status after a restart: drift detection compares the first result with it.
+    is_first = obs.previous is None and terms.subject == memory.first_selectors
+    keeps_status = obs.problem is not None or (is_first and bool(template.status.subnets))
     if keeps_status or _is_status_current(template, selection, memory):
         return replace(step, memory=memory)
     status = AWSNodeTemplateStatus(

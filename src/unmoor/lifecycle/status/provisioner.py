@@ -95,7 +95,6 @@ class Memory(msgspec.Struct, frozen=True):
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Update the status of the provisioner named ``key``."""
     provisioner = view.provisioner(key)
     if provisioner is None:
         return Step(metrics=_delete_gauges(key))
@@ -144,41 +143,32 @@ def _check_instance_types(
     view: View, provisioner: Provisioner, memory: Memory | None
 ) -> InstanceTypeCheck | None:
     """Match the requirements against the instance types; None until those are known."""
-    instance_types = offerings.get_observed_types(view)
-    if instance_types is None or instance_types.result is None:
+    listed = offerings.get_observed_types(view)
+    if listed is None or listed.result is None:
         return None
-    requirements, defaults = node_requirements(provisioner), frozenset(provisioner.defaulted_keys)
+    reqs, defaults = node_requirements(provisioner), frozenset(provisioner.defaulted_keys)
     pool_class = node_classes.for_provisioner(view, provisioner)
     cached = memory.type_check if memory is not None else None
     if (
         cached is not None
-        and cached.types is instance_types.result
+        and cached.types is listed.result
         and cached.pool_class == pool_class
-        and (cached.requirements, cached.defaults) == (requirements, defaults)
+        and (cached.requirements, cached.defaults) == (reqs, defaults)
     ):
         return cached
-    types = pool_class.resolve(instance_types.result)
-    if problem := pool_class.explain_unusable(types, instance_types.result):
+    types = pool_class.resolve(listed.result)
+    if problem := pool_class.explain_unusable(types, listed.result):
         message, reason = "; ".join(problem), NODE_CLASS_NOT_READY
     else:
-        mismatch = diagnosis.explain_requirements(requirements, types, defaults)
+        mismatch = diagnosis.explain_requirements(reqs, types, defaults)
         message, reason = mismatch and f"spec.requirements: {mismatch}", NO_MATCHING_TYPES
-    return InstanceTypeCheck(
-        requirements, defaults, instance_types.result, message, pool_class, reason
-    )
-
-
-# Desired status
+    return InstanceTypeCheck(reqs, defaults, listed.result, message, pool_class, reason)
 
 
 def desired_status(
     view: View, provisioner: Provisioner, errors: tuple[FieldError, ...], usage: ProvisionerUsage
 ) -> DesiredStatus:
-    """Return the provisioner's desired hash annotation and status."""
-    created = [
-        machine.metadata.creation_timestamp
-        for machine in view.machines_launched_by(provisioner.name)
-    ]
+    created = [m.metadata.creation_timestamp for m in view.machines_launched_by(provisioner.name)]
     times = [time for time in (*created, provisioner.status.last_scale_time) if time is not None]
     return DesiredStatus(
         hash=provisioner_hash(provisioner) if not errors else "",
@@ -191,9 +181,7 @@ def desired_status(
 def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
     if not errors:
         return conditions.true(ACTIVE)
-    shown = [
-        str(error).removeprefix(f"{error.object}: ") for error in errors[:MAX_CONDITION_ERRORS]
-    ]
+    shown = [str(e).removeprefix(f"{e.object}: ") for e in errors[:MAX_CONDITION_ERRORS]]
     more = len(errors) - len(shown)
     return conditions.false(
         ACTIVE, "Invalid", ". ".join([*shown, f"{more} more fields are invalid"] if more else shown)
@@ -217,7 +205,6 @@ def _is_status_current(provisioner: Provisioner, desired: DesiredStatus) -> bool
 
 
 def _stored_resources(provisioner: Provisioner) -> Resources | None:
-    """Return ``status.resources``, or None if it is malformed."""
     try:
         return resources.parse_resources(provisioner.status.resources)
     except QuantityError:
@@ -272,9 +259,6 @@ def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Mome
     return set_conditions(provisioner, after, status, cause=cause)
 
 
-# Events
-
-
 def _verdicts(provisioner: Provisioner, errors: tuple[FieldError, ...]) -> tuple[Verdict, ...]:
     verdicts = tuple(
         _warning(provisioner, str(error), {"field": error.field, "value": error.value})
@@ -302,9 +286,6 @@ def _warning(
         event=event,
         is_warning=True,
     )
-
-
-# Metrics
 
 
 def _gauges(provisioner: Provisioner, used: Resources) -> dict[tuple[str, str], float]:

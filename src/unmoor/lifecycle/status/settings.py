@@ -20,7 +20,6 @@ MAX_REPORTED_ERRORS = 10
 
 
 def reconcile(view: View, key: Key, memory: None, moment: Moment) -> Step[Any]:
-    """Report the invalid values of the ConfigMap ``key``."""
     del memory, moment
     namespace, name = key
     config = view.get(CONFIG_MAPS, name, namespace)

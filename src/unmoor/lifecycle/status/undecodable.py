@@ -20,7 +20,6 @@ MAX_EVENTS_PER_STEP = 20
 
 
 def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:
-    """Report the undecodable objects. ``key`` is constant."""
     del key, memory, moment
     verdicts = tuple(
         _warning(resource, name, problem)

@@ -124,7 +124,6 @@ Phase: TypeAlias = (
 
 
 def determine_phase(view: View, key: str, memory: Memory | None, moment: Moment) -> Phase:
-    """Derive the node's termination phase from the view."""
     node = view.node(key)
     if node is None or not node.is_deleting:
         return NodeIgnored()
@@ -167,9 +166,7 @@ def _when_drained(view: View, node: Node, progress: drain.DrainProgress, moment:
     progress = drain.confirm(view, node, Method.TERMINATION, progress, moment)
     if not progress.is_drained:
         return DrainingNode(node, progress)
-    if others := [
-        other.name for other in view.nodes_by_provider_id(node.provider_id) if other.uid != node.uid
-    ]:
+    if others := [n.name for n in view.nodes_by_provider_id(node.provider_id) if n.uid != node.uid]:
         return RemovingNodeFinalizer(node, f"node {others[0]} still uses its instance")
     if instance_status.is_missing_but_alive(view, node.provider_id, moment):
         return InstanceMissingButAlive(node, progress)
@@ -184,7 +181,6 @@ def _detaching_since(progress: drain.DrainProgress, moment: Moment) -> float:
 
 
 def drain_options(view: View, node: Node) -> drain.DrainOptions:
-    """Return the drain options for a terminating node."""
     return drain.DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
@@ -193,7 +189,6 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step for the node named ``key``."""
     phase = determine_phase(view, key, memory, moment)
     match phase:
         case NodeIgnored():
@@ -230,7 +225,6 @@ def _delete_machines(view: View, node: Node) -> Step[Memory]:
 
 
 def _while_waiting(view: View, node: Node, step: Step[Memory], moment: Moment) -> Step[Memory]:
-    """Add what every waiting phase does: delete the Machines and poll the instance."""
     combined = join(join(_delete_machines(view, node), step), _poll_instance(view, node, moment))
     if not instance_status.is_missing_but_alive(view, node.provider_id, moment):
         return combined
@@ -243,7 +237,6 @@ def _while_waiting(view: View, node: Node, step: Step[Memory], moment: Moment) -
 def _report(
     view: View, node: Node, verdict: Verdict, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
-    """Report a verdict, with its event deduplicated."""
     state = memory_for_node(node, memory, moment)
     effects, published = event_dedupe.deduplicate(view, publish(verdict), state.published, moment)
     new_memory = msgspec.structs.replace(state, published=published)
@@ -268,7 +261,6 @@ def _missing_but_alive_verdict(node: Node, evidence: str) -> Verdict:
 
 
 def _poll_instance(view: View, node: Node, moment: Moment) -> Step[Memory]:
-    """Check periodically whether the instance still exists."""
     if not node.provider_id:
         return Step()
     interval_s = view.settings.timing.instance_check_interval_s
@@ -302,8 +294,7 @@ def _wait_for_detach(view: View, phase: AwaitingDetach, moment: Moment) -> Step[
     state = msgspec.structs.replace(phase.progress.memory, detaching_at=since)
     poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
     waiting = join(
-        _report(view, node, verdict, state, moment),
-        Step(wake_at=earliest(poll_at, phase.until)),
+        _report(view, node, verdict, state, moment), Step(wake_at=earliest(poll_at, phase.until))
     )
     return _while_waiting(view, node, join(phase.progress.step, waiting), moment)
 
@@ -344,7 +335,6 @@ def _wait_for_out_of_service(
 def _terminate(
     view: View, node: Node, progress: drain.DrainProgress, moment: Moment
 ) -> Step[Memory]:
-    """Terminate the instance of a drained node."""
     delete_step = _delete_machines(view, node)
     due = instance_status.termination_retry_at(view, node.provider_id)
     if due is not None and moment.mono < due:

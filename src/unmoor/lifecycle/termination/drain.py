@@ -93,7 +93,6 @@ class DrainProgress(msgspec.Struct, frozen=True):
 
     @property
     def memory(self) -> Memory:
-        """The drain's memory, which every one of its steps sets."""
         assert self.step.memory is not None
         return self.step.memory
 
@@ -101,7 +100,6 @@ class DrainProgress(msgspec.Struct, frozen=True):
 def determine_phase(
     view: View, node: Node, options: DrainOptions, memory: Memory, moment: Moment
 ) -> Phase:
-    """Derive the drain phase from the node and its pods."""
     takes_over = options.method is Method.DRAIN and node.has_shutdown_claim
     if not node.is_cordoned or takes_over or missing_labels(node, options):
         return Cordoning()
@@ -145,21 +143,18 @@ def determine_phase(
 
 
 def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
-    """Check whether a pod needs all the time before the deadline for its grace period."""
     return left_s is not None and left_s <= max((pod.grace_s for pod in plan.waiting), default=0)
 
 
 def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
     """Pods are deleted before the cutoff even if the controller missed the deadline (E12)."""
-    cut_off_s = view.settings.timing.forced_drain_timeout_s
+    ttl_s = view.settings.timing.forced_drain_timeout_s
     return (
-        memory.deadline_passed_at is not None
-        and moment.mono >= memory.deadline_passed_at + cut_off_s
+        memory.deadline_passed_at is not None and moment.mono >= memory.deadline_passed_at + ttl_s
     )
 
 
 def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
-    """Return the label that excludes a node from load balancers. An existing value is kept."""
     if not options.excludes_from_load_balancers:
         return {}
     if names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels:
@@ -170,16 +165,13 @@ def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
 def reconcile(
     view: View, node: Node, options: DrainOptions, memory: Memory | None, moment: Moment
 ) -> DrainProgress:
-    """Take one step of the drain, with events deduplicated."""
     state = eviction.memory_for_node(node, memory, moment)
     min_s = view.settings.timing.min_drain_deadline_s
     deadline = options.deadline.with_min_duration(min_s, state.started_at, moment)
     options = msgspec.structs.replace(options, deadline=deadline)
     progress = _reconcile_phase(view, node, options, state, moment)
-    effects, published = event_dedupe.deduplicate(
-        view, progress.step.effects, state.published, moment
-    )
-    new_memory = msgspec.structs.replace(progress.memory, published=published)
+    effects, sent = event_dedupe.deduplicate(view, progress.step.effects, state.published, moment)
+    new_memory = msgspec.structs.replace(progress.memory, published=sent)
     step = msgspec.structs.replace(progress.step, effects=effects, memory=new_memory)
     left_s = deadline.get_remaining_s(moment.wall)
     is_past_deadline = left_s is not None and left_s <= 0
@@ -240,10 +232,8 @@ def _reconcile_phase(
                 node, options.method, view.settings.timing.cordon_propagation_delay_s
             )
             return _to_progress(report_step(verdict, wake_at=until), observed)
-        case Drained(cut_off, skipped):
-            return _drained(
-                events.drained_verdict(node, options.method, cut_off, skipped), observed
-            )
+        case Drained(cut, skipped):
+            return _drained(events.drained_verdict(node, options.method, cut, skipped), observed)
         case never:
             assert_never(never)
 
@@ -275,10 +265,10 @@ def _evict(
         if read_step is None:
             memory = msgspec.structs.replace(memory, deadline_passed_at=moment.mono)
     pdbs = {pod.uid: drain.get_pdbs(view, pod) for pod in plan.to_evict}
-    evict_step = eviction.evict_due(view, plan, pdbs, memory, moment)
+    evicts = eviction.evict_due(view, plan, pdbs, memory, moment)
     deletions = _enforce_deadline(options, plan, moment)
     idle_s = moment.mono - memory.progressed_at
-    blocked = eviction.blocked_verdicts(view, node, plan, evict_step, options.method, idle_s)
+    blocked = eviction.blocked_verdicts(view, node, plan, evicts, options.method, idle_s)
     verdicts = (
         *events.remaining_pod_verdicts(node, options.method, plan, idle_s),
         *events.undecodable_pod_verdicts(node, options.method, phase.undecodable),
@@ -289,15 +279,13 @@ def _evict(
     )
     step = Step(
         effects=(
-            *evict_step.effects,
+            *evicts.effects,
             *(delete for delete, _ in deletions),
             *publish_all(verdicts, events.MAX_POD_EVENTS_PER_STEP + MAX_LISTED_NAMES),
         ),
-        memory=evict_step.memory,
+        memory=evicts.memory,
         verdicts=verdicts,
-        wake_at=earliest(
-            evict_step.wake_at, moment.after(view.settings.timing.drain_poll_interval_s)
-        ),
+        wake_at=earliest(evicts.wake_at, moment.after(view.settings.timing.drain_poll_interval_s)),
     )
     return _to_progress(step if read_step is None else join(step, read_step), observed)
 
@@ -348,7 +336,6 @@ def _drained(verdict: Verdict, observed: eviction.EvictionUpdate) -> DrainProgre
 def manual_drain_step(
     deadline: DrainDeadline = DrainDeadline(),
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
-    """Return the step function of ``unmoor drain``, keyed by node name."""
     options = DrainOptions(deadline=deadline)
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

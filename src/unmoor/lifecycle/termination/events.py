@@ -32,7 +32,6 @@ STRICT_PDB_STALLED_S = 30.0
 def drain_warning(
     subject: Object, method: Method, reason: Reason, message: str, **evidence: str | float
 ) -> Verdict:
-    """Return a FailedDraining warning."""
     return Verdict(
         subject=object_ref(subject),
         method=method,
@@ -45,7 +44,6 @@ def drain_warning(
 
 
 def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
-    """Report the wait for load balancers, with a message that stays constant."""
     return Verdict(
         subject=object_ref(node),
         method=method,
@@ -81,7 +79,6 @@ def remaining_pod_verdicts(
 
 
 def describe_eviction_priority(owner: EvictionPriority) -> str:
-    """Explain why other evictable pods wait for this owner's pods."""
     return (
         f"evicting the pods of {owner.kind} {owner.namespace}/{owner.name} first, since other pods "
         "could take the only capacity that fits them"
@@ -91,7 +88,7 @@ def describe_eviction_priority(owner: EvictionPriority) -> str:
 def undecodable_pod_verdicts(
     node: Node, method: Method, pods: tuple[tuple[Key, str], ...]
 ) -> list[Verdict]:
-    """Report undecodable pods, given as (key, error)."""
+    """``pods``: (key, decode error)."""
     return [
         drain_warning(
             node,
@@ -119,7 +116,6 @@ def stuck_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verd
 
 
 def describe_stuck_pod(pod: Pod) -> str:
-    """Describe a pod that is stuck terminating, and what to check."""
     return (
         f"pod {pod.namespace}/{pod.name} has been stuck terminating since {pod.gone_by:%H:%M:%S} "
         "UTC and no longer blocks the drain; check its finalizers and whether the node is "
@@ -128,7 +124,6 @@ def describe_stuck_pod(pod: Pod) -> str:
 
 
 def recent_cordon_verdict(node: Node, method: Method, quiet_s: float) -> Verdict:
-    """Explain why a node without pods does not count as drained yet."""
     return Verdict(
         subject=object_ref(node),
         method=method,
@@ -145,10 +140,7 @@ def recent_cordon_verdict(node: Node, method: Method, quiet_s: float) -> Verdict
 def drained_verdict(
     node: Node, method: Method, cut_off: tuple[str, ...], skipped: tuple[str, ...]
 ) -> Verdict:
-    """Report the end of a drain and the pods that remain.
-
-    ``cut_off``: pods left at the deadline. ``skipped``: pods no longer waited for before it.
-    """
+    """``cut_off``: pods left at the deadline. ``skipped``: pods no longer waited for before it."""
     if not cut_off:
         suffix = (
             f", except for {pluralize(len(skipped), 'skipped pod')}: {format_names(skipped)}"
@@ -173,7 +165,6 @@ def drained_verdict(
 
 
 def invalid_deadline_verdicts(node: Node, method: Method, deadline: DrainDeadline) -> list[Verdict]:
-    """Report a malformed deadline."""
     if not deadline.problem:
         return []
     message = f"node {node.name}: {deadline.problem}; ignoring it"
@@ -188,7 +179,6 @@ def eviction_error_verdict(
     method: Method,
     idle_s: float,
 ) -> Verdict:
-    """Report a rejected eviction on both the node and the pod."""
     if len(pdbs) > 1:
         reason, message = Reason.MULTIPLE_PDBS, describe_pdb_block(pod, pdbs)
     elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):

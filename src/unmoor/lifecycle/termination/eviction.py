@@ -60,7 +60,6 @@ class EvictionRounds(msgspec.Struct, frozen=True):
 
     @property
     def completed(self) -> int:
-        """The number of full rounds."""
         return self.evicted // max(self.pods_per_round, 1)
 
 
@@ -99,7 +98,6 @@ class EvictionUpdate(msgspec.Struct, frozen=True):
 
 
 def memory_for_node(node: Node, memory: Memory | None, moment: Moment) -> Memory:
-    """Return the memory of this node's drain, or a new one if the UID differs."""
     if memory is not None and memory.node_uid == node.uid:
         return memory
     return Memory(node_uid=node.uid, started_at=moment.mono, progressed_at=moment.mono)
@@ -138,10 +136,8 @@ def record_results(
                 )
             )
             if attempt.owner in rounds:
-                owner_rounds = rounds[attempt.owner]
-                rounds[attempt.owner] = msgspec.structs.replace(
-                    owner_rounds, evicted=owner_rounds.evicted + 1
-                )
+                old = rounds[attempt.owner]
+                rounds[attempt.owner] = msgspec.structs.replace(old, evicted=old.evicted + 1)
         if uid in live_uids:
             attempts[uid] = attempt
     # An uncordon lets pods bind again, so a new cordon restarts the wait.
@@ -179,7 +175,6 @@ def _owner_uid(pod: Pod) -> str:
 
 
 def is_returning(view: View, memory: Memory, pod: Pod) -> bool:
-    """Check whether the pod's owner has returned to this node for enough rounds (R1)."""
     return _completed_rounds(memory, pod) >= view.settings.returning_pods_threshold
 
 
@@ -191,14 +186,13 @@ def _completed_rounds(memory: Memory, pod: Pod) -> int:
 
 
 def returning_uids(view: View, node: Node, memory: Memory) -> frozenset[str]:
-    """Return the UIDs of pods that keep returning to the node (R1)."""
     return frozenset(pod.uid for pod in view.pods_on(node.name) if is_returning(view, memory, pod))
 
 
 def skipped_uids(
     view: View, node: Node, memory: Memory, returning: frozenset[str]
 ) -> frozenset[str]:
-    """Return the UIDs of ``returning`` pods that were evicted again or terminate (R1)."""
+    """Return the UIDs of ``returning`` pods that are terminating or were evicted again (R1)."""
     return frozenset(
         pod.uid
         for pod in view.pods_on(node.name)
@@ -240,19 +234,14 @@ def _returning_verdicts(
 def evict_due(
     view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory, moment: Moment
 ) -> Step[Memory]:
-    """Evict the pods whose backoff has ended, and record their next retry times."""
     attempts = dict(memory.attempts)
-    returning_retry_at = memory.returning_retry_at
+    retry_at = memory.returning_retry_at
     due_at = _returning_due_at(view, plan, pdbs_by_pod, memory, moment)
     effects: list[AnyEffect] = []
     wake_times: list[float] = []
     # Evicting returning pods helps only if the instance can terminate right afterwards.
     only_returning = all(is_returning(view, memory, pod) for pod in plan.waiting)
-    for pod in (
-        queued
-        for queued in plan.to_evict
-        if only_returning or not is_returning(view, memory, queued)
-    ):
+    for pod in (p for p in plan.to_evict if only_returning or not is_returning(view, memory, p)):
         pdbs = _pdb_state(pdbs_by_pod[pod.uid])
         attempt = attempts.get(pod.uid) or _initial_attempt(view, pod, memory, pdbs, moment)
         if attempt is not None:
@@ -284,14 +273,10 @@ def evict_due(
             round=_completed_rounds(memory, pod),
         )
         if is_returning(view, memory, pod):
-            returning_retry_at = max(
-                returning_retry_at, moment.after(_backoff_s(view, attempts[pod.uid].round))
-            )
+            retry_at = max(retry_at, moment.after(_backoff_s(view, attempts[pod.uid].round)))
     return Step(
         effects=tuple(effects),
-        memory=msgspec.structs.replace(
-            memory, attempts=attempts, returning_retry_at=returning_retry_at
-        ),
+        memory=msgspec.structs.replace(memory, attempts=attempts, returning_retry_at=retry_at),
         wake_at=earliest(*wake_times),
     )
 
@@ -310,9 +295,7 @@ def _returning_due_at(
             + view.settings.timing.returning_pod_retry_interval_s
         )
     observations = (view.observation(QueryKind.EVICTION, pod.uid) for pod in plan.waiting)
-    is_blocked = any(
-        observation is not None and observation.problem is not None for observation in observations
-    )
+    is_blocked = any(obs is not None and obs.problem is not None for obs in observations)
     return memory.returning_retry_at if is_blocked else moment.mono
 
 
@@ -329,11 +312,7 @@ def _find_restrictive_pdbs(
 
 
 def _initial_attempt(
-    view: View,
-    pod: Pod,
-    memory: Memory,
-    pdbs: tuple[tuple[str, int], ...],
-    moment: Moment,
+    view: View, pod: Pod, memory: Memory, pdbs: tuple[tuple[str, int], ...], moment: Moment
 ) -> EvictionAttempt | None:
     """Delay the first eviction of a replacement pod, longer with each round."""
     rounds = _completed_rounds(memory, pod)
@@ -349,21 +328,16 @@ def _initial_attempt(
 
 
 def _has_pdb_relaxed(attempt: EvictionAttempt, pdbs: tuple[tuple[str, int], ...]) -> bool:
-    """Check whether the PDBs changed since the last attempt and now allow it (E15)."""
     if not attempt.count or attempt.is_accepted or pdbs == attempt.pdbs:
         return False
     return all(allowed > 0 for _, allowed in pdbs)
 
 
 def _next_attempt_at(view: View, uid: str, attempt: EvictionAttempt) -> float:
-    observation = view.observation(QueryKind.EVICTION, uid)
-    if (
-        observation is None
-        or observation.problem is None
-        or observation.problem.retry_after_s is None
-    ):
+    obs = view.observation(QueryKind.EVICTION, uid)
+    if obs is None or obs.problem is None or obs.problem.retry_after_s is None:
         return attempt.not_before
-    return max(attempt.not_before, observation.at.after(observation.problem.retry_after_s))
+    return max(attempt.not_before, obs.at.after(obs.problem.retry_after_s))
 
 
 def _backoff_s(view: View, attempts: int) -> float:
@@ -376,12 +350,7 @@ def _pdb_state(pdbs: tuple[PodDisruptionBudget, ...]) -> tuple[tuple[str, int], 
 
 
 def blocked_verdicts(
-    view: View,
-    node: Node,
-    plan: DrainPlan,
-    evict_step: Step[Memory],
-    method: Method,
-    idle_s: float,
+    view: View, node: Node, plan: DrainPlan, evict_step: Step[Memory], method: Method, idle_s: float
 ) -> tuple[Verdict, ...]:
     """Report the pods whose eviction is rejected, with the cause and the remedy.
 
@@ -402,14 +371,12 @@ def blocked_verdicts(
     ]
     retried = {effect.ref.uid for effect in evict_step.effects if isinstance(effect, Evict)}
     for pod in plan.to_evict:
-        observation = view.observation(QueryKind.EVICTION, pod.uid)
-        if observation is None or observation.problem is None:
+        obs = view.observation(QueryKind.EVICTION, pod.uid)
+        if obs is None or obs.problem is None:
             continue
-        is_throttled = observation.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+        is_throttled = obs.problem.kind is ProblemKind.TOO_MANY_REQUESTS
         pdbs = pdbs_by_pod[pod.uid]
         if pod.uid in retried and is_throttled and not is_blocked_by_pdbs(pod, pdbs):
             continue
-        verdicts.append(
-            eviction_error_verdict(node, pod, observation.problem, pdbs, method, idle_s)
-        )
+        verdicts.append(eviction_error_verdict(node, pod, obs.problem, pdbs, method, idle_s))
     return tuple(verdicts)

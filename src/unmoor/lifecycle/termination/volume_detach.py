@@ -19,15 +19,14 @@ SINGLE_NODE_MODES = frozenset(("ReadWriteOnce", "ReadWriteOncePod"))
 
 
 def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
-    """Return the names of the volumes that are still attached and should not be."""
     attached = [
-        attachment.spec.source.persistent_volume_name
-        for attachment in view.attachments_on(node.name)
-        if attachment.status.attached
+        a.spec.source.persistent_volume_name
+        for a in view.attachments_on(node.name)
+        if a.status.attached
     ]
     if not attached:
         return ()
-    node_pod_claims = {
+    local = {
         (pod.namespace, volume.persistent_volume_claim.claim_name)
         for pod in view.pods_on(node.name)
         if pod.is_of_its_node
@@ -35,9 +34,7 @@ def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
         if volume.persistent_volume_claim is not None
     }
     return tuple(
-        name
-        for name in attached
-        if name and _blocks_termination(view.claims_by_volume(name), node_pod_claims)
+        pv for pv in attached if pv and _blocks_termination(view.claims_by_volume(pv), local)
     )
 
 
@@ -66,12 +63,8 @@ def is_wait_futile(view: View, node: Node, moment: Moment) -> bool:
 
     Kubernetes' six minutes begin only when the pods are gone, which happens after the Node is.
     """
-    observation = view.instance(node.provider_id)
-    if (
-        observation is None
-        or observation.result is None
-        or not observation.result.state.is_powered_off
-    ):
+    obs = view.instance(node.provider_id)
+    if obs is None or obs.result is None or not obs.result.state.is_powered_off:
         return False
     volumes = get_lost_node_status(view, node, moment).volumes
     are_stuck = all(volume.is_mounted and not volume.is_detaching for volume in volumes)

@@ -113,7 +113,6 @@ AMI_FAMILIES: Mapping[str, AmiFamily] = {
 
 
 def get_family(name: str) -> AmiFamily:
-    """Return an AMI family; an unknown name means the default family."""
     return AMI_FAMILIES.get(name, _AL2_LIKE)
 
 
@@ -131,10 +130,6 @@ def compute_resources(
     *,
     ami_family: str = DEFAULT_AMI_FAMILY,
 ) -> NodeResources:
-    """Return capacity and allocatable of a type with this configuration.
-
-    An unknown AMI family is treated as the default one.
-    """
     return CapacityModel(kubelet, settings, ami_family).compute(sheet, sheet.disk_bytes)
 
 
@@ -144,7 +139,6 @@ class CapacityModel:
     def __init__(
         self, kubelet: KubeletConfiguration, settings: AWSSettings, ami_family: str
     ) -> None:
-        """Parse the reservations and eviction thresholds."""
         self._kubelet, self._settings, self._family = kubelet, settings, get_family(ami_family)
         self._kube_reserved = _parse_reserved(kubelet.kube_reserved)
         self._system_reserved = _parse_reserved(kubelet.system_reserved)
@@ -153,12 +147,9 @@ class CapacityModel:
         self._evictions: dict[tuple[int, int], dict[str, int]] = {}
 
     def compute(self, sheet: DataSheet, disk_bytes: int) -> NodeResources:
-        """Return capacity and allocatable of a type with this much ephemeral storage."""
         family, eni_pods = self._family, sheet.network.max_pods(self._settings.reserved_enis)
-        is_eni_limited = (
-            self._settings.enable_eni_limited_pod_density and family.limits_pods_by_addresses
-        )
-        pods = self.limit_pods(eni_pods if is_eni_limited else DEFAULT_MAX_PODS, sheet.vcpus)
+        by_eni = self._settings.enable_eni_limited_pod_density and family.limits_pods_by_addresses
+        pods = self.limit_pods(eni_pods if by_eni else DEFAULT_MAX_PODS, sheet.vcpus)
         capacity = {
             CPU: sheet.vcpus * 1000,
             MEMORY: self._memory_mib(sheet) * MIB,
@@ -172,9 +163,7 @@ class CapacityModel:
         reserved_pods = eni_pods if family.reserves_memory_by_addresses else pods
         kube = _kube_reserved(sheet.vcpus, reserved_pods) | self._kube_reserved
         overhead = resources.add(kube, self._system_reserved, self._evictions[sizes])
-        allocatable = {
-            name: max(amount - overhead.get(name, 0), 0) for name, amount in capacity.items()
-        }
+        allocatable = {name: max(n - overhead.get(name, 0), 0) for name, n in capacity.items()}
         return NodeResources(capacity, allocatable)
 
     def limit_pods(self, default: int, vcpus: int) -> int:
@@ -204,7 +193,6 @@ def _kube_reserved(cores: int, pods: int) -> dict[str, int]:
 
 
 def _parse_reserved(reserved: Quantities) -> dict[str, int]:
-    """Parse reserved amounts, skipping invalid and negative ones."""
     parsed = {}
     for name, value in reserved.items():
         try:
@@ -224,9 +212,7 @@ def _eviction_thresholds(
     reserved = {MEMORY: MEMORY_EVICTION_BYTES, EPHEMERAL_STORAGE: disk_bytes}
     configured = [kubelet.eviction_hard, kubelet.eviction_soft if family.has_eviction_soft else {}]
     for name, signal in EVICTION_SIGNALS.items():
-        thresholds = [
-            _parse_threshold(config.get(signal, ""), name, capacity[name]) for config in configured
-        ]
+        thresholds = [_parse_threshold(c.get(signal, ""), name, capacity[name]) for c in configured]
         valid = [amount for amount in thresholds if amount is not None]
         if valid:
             reserved[name] = max(valid)

@@ -64,10 +64,8 @@ def resolve_types(
         return tuple(resolved)
     is_current = node_class.imported.sizing == node_class.sizing
     return tuple(
-        _with_measured(base, measured[base.name], is_current=is_current)
-        if base.name in measured
-        else base
-        for base in resolved
+        _with_measured(t, measured[t.name], is_current=is_current) if t.name in measured else t
+        for t in resolved
     )
 
 
@@ -83,7 +81,6 @@ def configured_disk_bytes(node_class: NodeClass) -> int | None:
 
 
 def count_extra_volumes(node_class: NodeClass) -> int:
-    """Return how many EBS volumes a node boots with beside its root volume."""
     family = ec2_capacity.get_family(node_class.ami_family)
     return max(len(node_class.block_device_mappings) - 1, len(family.other_volumes))
 
@@ -254,7 +251,7 @@ def _in_zones(offerings: Iterable[Offering], zone_ids: Mapping[str, str]) -> tup
 def _with_measured(
     base: InstanceType, measured: Mapping[str, int], *, is_current: bool
 ) -> InstanceType:
-    """After an edit of the class, only the extended resources of its old nodes still hold."""
+    """If the class was edited since the measurement, keep only the extended resources."""
     allocatable = dict(measured)
     if not is_current:
         sized = _SIZED_BY_CLASS & base.allocatable.keys()

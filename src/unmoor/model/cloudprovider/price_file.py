@@ -56,15 +56,13 @@ def read(file: str, data: bytes, *, fallback_factor: float | None = None) -> Pri
         raise _error(file, location, "", "invalid UTF-8", "save it as UTF-8") from None
     lowered = file.lower()
     if lowered.endswith(".json"):
-        entries = _json_entries(file, text)
+        rows = _json_entries(file, text)
     elif lowered.endswith(".csv"):
-        entries = _csv_entries(file, text)
+        rows = _csv_entries(file, text)
     else:
         remedy = f"use {' or '.join(FORMATS)}"
         raise _error(file, "", "", "unknown file extension", remedy)
-    return PriceBook(
-        name=file, listed=_collect_prices(file, entries), fallback_factor=fallback_factor
-    )
+    return PriceBook(name=file, listed=_collect_prices(file, rows), fallback_factor=fallback_factor)
 
 
 def _collect_prices(file: str, entries: Iterator[_Entry]) -> dict[tuple[str, str, str], float]:
@@ -102,7 +100,6 @@ def _check_names(file: str, location: str, key: tuple[str, str, str]) -> None:
 
 
 def _check_price(file: str, location: str, value: object) -> float:
-    """Validate a JSON value or CSV cell as a price in USD per hour."""
     if not isinstance(value, float):  # JSON integers are parsed as floats too
         problem, remedy = "not a number", "specify USD per hour as a number, e.g. 0.096"
     elif not isfinite(value):

@@ -46,11 +46,9 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def full_name(self) -> str:
-        """The name with the spot note."""
         return f"{self.name}, {self.spot_note}" if self.spot_note else self.name
 
     def price_usd_per_h(self, instance_type: str, offering: Offering) -> float | None:
-        """Return the hourly price of an offering, None if unknown."""
         for zone in (offering.zone, ANY_ZONE):
             listed = self.listed.get((instance_type, zone, offering.capacity_type))
             if listed is not None:
@@ -60,17 +58,14 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
         return offering.price_usd_per_h * self.fallback_factor
 
     def apply(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
-        """Return the same types with the prices of this book, and its name."""
         return tuple(
             msgspec.structs.replace(
                 kind,
                 price_book=self.name,
                 spot_price_book=self.full_name if self.spot_note else "",
                 offerings=tuple(
-                    msgspec.structs.replace(
-                        offering, price_usd_per_h=self.price_usd_per_h(kind.name, offering)
-                    )
-                    for offering in kind.offerings
+                    msgspec.structs.replace(o, price_usd_per_h=self.price_usd_per_h(kind.name, o))
+                    for o in kind.offerings
                 ),
             )
             for kind in types
@@ -88,12 +83,10 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def identity_book(name: str, spot_note: str = "") -> PriceBook:
-    """Return a book that keeps the catalog's prices."""
     return PriceBook(name=name, fallback_factor=1.0, spot_note=spot_note)
 
 
 def is_percentage(text: str) -> bool:
-    """True if the text ends with a percent sign."""
     return text.rstrip().endswith("%")
 
 

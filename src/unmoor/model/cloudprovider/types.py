@@ -42,7 +42,6 @@ class InstanceState(StrEnum):
 
     @property
     def is_powered_off(self) -> bool:
-        """Fully stopped or terminated, so that nothing runs on it."""
         return self in {self.STOPPED, self.TERMINATED}
 
 
@@ -74,7 +73,6 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     """From a launch: the offerings that had no capacity before this one succeeded."""
 
     def __post_init__(self) -> None:
-        """Treat an invalid price as unknown."""
         _drop_invalid_price(self)
 
 
@@ -86,7 +84,6 @@ class OfferingName(msgspec.Struct, frozen=True):
     capacity_type: str
 
     def __str__(self) -> str:
-        """``m5.large us-east-1a spot``."""
         return f"{self.instance_type} {self.zone} {self.capacity_type}"
 
 
@@ -105,7 +102,6 @@ class Offering(msgspec.Struct, frozen=True, kw_only=True):
     """The account-independent name of the zone, "" when it is unknown."""
 
     def __post_init__(self) -> None:
-        """Treat an invalid price as unknown."""
         _drop_invalid_price(self)
 
 
@@ -134,7 +130,6 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
     """The hardware, from which a node class derives capacity. None: the amounts above are fixed."""
 
     def __post_init__(self) -> None:
-        """Clamp the amounts, so that sums cannot overflow."""
         for field in ("capacity", "allocatable"):
             reported = getattr(self, field)
             if (clamped := resources.clamp(reported)) is not reported:
@@ -145,13 +140,11 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
         return (capacity_type == SPOT and self.spot_price_book) or self.price_book
 
     def without(self, names: Container[str]) -> InstanceType:
-        """Mark the named offerings as unavailable; return ``self`` if none matches.
-
-        ``names`` holds ``str(OfferingName)`` values.
+        """Mark these ``str(OfferingName)`` offerings as unavailable; return ``self`` if none
+        matches.
         """
         matches = [
-            str(OfferingName(self.name, offering.zone, offering.capacity_type)) in names
-            for offering in self.offerings
+            str(OfferingName(self.name, o.zone, o.capacity_type)) in names for o in self.offerings
         ]
         if not any(matches):
             return self

@@ -112,7 +112,6 @@ IGNORED_KEYS = (
 
 
 def current_key(key: str) -> str:
-    """Resolve an alias; any other key is returned unchanged."""
     return ALIASES.get(key, key)
 
 

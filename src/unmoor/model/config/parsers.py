@@ -25,7 +25,6 @@ _DECIMAL_NUMBER = re.compile(r"[0-9]{1,9}(?:\.[0-9]{0,9})?|\.[0-9]{1,9}")
 
 
 def parse_text(raw: str) -> str:
-    """Return the text unchanged."""
     return raw
 
 
@@ -37,7 +36,6 @@ def parse_bool(raw: str) -> bool:
 
 
 def duration_parser(min_s: float) -> Callable[[str], float]:
-    """Return a parser for a duration of at least ``min_s`` seconds."""
 
     def parse_duration(raw: str) -> float:
         try:
@@ -52,7 +50,6 @@ def duration_parser(min_s: float) -> Callable[[str], float]:
 
 
 def optional_duration_parser(min_s: float) -> Callable[[str], float | None]:
-    """Return a parser for a duration of at least ``min_s`` seconds, or OFF."""
     parse_duration = duration_parser(min_s)
 
     def parse_optional(raw: str) -> float | None:
@@ -62,7 +59,6 @@ def optional_duration_parser(min_s: float) -> Callable[[str], float | None]:
 
 
 def int_parser(minimum: int) -> Callable[[str], int]:
-    """Return a parser for an integer of at least ``minimum``."""
 
     def parse_int(raw: str) -> int:
         if not _WHOLE_NUMBER.fullmatch(raw) or int(raw) < minimum:
@@ -73,7 +69,6 @@ def int_parser(minimum: int) -> Callable[[str], int]:
 
 
 def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
-    """Return a parser for an integer of at least ``minimum``, or OFF."""
 
     def parse_optional(raw: str) -> int | None:
         try:
@@ -85,7 +80,6 @@ def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
 
 
 def parse_decimal(raw: str) -> float:
-    """Parse a non-negative decimal number."""
     if not _DECIMAL_NUMBER.fullmatch(raw):
         raise ValueError("use a non-negative decimal number, e.g. 0.075")
     return float(raw)
@@ -99,7 +93,6 @@ def parse_ratio(raw: str) -> float:
 
 
 def parse_factor(raw: str) -> float | None:
-    """Parse a positive decimal number, or OFF."""
     if raw == OFF:
         return None
     if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) <= 0:
@@ -108,7 +101,6 @@ def parse_factor(raw: str) -> float | None:
 
 
 def choice_parser(allowed: tuple[str, ...]) -> Callable[[str], str]:
-    """Return a parser for one of the allowed values."""
 
     def parse_choice(raw: str) -> str:
         if raw not in allowed:
@@ -134,14 +126,12 @@ def choices_parser(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]
 
 
 def parse_url(raw: str) -> str:
-    """Parse an absolute URL, which may be empty."""
     if raw and not _ABSOLUTE_URL.fullmatch(raw):
         raise ValueError("use an absolute URL, e.g. https://example.org, or leave it empty")
     return raw
 
 
 def parse_tags(raw: str) -> dict[str, str]:
-    """Parse a JSON object of strings, rejecting restricted tags."""
     try:
         tags = msgspec.json.decode(raw, type=dict[str, str])
     except msgspec.MsgspecError:

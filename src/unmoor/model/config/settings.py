@@ -159,8 +159,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         Meta(description="minimum fraction of the price that a replacement must save; 0: any"),
     ] = 0.1
     workload_move_cooldown_s: Annotated[
-        float,
-        Meta(description="cooldown before a replacement may move the same workload again"),
+        float, Meta(description="cooldown before a replacement may move the same workload again")
     ] = 30 * MINUTE
     balanced_factor: Annotated[
         float | None,
@@ -237,12 +236,10 @@ class Setting(msgspec.Struct, frozen=True):
     parse: Callable[[str], object]
 
     def value(self, settings: Settings) -> object:
-        """Return this key's value in ``settings``."""
         value: object = getattr(_get_group(settings, self.group), self.attribute)
         return value
 
     def default_text(self) -> str:
-        """Return the default in ConfigMap syntax."""
         return self.text(DEFAULTS)
 
     def text(self, settings: Settings) -> str:
@@ -277,7 +274,6 @@ class Setting(msgspec.Struct, frozen=True):
 
     @property
     def description(self) -> str:
-        """The description for the reference page."""
         hints = get_type_hints(type(_get_group(DEFAULTS, self.group)), include_extras=True)
         meta: Meta = hints[self.attribute].__metadata__[0]
         return meta.description or ""
@@ -312,10 +308,8 @@ def read(
     )
     settings = msgspec.structs.replace(settings, **values[""])
     settings, conflicts = _enforce_ordering(settings, fallback, written)
-    all_errors = sorted((*errors, *conflicts))
-    return settings, tuple(
-        msgspec.structs.replace(e, object=f"configmap/{name}") for e in all_errors
-    )
+    ordered = sorted((*errors, *conflicts))
+    return settings, tuple(msgspec.structs.replace(e, object=f"configmap/{name}") for e in ordered)
 
 
 def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timing:
@@ -463,10 +457,8 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("aws.tags", "aws", "tags", parsers.parse_tags),
     Setting("aws.reservedENIs", "aws", "reserved_enis", parsers.int_parser(0)),
     *(
-        Setting(
-            _timing_key(attribute), "timing", attribute, parsers.duration_parser(MIN_INTERVAL_S)
-        )
-        for attribute in Timing.__struct_fields__
+        Setting(_timing_key(attr), "timing", attr, parsers.duration_parser(MIN_INTERVAL_S))
+        for attr in Timing.__struct_fields__
     ),
 )
 """Every key, in the order of the reference page."""

@@ -20,8 +20,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
 
     # Deprovisioning
     disruption_interval_s: Annotated[
-        float,
-        Meta(description="interval between disruption passes, aligned to the wall clock"),
+        float, Meta(description="interval between disruption passes, aligned to the wall clock")
     ] = 10.0
     disruption_requeue_delay_s: Annotated[
         float, Meta(description="delay before the next pass, after one that found a command")
@@ -39,8 +38,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float, Meta(description="timeout for a replacement to become ready")
     ] = 9.5 * MINUTE
     replacement_backoff_s: Annotated[
-        float,
-        Meta(description="initial backoff for a node whose replacement failed"),
+        float, Meta(description="initial backoff for a node whose replacement failed")
     ] = 1 * MINUTE
     max_replacement_backoff_s: Annotated[
         float, Meta(description="maximum backoff after repeated replacement failures")
@@ -62,8 +60,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         ),
     ] = 15.0
     soft_taint_ttl_s: Annotated[
-        float,
-        Meta(description="how long soft taints stay after a command"),
+        float, Meta(description="how long soft taints stay after a command")
     ] = 1 * MINUTE
     rejected_write_timeout_s: Annotated[
         float,
@@ -207,8 +204,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     ] = 15 * MINUTE
     # Draining
     cordon_propagation_delay_s: Annotated[
-        float,
-        Meta(description="time for a cordon to reach the scheduler before it is relied on"),
+        float, Meta(description="time for a cordon to reach the scheduler before it is relied on")
     ] = 5.0
     drain_poll_interval_s: Annotated[
         float, Meta(description="interval between checks of a draining node")

@@ -37,7 +37,6 @@ class LabelSelectorRequirement(Struct):
     values: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        """The expression as kubectl writes it."""
         listed = ",".join(sorted(self.values))
         match self.operator:
             case "In":
@@ -65,7 +64,6 @@ class LabelSelector(Struct):
 
     @property
     def is_empty(self) -> bool:
-        """True when it has no labels or expressions, and so matches everything."""
         return not self.match_labels and not self.match_expressions
 
     def matches(self, labels: Mapping[str, str]) -> bool:
@@ -82,10 +80,7 @@ class LabelSelector(Struct):
 
 
 def matches(selector: LabelSelector | None, labels: Mapping[str, str]) -> bool:
-    """True when ``selector`` matches the labels; None matches nothing.
-
-    Raises SelectorError for an invalid selector.
-    """
+    """None matches nothing. Raises SelectorError for an invalid selector."""
     return selector is not None and selector.matches(labels)
 
 
@@ -100,23 +95,21 @@ def check_selector(selector: LabelSelector | None) -> str:
     return ""
 
 
-def _matches_expression(expression: LabelSelectorRequirement, labels: Mapping[str, str]) -> bool:
-    key, values = expression.key, expression.values
-    if expression.operator in (IN, NOT_IN):
+def _matches_expression(expr: LabelSelectorRequirement, labels: Mapping[str, str]) -> bool:
+    key, values = expr.key, expr.values
+    if expr.operator in (IN, NOT_IN):
         if not values:
             raise SelectorError(
-                f"operator {expression.operator} on {key!r} has no values: specify at least one"
+                f"operator {expr.operator} on {key!r} has no values: specify at least one"
             )
         is_in = key in labels and labels[key] in values
-        return is_in if expression.operator == IN else not is_in
-    if expression.operator in (EXISTS, DOES_NOT_EXIST):
+        return is_in if expr.operator == IN else not is_in
+    if expr.operator in (EXISTS, DOES_NOT_EXIST):
         if values:
-            raise SelectorError(
-                f"operator {expression.operator} on {key!r} has values: remove them"
-            )
-        return (key in labels) == (expression.operator == EXISTS)
+            raise SelectorError(f"operator {expr.operator} on {key!r} has values: remove them")
+        return (key in labels) == (expr.operator == EXISTS)
     raise SelectorError(
-        f"invalid operator {expression.operator!r} on {key!r}: use one of {', '.join(OPERATORS)}"
+        f"invalid operator {expr.operator!r} on {key!r}: use one of {', '.join(OPERATORS)}"
     )
 
 
@@ -129,16 +122,14 @@ def parse(text: str) -> LabelSelector:
     labels: dict[str, str] = {}
     expressions: list[LabelSelectorRequirement] = []
     while tokens[-1]:
-        expression = _parse_expression(tokens, text)
+        expr = _parse_expression(tokens, text)
         # a=b,a=c is legal and selects nothing; the second term cannot go into match_labels.
-        if expression.operator == "=" and expression.key not in labels:
-            labels[expression.key] = expression.values[0]
+        if expr.operator == "=" and expr.key not in labels:
+            labels[expr.key] = expr.values[0]
         else:
-            operator = IN if expression.operator == "=" else expression.operator
+            operator = IN if expr.operator == "=" else expr.operator
             expressions.append(
-                LabelSelectorRequirement(
-                    key=expression.key, operator=operator, values=expression.values
-                )
+                LabelSelectorRequirement(key=expr.key, operator=operator, values=expr.values)
             )
         if tokens[-1]:
             _expect(tokens, ",", text)
@@ -166,10 +157,8 @@ def _is_word(token: str) -> bool:
 def _expect(tokens: list[str], expected: str, text: str) -> None:
     token = tokens[-1]
     if token != expected:
-        actual = repr(token) if token else "the end"
-        raise SelectorError(
-            f"invalid label selector {text!r}: expected {expected!r}, found {actual}"
-        )
+        got = repr(token) if token else "the end"
+        raise SelectorError(f"invalid label selector {text!r}: expected {expected!r}, found {got}")
     tokens.pop()
 
 
@@ -225,7 +214,6 @@ class FieldRequirement(Struct):
     is_equal: bool = True
 
     def __str__(self) -> str:
-        """The part as kubectl writes it."""
         value = re.sub(r"([\\,=])", r"\\\1", self.value)
         return f"{self.path}{'=' if self.is_equal else '!='}{value}"
 

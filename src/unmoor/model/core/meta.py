@@ -70,19 +70,16 @@ class ObjectMeta(Struct):
 
     @property
     def is_deleting(self) -> bool:
-        """True from the moment the server has accepted a deletion."""
         return self.deletion_timestamp is not None
 
     @property
     def controller(self) -> OwnerReference | None:
-        """The one owner that manages this object, or None."""
         for owner in self.owner_references:  # A plain loop, since this is on a hot path.
             if owner.controller:
                 return owner
         return None
 
     def is_owned_by(self, uid: str) -> bool:
-        """True when the object with this uid is one of the owners."""
         return any(owner.uid == uid for owner in self.owner_references)
 
 
@@ -96,7 +93,6 @@ class ConditionState(Struct):
 
     @property
     def is_true(self) -> bool:
-        """True only for the literal status "True"."""
         return self.status == "True"
 
 
@@ -110,7 +106,6 @@ C = TypeVar("C", bound=ConditionState)
 
 
 def find_condition(conditions: tuple[C, ...], kind: str) -> C | None:
-    """Return the condition of this type, or None."""
     for condition in conditions:
         if condition.type == kind:
             return condition
@@ -124,32 +119,26 @@ class Object(Struct):
 
     @property
     def name(self) -> str:
-        """The object's name, unique in its namespace."""
         return self.metadata.name
 
     @property
     def namespace(self) -> str:
-        """The object's namespace, "" for cluster-scoped kinds."""
         return self.metadata.namespace
 
     @property
     def uid(self) -> str:
-        """The identity that a re-created object of the same name does not share."""
         return self.metadata.uid
 
     @property
     def key(self) -> Key:
-        """(namespace, name)."""
         return (self.metadata.namespace, self.metadata.name)
 
     @property
     def created_at(self) -> datetime:
-        """The creation timestamp, or the earliest time if there is none."""
         return self.metadata.creation_timestamp or MIN_TIME
 
     @property
     def is_deleting(self) -> bool:
-        """True from the moment the server has accepted a deletion."""
         return self.metadata.deletion_timestamp is not None
 
 
@@ -157,12 +146,10 @@ T = TypeVar("T", bound=Object)
 
 
 def with_meta(obj: T, **fields: Any) -> T:
-    """Return a copy with other metadata fields."""
     return replace(obj, metadata=replace(obj.metadata, **fields))
 
 
 def with_annotations(obj: T, annotations: Mapping[str, str]) -> T:
-    """Return a copy with more annotations."""
     return with_meta(obj, annotations={**obj.metadata.annotations, **annotations})
 
 
@@ -171,7 +158,6 @@ Key: TypeAlias = tuple[str, str]
 
 
 def parse_key(text: str) -> Key:
-    """Parse ``namespace/name`` into a key."""
     namespace, _, name = text.partition("/")
     return namespace, name
 
@@ -190,10 +176,8 @@ class Ref(msgspec.Struct, frozen=True, order=True, gc=False):
 
     @property
     def key(self) -> Key:
-        """(namespace, name)."""
         return (self.namespace, self.name)
 
     def __str__(self) -> str:
-        """Format as ``node/a`` or ``pod/shop/cart-0``."""
         parts = (self.kind.lower(), self.namespace, self.name)
         return "/".join(part for part in parts if part)

@@ -42,38 +42,31 @@ class Node(Object):
 
     @property
     def provider_id(self) -> str:
-        """The instance, as ``scheme://...``; "" until it is set."""
         return self.spec.provider_id
 
     @property
     def is_cordoned(self) -> bool:
-        """No new pods: ``spec.unschedulable``."""
         return self.spec.unschedulable
 
     @property
     def is_ready(self) -> bool:
-        """Its Ready condition is True; absent or Unknown is not ready."""
         ready = find_condition(self.status.conditions, "Ready")
         return ready is not None and ready.is_true
 
     @property
     def is_initialized(self) -> bool:
-        """Labelled ``karpenter.sh/initialized=true``."""
         return self.metadata.labels.get(names.INITIALIZED) == names.TRUE
 
     @property
     def provisioner_name(self) -> str:
-        """The name of the owning Provisioner, "" if there is none."""
         return self.metadata.labels.get(names.PROVISIONER_NAME, "")
 
     @property
     def disruption(self) -> str:
-        """The name of the Disruption that acts on the node, "" when none does."""
         return self.metadata.annotations.get(names.DISRUPTION, "")
 
     @property
     def has_soft_taint(self) -> bool:
-        """It has unmoor's soft taint for likely next candidates."""
         return any(map(is_soft_taint, self.spec.taints))
 
     @property

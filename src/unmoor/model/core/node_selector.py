@@ -24,10 +24,7 @@ class NodeSelectorTerm(Struct):
     match_fields: tuple[NodeSelectorRequirement, ...] = ()
 
     def matches(self, labels: Mapping[str, str], name: str) -> bool:
-        """True when a node with these labels and this name matches.
-
-        Raises SelectorError for an invalid requirement.
-        """
+        """Raises SelectorError for an invalid requirement."""
         if not self.match_expressions and not self.match_fields:
             return False
         results = [_matches_label(req, labels.get(req.key)) for req in self.match_expressions]
@@ -41,11 +38,7 @@ class NodeSelector(Struct):
     node_selector_terms: tuple[NodeSelectorTerm, ...] = ()
 
     def matches(self, labels: Mapping[str, str], name: str) -> bool:
-        """True when some term matches the node.
-
-        An invalid term does not hide a matching one. Raises SelectorError if no term matches and
-        one is invalid.
-        """
+        """Raises SelectorError only if no term matches and one is invalid."""
         first_error: SelectorError | None = None
         for term in self.node_selector_terms:
             try:
@@ -59,7 +52,7 @@ class NodeSelector(Struct):
 
 
 def matches(selector: NodeSelector | None, labels: Mapping[str, str], name: str) -> bool:
-    """True when the node is selected; no selector selects every node. Raises SelectorError."""
+    """None selects every node. Raises SelectorError."""
     return selector is None or selector.matches(labels, name)
 
 

@@ -65,33 +65,24 @@ class Pod(Object):
 
     @property
     def node_name(self) -> str:
-        """The node that the pod is bound to, "" while it is pending."""
         return self.spec.node_name
 
     @property
     def is_gated(self) -> bool:
-        """It has ``schedulingGates``."""
         return bool(self.spec.scheduling_gates)
 
     @property
     def is_unschedulable(self) -> bool:
-        """kube-scheduler has marked it Unschedulable."""
-        condition = find_condition(self.status.conditions, "PodScheduled")
-        return (
-            condition is not None
-            and condition.status == "False"
-            and condition.reason == "Unschedulable"
-        )
+        cond = find_condition(self.status.conditions, "PodScheduled")
+        return cond is not None and cond.status == "False" and cond.reason == "Unschedulable"
 
     @property
     def is_resize_infeasible(self) -> bool:
-        """The kubelet has marked its in-place resize Infeasible."""
         condition = find_condition(self.status.conditions, "PodResizePending")
         return condition is not None and condition.reason == "Infeasible"
 
     @property
     def nominated_to(self) -> str:
-        """The node that kube-scheduler has nominated it to, "" once it is bound."""
         return "" if self.spec.node_name else self.status.nominated_node_name
 
     @property
@@ -102,7 +93,6 @@ class Pod(Object):
 
     @property
     def is_static(self) -> bool:
-        """The mirror pod of a static pod."""
         if names.MIRROR_POD in self.metadata.annotations:
             return True
         for owner in self.metadata.owner_references:  # noqa: SIM110  # hot path
@@ -117,7 +107,6 @@ class Pod(Object):
 
     @property
     def is_terminal(self) -> bool:
-        """Finished, whatever the outcome."""
         return self.status.phase in {"Succeeded", "Failed"}
 
     @property
@@ -129,23 +118,19 @@ class Pod(Object):
 
     @property
     def has_empty_dir(self) -> bool:
-        """It has an emptyDir volume, whose data is lost on eviction."""
         return any(volume.empty_dir is not None for volume in self.spec.volumes)
 
     @property
     def is_ready(self) -> bool:
-        """Its Ready condition is True."""
         ready = find_condition(self.status.conditions, "Ready")
         return ready is not None and ready.is_true
 
     @property
     def is_do_not_evict(self) -> bool:
-        """Annotated ``karpenter.sh/do-not-evict`` with exactly "true"."""
         return self.metadata.annotations.get(names.DO_NOT_EVICT) == names.TRUE
 
     @property
     def grace_s(self) -> int:
-        """Its termination grace period in seconds; the API's default is 30."""
         grace = self.spec.termination_grace_period_seconds
         return 30 if grace is None else max(grace, 0)
 
@@ -156,7 +141,6 @@ class Pod(Object):
 
     @property
     def longest_grace_s(self) -> int:
-        """The longer of its own grace period and that of its deletion."""
         return max(self.grace_s, self.metadata.deletion_grace_period_seconds or 0)
 
     @property
@@ -173,6 +157,5 @@ class Pod(Object):
         return add_seconds(self.gone_by, self.grace_s - grace_s)
 
     def is_stuck(self, now: datetime, tolerance_s: float) -> bool:
-        """True when it still exists ``tolerance_s`` seconds after it should have stopped."""
         gone_by = self.stops_by
         return gone_by is not None and now > add_seconds(gone_by, tolerance_s)

@@ -55,7 +55,6 @@ class ContainerState(Struct):
 
     @property
     def may_be_running(self) -> bool:
-        """The kubelet has reported it neither as waiting nor as terminated."""
         return self.waiting is None and self.terminated is None
 
 

@@ -19,7 +19,6 @@ class PersistentVolumeClaim(Object):
 
     @property
     def is_bound(self) -> bool:
-        """It names a volume and the PV controller has completed the binding."""
         return bool(self.spec.volume_name) and names.BIND_COMPLETED in self.metadata.annotations
 
 
@@ -80,12 +79,11 @@ class StorageClass(Object):
 
     @property
     def is_default(self) -> bool:
-        """Annotated as the default class. If several are, the newest applies."""
+        """If several classes are the default, the newest applies."""
         return self.metadata.annotations.get(names.DEFAULT_STORAGE_CLASS) == names.TRUE
 
     @property
     def waits_for_consumer(self) -> bool:
-        """Its binding mode is WaitForFirstConsumer."""
         return self.volume_binding_mode == "WaitForFirstConsumer"
 
 
@@ -116,7 +114,6 @@ class CSINode(Object):
 
     @property
     def volume_limits(self) -> dict[str, int]:
-        """How many volumes each driver attaches; a driver without a limit is left out."""
         return {
             driver.name: driver.allocatable.count
             for driver in self.spec.drivers
@@ -125,7 +122,6 @@ class CSINode(Object):
 
 
 def build_csi_node(name: str, limits: Mapping[str, int]) -> CSINode:
-    """Build the CSINode of a node with these limits by driver."""
     drivers = tuple(
         CSINodeDriver(name=driver, node_id=name, allocatable=VolumeNodeResources(count=limit))
         for driver, limit in sorted(limits.items())

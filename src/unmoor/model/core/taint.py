@@ -39,16 +39,13 @@ class Taint(Struct):
 
     @property
     def identity(self) -> tuple[str, str]:
-        """(key, effect): what makes two taints the same."""
         return (self.key, self.effect)
 
     def __str__(self) -> str:
-        """``key=value:effect``, as kubectl writes it."""
         return f"{self.key}={self.value}:{self.effect}" if self.value else self.identity_text
 
     @property
     def identity_text(self) -> str:
-        """``key:effect``, the taint without its value."""
         return f"{self.key}:{self.effect}"
 
 
@@ -69,7 +66,6 @@ SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHE
 
 
 def is_soft_taint(taint: Taint) -> bool:
-    """True for unmoor's soft taint, ignoring ``time_added``."""
     return taint.identity == SOFT_TAINT.identity and taint.value == SOFT_TAINT.value
 
 
@@ -102,7 +98,6 @@ def first_untolerated(
     *,
     effects: tuple[str, ...] = HARD_EFFECTS,
 ) -> Taint | None:
-    """Return the first taint with one of ``effects`` that is not tolerated."""
     all_tolerations = tuple(tolerations)
     for taint in taints:
         if taint.effect in effects and not any(tolerates(t, taint) for t in all_tolerations):
@@ -116,25 +111,19 @@ def tolerates_all(
     *,
     effects: tuple[str, ...] = HARD_EFFECTS,
 ) -> bool:
-    """True when every taint with one of ``effects`` is covered by some toleration."""
     return first_untolerated(tolerations, taints, effects=effects) is None
 
 
 def is_same(taint: Taint, other: Taint) -> bool:
-    """True when key and effect agree; the values may differ."""
     return taint.identity == other.identity
 
 
 def has(taints: Iterable[Taint], target: Taint) -> bool:
-    """True when one of ``taints`` has the key and effect of ``target``."""
     return any(is_same(taint, target) for taint in taints)
 
 
 def merge(existing: Iterable[Taint], added: Iterable[Taint]) -> tuple[Taint, ...]:
-    """Return ``existing`` followed by those of ``added`` that are not there yet.
-
-    Where both hold the same taint the existing one wins, with its value and its time.
-    """
+    """Append the taints of ``added`` that are new; an existing one keeps its value and time."""
     merged: dict[tuple[str, str], Taint] = {}
     for taint in (*existing, *added):
         merged.setdefault(taint.identity, taint)
@@ -142,7 +131,6 @@ def merge(existing: Iterable[Taint], added: Iterable[Taint]) -> tuple[Taint, ...
 
 
 def without(taints: Iterable[Taint], removed: Iterable[Taint]) -> tuple[Taint, ...]:
-    """Return the taints that are not the same as any of ``removed``, in their order."""
     identities = {taint.identity for taint in removed}
     return tuple(taint for taint in taints if taint.identity not in identities)
 

@@ -34,7 +34,6 @@ class WorkloadSpec(Struct):
 
     @property
     def desired(self) -> int:
-        """``replicas``, or the API's default of 1."""
         return 1 if self.replicas is None else self.replicas
 
 
@@ -132,7 +131,6 @@ class Job(Object):
 
     @property
     def is_finished(self) -> bool:
-        """Complete or Failed, so it creates no more pods."""
         return any(c.type in {"Complete", "Failed"} and c.is_true for c in self.status.conditions)
 
 

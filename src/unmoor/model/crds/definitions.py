@@ -16,7 +16,6 @@ CONDITION_PATH = '.status.conditions[?(@.type=="%s")].status'
 
 
 def provisioner_crd() -> JSON:
-    """Return the CRD of ``karpenter.sh/v1alpha5`` Provisioner."""
     spec = schema.object_type(
         annotations=schema.map_type(schema.string(), "Annotations applied to every node."),
         labels=schema.map_type(
@@ -76,7 +75,6 @@ def provisioner_crd() -> JSON:
 
 
 def machine_crd() -> JSON:
-    """Return the CRD of ``karpenter.sh/v1alpha5`` Machine."""
     spec = schema.object_type(
         taints=schema.taints("Taints applied to the node."),
         startupTaints=schema.taints(
@@ -120,7 +118,6 @@ def machine_crd() -> JSON:
 
 
 def node_template_crd() -> JSON:
-    """Return the CRD of ``karpenter.k8s.aws/v1alpha1`` AWSNodeTemplate."""
     volume = schema.object_type(
         deleteOnTermination=schema.boolean(),
         encrypted=schema.boolean(),
@@ -251,8 +248,7 @@ def _disruption_status() -> JSON:
     )
     return schema.object_type(
         "Progress of the command.",
-        phase=schema.string("Current phase.")
-        | {"enum": [phase.value for phase in DisruptionPhase]},
+        phase=schema.string("Current phase.") | {"enum": [p.value for p in DisruptionPhase]},
         phaseSince=schema.time("When the current phase began."),
         message=schema.string("Human-readable explanation of the outcome."),
         leftOut=schema.map_type(exclusion, "Nodes that were dropped from the command, by name."),
@@ -296,7 +292,6 @@ def disruption_crd() -> JSON:
 
 
 def instance_crd() -> JSON:
-    """Return the CRD of ``sim.unmoor.dev/v1alpha1`` Instance."""
     return schema.definition(
         f"{names.SIM_GROUP}/v1alpha1",
         "Instance",
@@ -317,5 +312,4 @@ def instance_crd() -> JSON:
 
 
 def all_crds() -> tuple[JSON, ...]:
-    """Return fresh copies of all CRDs, ready to be applied."""
     return (provisioner_crd(), machine_crd(), node_template_crd(), disruption_crd(), instance_crd())

@@ -8,7 +8,6 @@ from unmoor.model.core.meta import JSON
 def object_type(
     description: str = "", *, required: tuple[str, ...] = (), **properties: JSON
 ) -> JSON:
-    """An object with these properties."""
     result: JSON = {"type": "object"}
     if description:
         result["description"] = description
@@ -18,19 +17,16 @@ def object_type(
 
 
 def string(description: str = "") -> JSON:
-    """A string."""
     return {"type": "string"} | ({"description": description} if description else {})
 
 
 def boolean(description: str = "") -> JSON:
-    """A boolean."""
     return {"type": "boolean"} | ({"description": description} if description else {})
 
 
 def integer(
     description: str = "", *, bits: int = 64, minimum: int | None = None, maximum: int | None = None
 ) -> JSON:
-    """An integer, with optional bounds."""
     result: JSON = {"type": "integer", "format": f"int{bits}"}
     if description:
         result["description"] = description
@@ -42,19 +38,16 @@ def integer(
 
 
 def array_type(items: JSON, description: str = "") -> JSON:
-    """An array of ``items``."""
     result: JSON = {"type": "array", "items": items}
     return result | ({"description": description} if description else {})
 
 
 def map_type(values: JSON, description: str = "") -> JSON:
-    """A map from strings to ``values``."""
     result: JSON = {"type": "object", "additionalProperties": values}
     return result | ({"description": description} if description else {})
 
 
 def free_form(description: str) -> JSON:
-    """An object whose unknown fields are preserved."""
     return {
         "type": "object",
         "description": description,
@@ -63,26 +56,19 @@ def free_form(description: str) -> JSON:
 
 
 def time(description: str = "") -> JSON:
-    """An RFC 3339 timestamp."""
     result = {"type": "string", "format": "date-time"}
     return result | ({"description": description} if description else {})
 
 
 def quantity() -> JSON:
-    """A resource quantity: integer or string."""
-    return {
-        "anyOf": [{"type": "integer"}, {"type": "string"}],
-        "x-kubernetes-int-or-string": True,
-    }
+    return {"anyOf": [{"type": "integer"}, {"type": "string"}], "x-kubernetes-int-or-string": True}
 
 
 def quantities(description: str = "") -> JSON:
-    """A resource list."""
     return map_type(quantity(), description)
 
 
 def taints(description: str) -> JSON:
-    """A list of taints."""
     taint = object_type(
         required=("key",), key=string(), value=string(), effect=string(), timeAdded=time()
     )
@@ -90,7 +76,6 @@ def taints(description: str) -> JSON:
 
 
 def requirements(description: str = "") -> JSON:
-    """A list of requirements on labels."""
     requirement = object_type(
         required=("key", "operator"), key=string(), operator=string(), values=array_type(string())
     )
@@ -98,14 +83,12 @@ def requirements(description: str = "") -> JSON:
 
 
 def reference(description: str) -> JSON:
-    """A reference to another object."""
     return object_type(
         description, required=("name",), apiVersion=string(), kind=string(), name=string()
     )
 
 
 def conditions() -> JSON:
-    """The conditions of a status."""
     condition = object_type(
         required=("type", "status"),
         type=string(),
@@ -119,7 +102,6 @@ def conditions() -> JSON:
 
 
 def kubelet(description: str) -> JSON:
-    """A kubelet configuration."""
     return object_type(
         description,
         clusterDNS=array_type(string()),
@@ -139,13 +121,11 @@ def kubelet(description: str) -> JSON:
 
 
 def column(name: str, path: str, *, kind: str = "string", wide: bool = False) -> JSON:
-    """A column of ``kubectl get``; a wide one is shown with ``-o wide``."""
     result: JSON = {"name": name, "type": kind, "jsonPath": path}
     return result | ({"priority": 1} if wide else {})
 
 
 def label_path(key: str, section: str = "labels") -> str:
-    """The JSONPath of a label or annotation, with the dots in its key escaped."""
     escaped = key.replace(".", r"\.")
     return f".metadata.{section}.{escaped}"
 
@@ -158,7 +138,6 @@ def definition(
     columns: list[JSON],
     short_names: tuple[str, ...] = (),
 ) -> JSON:
-    """A cluster-scoped CRD with one version and a status subresource."""
     group, version = group_version.split("/")
     plural = f"{kind.lower()}s"
     version_spec: JSON = {
@@ -193,7 +172,6 @@ def definition(
 
 
 def schema(description: str, spec: JSON, status: JSON) -> JSON:
-    """The schema of a whole object with spec and status."""
     return object_type(
         description,
         apiVersion=string(),

@@ -16,11 +16,7 @@ from unmoor.model.karpenter import kubelet, node_template
 
 CODE_ONLY_CHECKS = (
     ("any", "a missing `spec`", "an existing object without one could no longer be deleted"),
-    (
-        "Provisioner",
-        "the fields of `spec.provider`",
-        "a CEL rule cannot inspect an untyped field",
-    ),
+    ("Provisioner", "the fields of `spec.provider`", "a CEL rule cannot inspect an untyped field"),
     (
         "Provisioner",
         "a quantity too large for 64 bits, a duration beyond 292 years",
@@ -31,11 +27,7 @@ CODE_ONLY_CHECKS = (
         "a key whose part before `/` is longer than 253 characters",
         "only the whole length has a limit",
     ),
-    (
-        "Machine",
-        "everything",
-        "users do not write Machines; errors are reported on the Machine",
-    ),
+    ("Machine", "everything", "users do not write Machines; errors are reported on the Machine"),
 )
 """(kind, what only the controller validates, why)."""
 
@@ -57,7 +49,6 @@ _DOMAIN_REMEDY = "use a label in your own domain, or in node-restriction.kuberne
 
 
 def add_provisioner_rules(spec: JSON) -> JSON:
-    """Add the rules of the Provisioner's ``validate`` to its spec schema."""
     fields = spec["properties"]
     _add_label_rules(fields["labels"])
     for name in ("taints", "startupTaints"):
@@ -70,7 +61,6 @@ def add_provisioner_rules(spec: JSON) -> JSON:
 
 
 def add_node_template_rules(spec: JSON) -> JSON:
-    """Add the rules of the AWSNodeTemplate's ``validate`` to its spec schema."""
     fields = spec["properties"]
     spec["required"] = ["subnetSelector"]
     fields["subnetSelector"]["minProperties"] = 1
@@ -111,9 +101,7 @@ def _cel_list(values: tuple[str, ...]) -> str:
 def _cel_unrestricted(key: str, *, allowed: tuple[str, ...]) -> str:
     """Return the CEL equivalent of ``names.check_restricted_label``."""
     restricted = "|".join(domain.replace(".", r"\.") for domain in names.RESTRICTED_DOMAINS)
-    exempt = "|".join(
-        domain.replace(".", r"\.") for domain in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS)
-    )
+    exempt = "|".join(d.replace(".", r"\.") for d in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS))
     restricted_re, exempt_re = (
         _cel_string(rf"^([^/]*\.)?({restricted})/"),
         _cel_string(f"^({exempt})/"),
@@ -168,10 +156,7 @@ _PROVISIONER_RULES = (
 
 def _add_label_rules(schema: JSON) -> None:
     schema["maxProperties"] = validation.MAX_LABELS
-    schema["additionalProperties"] |= {
-        "pattern": LABEL_VALUE,
-        "maxLength": names.MAX_NAME_CHARS,
-    }
+    schema["additionalProperties"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
     _set_rules(
         schema,
         _rule(

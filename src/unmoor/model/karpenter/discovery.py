@@ -34,7 +34,6 @@ class Selection(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def template_selectors(template: AWSNodeTemplate) -> SelectorTerms:
-    """Return the selectors of a template."""
     spec = template.spec
     is_launch_template = spec.launch_template is not None
     return SelectorTerms(
@@ -59,7 +58,6 @@ def selection_from_status(template: AWSNodeTemplate) -> Selection | None:
 
 
 def decode_selectors(subject: str) -> SelectorTerms:
-    """Decode the selectors from an observation's subject."""
     return msgspec.json.decode(subject, type=SelectorTerms)
 
 

@@ -75,5 +75,4 @@ FIELDS: tuple[DriftField, ...] = (
 
 
 def field_names(kind: str, drift_class: DriftClass) -> tuple[str, ...]:
-    """Return the fields of one kind and drift class, in table order."""
     return tuple(f.name for f in FIELDS if (f.kind, f.drift_class) == (kind, drift_class))

@@ -45,27 +45,22 @@ StaticFields: TypeAlias = dict[str, Any]
 
 
 def provisioner_hash(provisioner: Provisioner) -> str:
-    """Return the version prefix and 16 hex digits. Works for invalid Provisioners too."""
     return hash_fields(provisioner_fields(provisioner))
 
 
 def template_hash(template: AWSNodeTemplate) -> str:
-    """Return the hash of a node template's static fields."""
     return hash_fields(template_fields(template))
 
 
 def hash_fields(fields: StaticFields) -> str:
-    """Return the versioned hash of static fields."""
     return VERSION + _hex_digest(fields)
 
 
 def is_current(text: str) -> bool:
-    """True for a hash of the current version; others are not comparable."""
     return text.startswith(VERSION)
 
 
 def provisioner_fields(provisioner: Provisioner) -> StaticFields:
-    """Return a Provisioner's static fields in normalized form."""
     spec = provisioner.spec
     static = {
         "annotations": spec.annotations,
@@ -78,7 +73,6 @@ def provisioner_fields(provisioner: Provisioner) -> StaticFields:
 
 
 def template_fields(template: AWSNodeTemplate) -> StaticFields:
-    """Return a node template's static fields in normalized form, with defaults applied."""
     spec = template.spec
     static = {
         "instanceProfile": spec.instance_profile,
@@ -98,9 +92,7 @@ def serialize_fields(fields: StaticFields) -> dict[str, str]:
 
     Long fields and user data, which may hold secrets, are stored as digests.
     """
-    texts = {
-        name: msgspec.json.encode(value, order="sorted").decode() for name, value in fields.items()
-    }
+    texts = {name: msgspec.json.encode(v, order="sorted").decode() for name, v in fields.items()}
     return {
         name: f"#{_hex_digest({name: fields[name]})}"
         if name in REDACTED_FIELDS or len(text) > MAX_SHOWN_CHARS
@@ -121,7 +113,6 @@ def _normalize_metadata_options(options: MetadataOptions | None) -> StaticFields
 
 
 def _normalize_mappings(mappings: Iterable[BlockDeviceMapping]) -> list[StaticFields]:
-    """Compare sizes by value and ignore the order."""
     normalized = []
     for mapping in mappings:
         fields = _without_empty(msgspec.to_builtins(mapping))
@@ -145,7 +136,6 @@ def _normalize_labels(labels: dict[str, str]) -> dict[str, str]:
 
 
 def _normalize_taints(taints: Iterable[Taint]) -> list[tuple[str, str, str]]:
-    """Ignore the order and ``time_added``."""
     return sorted((taint.key, taint.effect, taint.value) for taint in taints)
 
 
@@ -182,7 +172,6 @@ def _normalize_thresholds(thresholds: dict[str, str]) -> dict[str, str]:
 
 
 def _normalize_durations(durations: dict[str, str]) -> dict[str, str]:
-    """Keep invalid durations as written."""
     return {name: _normalize_duration(value) for name, value in durations.items()}
 
 

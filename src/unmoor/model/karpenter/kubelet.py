@@ -46,7 +46,6 @@ class KubeletConfiguration(Struct):
 
 
 def check(errs: ErrorList, path: str, kubelet: KubeletConfiguration) -> None:
-    """Add all errors of a kubelet configuration to ``errs``."""
     remedy = "use zero or more"
     errs.check_min(f"{path}.maxPods", kubelet.max_pods, 0, remedy)
     errs.check_min(f"{path}.podsPerCore", kubelet.pods_per_core, 0, remedy)
@@ -102,14 +101,12 @@ def _check_soft_eviction(errs: ErrorList, path: str, kubelet: KubeletConfigurati
     """The kubelet needs a grace period for each soft threshold, and vice versa."""
     soft, grace = kubelet.eviction_soft, kubelet.eviction_soft_grace_period
     for signal, value in grace.items():
-        grace_path = f"{path}.evictionSoftGracePeriod"
-        _check_signal(errs, grace_path, signal, value)
-        errs.check_duration(f"{grace_path}.{signal}", value)
+        where = f"{path}.evictionSoftGracePeriod"
+        _check_signal(errs, where, signal, value)
+        errs.check_duration(f"{where}.{signal}", value)
         if signal not in soft:
             remedy = "set both, or remove this"
-            errs.add(
-                f"{grace_path}.{signal}", value, "this signal is missing from evictionSoft", remedy
-            )
+            errs.add(f"{where}.{signal}", value, "this signal is missing from evictionSoft", remedy)
     for signal, value in soft.items():
         if signal not in grace:
             problem = "this signal is missing from evictionSoftGracePeriod"

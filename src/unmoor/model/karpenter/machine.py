@@ -72,11 +72,9 @@ class Machine(Object):
     status: MachineStatus = MachineStatus()
 
     def condition(self, kind: str) -> Condition | None:
-        """Return the condition of this type, or None."""
         return find_condition(self.status.conditions, kind)
 
     def has(self, kind: str) -> bool:
-        """True when the condition of this type is "True"."""
         condition = self.condition(kind)
         return condition is not None and condition.is_true
 
@@ -87,12 +85,10 @@ class Machine(Object):
 
     @property
     def is_launched(self) -> bool:
-        """The cloud has launched its instance."""
         return self.has(MACHINE_LAUNCHED)
 
     @property
     def is_registered(self) -> bool:
-        """Its node has joined the cluster."""
         return self.has(MACHINE_REGISTERED)
 
     @property
@@ -102,7 +98,6 @@ class Machine(Object):
 
     @property
     def is_empty(self) -> bool:
-        """No workload pod is on its node."""
         return self.has(MACHINE_EMPTY)
 
     @property
@@ -112,7 +107,6 @@ class Machine(Object):
 
     @property
     def linked_to(self) -> str:
-        """The provider ID of the existing instance that it was linked to, otherwise ""."""
         return self.metadata.annotations.get(names.LINKED, "")
 
     @property
@@ -123,32 +117,26 @@ class Machine(Object):
 
     @property
     def provider_ids(self) -> tuple[str, ...]:
-        """Its own and its linked provider ID, without duplicates: normally one."""
         return tuple(dict.fromkeys(id_ for id_ in (self.provider_id, self.linked_to) if id_))
 
     @property
     def node_name(self) -> str:
-        """The name of its node, "" before registration."""
         return self.status.node_name
 
     @property
     def provisioner_name(self) -> str:
-        """The name of the owning Provisioner, "" if there is none."""
         return self.metadata.labels.get(names.PROVISIONER_NAME, "")
 
     @property
     def instance_type(self) -> str:
-        """The instance type, "" before the launch."""
         return self.metadata.labels.get(names.INSTANCE_TYPE, "")
 
     @property
     def zone(self) -> str:
-        """Where it runs, "" before the launch."""
         return self.metadata.labels.get(names.ZONE, "")
 
     @property
     def capacity_type(self) -> str:
-        """``spot`` or ``on-demand``, "" before the launch."""
         return self.metadata.labels.get(names.CAPACITY_TYPE, "")
 
     @property
@@ -168,7 +156,6 @@ class Machine(Object):
 
     @property
     def replaced_types(self) -> tuple[str, ...]:
-        """The instance types that it replaced, if consolidation created it."""
         entries = self.metadata.annotations.get(names.REPLACED_TYPES, "").split(",")
         return tuple(name for name in map(str.strip, entries) if name)
 

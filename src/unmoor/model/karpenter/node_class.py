@@ -105,7 +105,6 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
 def from_template(
     template: AWSNodeTemplate | None, kubelet: KubeletConfiguration | None
 ) -> NodeClass:
-    """Convert a node template and the kubelet configuration of a Provisioner or Machine."""
     kubelet = kubelet or KubeletConfiguration()
     if template is None:
         return NodeClass(kubelet=kubelet)

@@ -31,7 +31,6 @@ ID_FORMATS = {
     "securityGroupSelector": re.compile(r"sg-[0-9a-z]+"),
     "amiSelector": re.compile(r"ami-[0-9a-z]+"),
 }
-"""What an id looks like, by selector."""
 MAX_BLOCK_DEVICES = 100
 
 
@@ -120,7 +119,6 @@ class AWSNodeTemplate(Object):
 
     @property
     def ami_family(self) -> str:
-        """The AMI family, with the default applied."""
         return self.spec.ami_family or DEFAULT_AMI_FAMILY
 
 
@@ -132,7 +130,6 @@ def validate(template: AWSNodeTemplate) -> tuple[FieldError, ...]:
 
 
 def check(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
-    """Add all errors of a template spec at ``path`` to ``errs``."""
     _check_selectors(errs, path, spec)
     if spec.launch_template is not None:
         _check_launch_template(errs, path, spec)
@@ -168,28 +165,24 @@ def _check_selectors(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> N
 
 def _check_selector(errs: ErrorList, path: str, name: str, selector: dict[str, str]) -> None:
     for key, value in selector.items():
-        field_path = f"{path}.{name}[{key}]"
+        where = f"{path}.{name}[{key}]"
         if not key or not value:
             remedy = "specify both; '*' selects any value of a tag"
-            errs.add(field_path, value, "a key or a value is empty", remedy)
+            errs.add(where, value, "a key or a value is empty", remedy)
         if key not in ID_FILTERS:
             continue
         if len(selector) > 1:
-            others = ", ".join(sorted(set(selector) - {key}))
+            rest = ", ".join(sorted(set(selector) - {key}))
             errs.add(
-                field_path,
-                value,
-                f"IDs cannot be combined with {others}",
-                "use either IDs or other keys",
+                where, value, f"IDs cannot be combined with {rest}", "use either IDs or other keys"
             )
         for item in value.split(","):
             if value and not ID_FORMATS[name].fullmatch(item.strip()):
                 expected = ID_FORMATS[name].pattern.partition("[")[0]
-                errs.add(field_path, item, "invalid ID", f"IDs begin with {expected}")
+                errs.add(where, item, "invalid ID", f"IDs begin with {expected}")
 
 
 def _check_launch_template(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
-    """Reject fields that a user-managed launch template already determines."""
     excluded = {
         "securityGroupSelector": bool(spec.security_group_selector),
         "metadataOptions": spec.metadata_options is not None,

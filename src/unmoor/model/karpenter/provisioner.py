@@ -81,12 +81,10 @@ class Provisioner(Object):
 
     @property
     def is_consolidation_enabled(self) -> bool:
-        """Only an explicit true switches it on (R6)."""
         return self.spec.consolidation is not None and self.spec.consolidation.enabled is True
 
     @property
     def policy(self) -> DeprovisioningPolicy:
-        """The deprovisioning policy implied by the spec."""
         if self.is_consolidation_enabled:
             return DeprovisioningPolicy.WHEN_UNDERUTILIZED
         if self.spec.ttl_seconds_after_empty is not None:
@@ -104,12 +102,10 @@ class Provisioner(Object):
 
     @property
     def weight(self) -> int:
-        """Provisioners with a higher weight are tried first."""
         return self.spec.weight or 0
 
     @property
     def limits(self) -> dict[str, str | int | float]:
-        """Its limits as written, {} when it has none."""
         return self.spec.limits.resources if self.spec.limits is not None else {}
 
     @property
@@ -119,17 +115,14 @@ class Provisioner(Object):
 
     @property
     def terms(self) -> PoolTerms:
-        """The names of its kind and fields for messages."""
         return get_terms(self.converted_from)
 
     @property
     def display_name(self) -> str:
-        """``provisioner default`` or ``NodePool default``."""
         return f"{self.terms.noun} {self.name}"
 
     @property
     def display_ref(self) -> str:
-        """``provisioner/default`` or ``nodepool/default``."""
         return self.terms.format_ref(self.name)
 
     @property
@@ -141,7 +134,6 @@ class Provisioner(Object):
 
     @property
     def is_aws(self) -> bool:
-        """True when its nodes are described in the terms of the AWS provider."""
         if self.spec.provider is not None:
             return True
         ref = self.spec.provider_ref
@@ -195,11 +187,7 @@ def with_aws_defaults(
     return (*explicit, *defaults)
 
 
-_AWS_DEFAULTS = (
-    (names.OS, "linux"),
-    (names.ARCH, "amd64"),
-    (names.CAPACITY_TYPE, names.ON_DEMAND),
-)
+_AWS_DEFAULTS = ((names.OS, "linux"), (names.ARCH, "amd64"), (names.CAPACITY_TYPE, names.ON_DEMAND))
 INSTANCE_TYPE_KEYS = {
     names.INSTANCE_TYPE,
     names.INSTANCE_FAMILY,

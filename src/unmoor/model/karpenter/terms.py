@@ -26,7 +26,6 @@ class PoolTerms(NamedTuple):
     no_consolidation: str = "does not set consolidation.enabled"
 
     def format_ref(self, name: str) -> str:
-        """Return ``kind/name`` as kubectl writes it."""
         return f"{self.kind.lower()}/{name}"
 
 
@@ -55,5 +54,4 @@ DEFAULT_TERMS = PoolTerms()
 
 
 def get_terms(converted_from: str) -> PoolTerms:
-    """Return the terms for the ``converted_from`` of a Provisioner or Machine."""
     return _TERMS.get(converted_from, DEFAULT_TERMS)

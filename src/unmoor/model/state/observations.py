@@ -127,7 +127,6 @@ class Observation(msgspec.Struct, Generic[T], frozen=True):
     """For a SELECTION: the last result before this observation, if there was one."""
 
     def with_previous(self, earlier: Observation[T] | None) -> Observation[T]:
-        """Return a copy with the last earlier result as ``previous``."""
         if earlier is None:
             return self
         previous = earlier.previous if earlier.result is None else earlier.result
@@ -145,5 +144,4 @@ class Observation(msgspec.Struct, Generic[T], frozen=True):
 
     @property
     def is_not_found(self) -> bool:
-        """True if the query failed with NOT_FOUND."""
         return self.problem is not None and self.problem.kind is ProblemKind.NOT_FOUND

@@ -108,12 +108,10 @@ INDEXES: tuple[Index, ...] = (
     Index("machines_by_claim", "Machine", lambda machine: machine.provider_ids),
     Index("machines_by_instance_id", "Machine", _index_instance_ids),
     Index("machines_without_instance", "Machine", _index_unlaunched),
-    Index(
-        "machines_by_provisioner", "Machine", lambda machine: _non_empty(machine.provisioner_name)
-    ),
-    Index("budgets_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
-    Index("budgets_by_label", "PodDisruptionBudget", _index_pdb_label),
-    Index("disruptions_by_left_node", "Disruption", lambda disruption: disruption.cooldown_uids),
+    Index("machines_by_provisioner", "Machine", lambda m: _non_empty(m.provisioner_name)),
+    Index("pdbs_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
+    Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
+    Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
     Index("claims_by_volume", "PersistentVolumeClaim", lambda c: _non_empty(c.spec.volume_name)),
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
 )
@@ -127,12 +125,14 @@ _NO_FAILURES: dict[Key, DecodeFailure] = {}
 
 
 class View:
-    """A read-only view of the cluster. Lookups return None or () for missing objects."""
+    """A read-only view of the cluster.
+
+    Lookups return None or () for missing objects. Index lookups are sorted by (namespace, name).
+    """
 
     def __init__(
         self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
     ) -> None:
-        """Start empty."""
         self.settings = settings
         self.identity = identity
         self.version = 0
@@ -151,7 +151,6 @@ class View:
         identity: OperatorIdentity = OperatorIdentity(),
         observations: Mapping[tuple[QueryKind, str], Observation[Any]] | None = None,
     ) -> View:
-        """Build a view of just these objects."""
         view = cls(settings, identity)
         for obj in objects:
             view._put(obj)
@@ -164,11 +163,9 @@ class View:
         return self._objects[resource.kind]
 
     def sorted(self, resource: Resource[T]) -> list[T]:
-        """Every object of a kind, sorted by (namespace, name), for deterministic iteration."""
         return [obj for _, obj in sorted(self._objects[resource.kind].items())]
 
     def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
-        """One object by name."""
         obj: T | None = self._objects[resource.kind].get((namespace, name))
         return obj
 
@@ -178,32 +175,26 @@ class View:
         return obj if obj is not None and ref.uid in {"", obj.uid} else None
 
     def node(self, name: str) -> Node | None:
-        """One node by name."""
         obj: Node | None = self._objects["Node"].get(("", name))
         return obj
 
     def machine(self, name: str) -> Machine | None:
-        """One machine by name."""
         obj: Machine | None = self._objects["Machine"].get(("", name))
         return obj
 
     def provisioner(self, name: str) -> Provisioner | None:
-        """One provisioner by name."""
         obj: Provisioner | None = self._objects["Provisioner"].get(("", name))
         return obj
 
     def pool_terms(self, name: str) -> PoolTerms:
-        """Return the terms that messages use for the provisioner with this name."""
         provisioner = self.provisioner(name)
         return provisioner.terms if provisioner else DEFAULT_TERMS
 
     def disruption(self, name: str) -> Disruption | None:
-        """One disruption by name."""
         obj: Disruption | None = self._objects["Disruption"].get(("", name))
         return obj
 
     def pods_on(self, node_name: str) -> tuple[Pod, ...]:
-        """The pods bound to a node, ordered by (namespace, name)."""
         return self._lookup("pods_by_node", "Pod", node_name)
 
     def pods_by_node(self) -> dict[str, tuple[Pod, ...]]:
@@ -214,31 +205,26 @@ class View:
         return {str(node): tuple([pods[key] for key in keys]) for node, keys in entries}
 
     def pods_without_node(self) -> tuple[Pod, ...]:
-        """The unbound pods that are not terminal, sorted by (namespace, name)."""
+        """The unbound pods that are not terminal."""
         return self._lookup("pods_without_node", "Pod", "")
 
     def pods_nominated_to(self, node_name: str) -> tuple[Pod, ...]:
-        """The pending pods that kube-scheduler has nominated to a node."""
         return self._lookup("pods_by_nomination", "Pod", node_name)
 
     def pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
-        """The pods with an owner reference to this UID."""
         return self._lookup("pods_by_owner", "Pod", owner_uid)
 
     def nodes_by_provider_id(self, provider_id: str) -> tuple[Node, ...]:
-        """The nodes with this provider ID: normally one."""
         return self._lookup("nodes_by_provider_id", "Node", provider_id) if provider_id else ()
 
     def nodes_in(self, disruption: str) -> tuple[Node, ...]:
-        """The nodes annotated with this Disruption's name."""
         return self._lookup("nodes_by_disruption", "Node", disruption)
 
     def disruptions_excluding(self, node_uid: str) -> tuple[Disruption, ...]:
         """The Disruptions that excluded this node for a reason that starts a cooldown."""
-        return self._lookup("disruptions_by_left_node", "Disruption", node_uid)
+        return self._lookup("disruptions_by_cooldown_uid", "Disruption", node_uid)
 
     def machines_by_provider_id(self, provider_id: str) -> tuple[Machine, ...]:
-        """The Machines with this provider ID: normally one."""
         return (
             self._lookup("machines_by_provider_id", "Machine", provider_id) if provider_id else ()
         )
@@ -248,15 +234,12 @@ class View:
         return self._lookup("machines_by_claim", "Machine", provider_id) if provider_id else ()
 
     def machines_with_instance_id(self, instance: str) -> tuple[Machine, ...]:
-        """The machines whose provider id ends with this instance id."""
         return self._lookup("machines_by_instance_id", "Machine", instance) if instance else ()
 
     def machines_without_instance(self) -> tuple[Machine, ...]:
-        """The machines that have no provider id yet and are not being deleted."""
         return self._lookup("machines_without_instance", "Machine", "")
 
     def is_claimed(self, provider_id: str) -> bool:
-        """True if a Machine has or is linked to this provider ID."""
         return self._indexes["machines_by_claim"].get(provider_id) is not None
 
     def machine_for_node(self, node: Node) -> Machine | None:
@@ -265,16 +248,14 @@ class View:
         return machines[0] if len(machines) == 1 else None
 
     def machines_launched_by(self, provisioner: str) -> tuple[Machine, ...]:
-        """The machines of one provisioner."""
         return self._lookup("machines_by_provisioner", "Machine", provisioner)
 
     def pdbs_in(self, namespace: str) -> tuple[PodDisruptionBudget, ...]:
-        """The PDBs of a namespace."""
-        return self._lookup("budgets_by_namespace", "PodDisruptionBudget", namespace)
+        return self._lookup("pdbs_by_namespace", "PodDisruptionBudget", namespace)
 
     def candidate_pdbs(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
         """A superset of the PDBs that select a pod, sorted by name."""
-        index, namespace = self._indexes["budgets_by_label"], pod.namespace
+        index, namespace = self._indexes["pdbs_by_label"], pod.namespace
         entries = [(namespace, "", "")]
         entries += [(namespace, key, value) for key, value in pod.metadata.labels.items()]
         keys = [key for entry in entries for key in index.get(entry, ())]
@@ -282,7 +263,6 @@ class View:
         return tuple([pdbs[key] for key in sorted(set(keys))])
 
     def attachments_on(self, node_name: str) -> tuple[VolumeAttachment, ...]:
-        """The volumes attached to a node."""
         return self._lookup("attachments_by_node", "VolumeAttachment", node_name)
 
     def claims_by_volume(self, volume: str) -> tuple[PersistentVolumeClaim, ...]:
@@ -290,15 +270,12 @@ class View:
         return self._lookup("claims_by_volume", "PersistentVolumeClaim", volume)
 
     def observation(self, query_kind: QueryKind, subject: str) -> Observation[Any] | None:
-        """The latest observation for a query, None if there is none."""
         return self._observations.get(query_kind, {}).get(subject)
 
     def observations(self, query_kind: QueryKind) -> Iterator[tuple[str, Observation[Any]]]:
-        """All observations of one kind with their subjects, in no particular order."""
         yield from self._observations.get(query_kind, {}).items()
 
     def instance(self, provider_id: str) -> Observation[CloudInstance] | None:
-        """The latest observation of an instance."""
         return self.observation(QueryKind.INSTANCE, provider_id)
 
     def decode_errors(self, resource: Resource[T]) -> Mapping[Key, str]:
@@ -324,7 +301,6 @@ class View:
         return tuple(sorted(errors))
 
     def nodes_with_unreadable_pods(self) -> frozenset[str]:
-        """The names of the nodes for which :meth:`unreadable_pods_on` is not empty."""
         pods = self._objects["Pod"]
         return frozenset(
             failure.node
@@ -339,10 +315,7 @@ class View:
         frozen.version = self.version
         frozen._objects = {kind: _as_snapshot(objects) for kind, objects in self._objects.items()}
         frozen._indexes = {name: _as_snapshot(entries) for name, entries in self._indexes.items()}
-        copied = {
-            query_kind: dict(observations)
-            for query_kind, observations in self._observations.items()
-        }
+        copied = {kind: dict(items) for kind, items in self._observations.items()}
         frozen._observations = defaultdict(dict, copied)
         frozen._undecodable = {
             kind: dict(failures) if failures else _NO_FAILURES
@@ -368,14 +341,11 @@ class View:
         return tuple([objects[key] for key in keys])
 
     def _copy_from(self, other: View) -> None:
-        """Copy everything from another View into this new one."""
         for kind, objects in other._objects.items():
             _as_live(self._objects[kind]).update(objects.items())
         for name, entries in other._indexes.items():
             _as_live(self._indexes[name]).update(entries.items())
-        self._observations.update(
-            {query_kind: dict(items) for query_kind, items in other._observations.items()}
-        )
+        self._observations.update({k: dict(items) for k, items in other._observations.items()})
         self._undecodable = {kind: dict(items) for kind, items in other._undecodable.items()}
 
     def _put(self, obj: Object) -> None:

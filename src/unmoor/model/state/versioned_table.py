@@ -28,19 +28,16 @@ class VersionedTable(dict[K, V]):
     __slots__ = ("_latest", "_snapshots")
 
     def __init__(self) -> None:
-        """Start empty."""
         super().__init__()
         self._snapshots: list[ref[TableSnapshot[K, V]]] = []
         self._latest: TableSnapshot[K, V] | None = None
 
     def put(self, key: K, value: V) -> None:
-        """Set the value of a key."""
         if self._snapshots:
             self._save_old_value(key)
         self[key] = value
 
     def remove(self, key: K) -> V | None:
-        """Remove a key and return its value, None if it was absent."""
         if self._snapshots:
             self._save_old_value(key)
         return self.pop(key, None)
@@ -50,10 +47,7 @@ class VersionedTable(dict[K, V]):
         latest = self._latest
         if latest is None:
             latest = self._latest = TableSnapshot(self)
-            self._snapshots = [
-                *(weak for weak in self._snapshots if weak() is not None),
-                ref(latest),
-            ]
+            self._snapshots = [*(w for w in self._snapshots if w() is not None), ref(latest)]
         return latest
 
     def _save_old_value(self, key: K) -> None:
@@ -70,7 +64,6 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
     __slots__ = ("__weakref__", "_old_values", "_table")
 
     def __init__(self, table: VersionedTable[K, V]) -> None:
-        """Capture the table's current state."""
         self._table = table
         self._old_values: dict[K, V] = {}
 
@@ -88,7 +81,6 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
         return None
 
     def is_backed_by(self, table: VersionedTable[K, V]) -> bool:
-        """True if this is a snapshot of ``table``."""
         return self._table is table
 
     def save_old_value(self, key: K, value: V) -> None:
@@ -96,7 +88,6 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
         self._old_values.setdefault(key, value)
 
     def __getitem__(self, key: K) -> V:
-        """Return the value at snapshot time; raises KeyError."""
         current = self._table.get(key, _ABSENT)
         value: V = self._old_values.get(key, current)
         if value is _ABSENT:
@@ -104,33 +95,26 @@ class TableSnapshot(Mapping[K, V], Generic[K, V]):
         return value
 
     def get(self, key: K, default: Any = None) -> Any:
-        """Return the value at snapshot time, or the default."""
         current = self._table.get(key, _ABSENT)
         value = self._old_values.get(key, current)
         return default if value is _ABSENT else value
 
     def __contains__(self, key: object) -> bool:
-        """True if the key existed at snapshot time."""
         return self.get(key, _ABSENT) is not _ABSENT  # type: ignore[arg-type]
 
     def __iter__(self) -> Iterator[K]:
-        """Every key, in no particular order."""
         return iter(self.to_dict())
 
     def __len__(self) -> int:
-        """The number of entries at snapshot time."""
         return len(self.to_dict())
 
     def keys(self) -> KeysView[K]:
-        """Every key."""
         return self.to_dict().keys()
 
     def values(self) -> ValuesView[V]:
-        """Every value."""
         return self.to_dict().values()
 
     def items(self) -> ItemsView[K, V]:
-        """Every key with its value."""
         return self.to_dict().items()
 
     def to_dict(self) -> dict[K, V]:

@@ -47,12 +47,10 @@ class CapacityPrecheck:
     """Capacity totals, computed once per search."""
 
     def __init__(self, simulation: SchedulingSimulation, candidates: Iterable[Candidate]) -> None:
-        """Compute the capacity of each candidate and the free capacity of the cluster."""
         free = simulation.get_total_free(TRACKED_RESOURCES)
         self.free: ResourceVector = tuple(free[name] for name in TRACKED_RESOURCES)
         self._capacities = {
-            candidate.node.name: _get_node_capacity(simulation, candidate.node.name)
-            for candidate in candidates
+            c.node.name: _get_node_capacity(simulation, c.node.name) for c in candidates
         }
         self._types = simulation.types
 
@@ -67,7 +65,6 @@ class CapacityPrecheck:
         return max((option.capacity for option in self.replacement_options), default=ZERO)
 
     def get_capacity(self, candidate: Candidate) -> NodeCapacity:
-        """Return a node's used and free capacity."""
         return self._capacities[candidate.node.name]
 
     def get_overflow(self, removed: Iterable[Candidate]) -> ResourceVector:
@@ -89,8 +86,7 @@ class CapacityPrecheck:
         if not any(overflow):
             return True
         return price is not None and any(
-            option.price < price and vector_fits(overflow, option.capacity)
-            for option in self.replacement_options
+            o.price < price and vector_fits(overflow, o.capacity) for o in self.replacement_options
         )
 
     def select_greedily(
@@ -117,22 +113,18 @@ class CapacityPrecheck:
 
 
 def add_vectors(left: ResourceVector, right: ResourceVector) -> ResourceVector:
-    """Return the element-wise sum."""
     return tuple(map(add, left, right))
 
 
 def subtract_vectors(left: ResourceVector, right: ResourceVector) -> ResourceVector:
-    """Return the element-wise difference."""
     return tuple(map(sub, left, right))
 
 
 def vector_fits(requested: ResourceVector, available: ResourceVector) -> bool:
-    """Return whether every requested amount is available."""
     return all(map(le, requested, available))
 
 
 def to_vector(amounts: resources.Resources) -> ResourceVector:
-    """Return the amounts of the tracked resources."""
     return tuple(amounts.get(name, 0) for name in TRACKED_RESOURCES)
 
 
@@ -145,9 +137,7 @@ def _get_node_capacity(simulation: SchedulingSimulation, name: str) -> NodeCapac
 
 
 def _to_replacement_option(instance_type: InstanceType) -> ReplacementOption | None:
-    prices = [
-        offering.price_usd_per_h for offering in instance_type.offerings if offering.is_available
-    ]
+    prices = [o.price_usd_per_h for o in instance_type.offerings if o.is_available]
     known_prices = [price for price in prices if price]
     if not known_prices:
         return None

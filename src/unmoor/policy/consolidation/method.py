@@ -140,9 +140,7 @@ def _try_removal(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal 
 
 def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
     # A drain that never ends blocks every later command, which no saving justifies (R3).
-    tolerating = (
-        pod for candidate in removal.nodes for pod in candidate.pods if tolerates_cordon(pod)
-    )
+    tolerating = (pod for c in removal.nodes for pod in c.pods if tolerates_cordon(pod))
     for pdb_key, needed in pdb_deadlock.find_too_strict_pdbs(
         tolerating, ctx.candidate_cache.get_pdbs
     ).items():
@@ -156,7 +154,6 @@ def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
 
 
 def get_budget_reason(candidate: Candidate) -> str:
-    """Return the disruption budget reason for consolidating this node."""
     return budgets.UNDERUTILIZED if candidate.pods else budgets.EMPTY
 
 
@@ -200,11 +197,7 @@ def validate_savings(
         return None
     price = get_total_price(nodes, simulation)
     machines = (ctx.view.machine(machine.name) for machine in command.spec.replacements)
-    prices = [
-        get_offering_price(machine.metadata.labels, simulation)
-        for machine in machines
-        if machine is not None
-    ]
+    prices = [get_offering_price(m.metadata.labels, simulation) for m in machines if m is not None]
     costs = sum(amount or 0.0 for amount in prices)
     if price is not None and all(prices) and price > costs:
         return None
@@ -227,7 +220,6 @@ def _propose_removal(scan: CandidateScan, removal: Removal) -> Proposal:
 def _apply_rejections(
     ctx: DisruptionContext, scan: CandidateScan, rejections: dict[str, RemovalRejection]
 ) -> CandidateScan:
-    """Replace the result of each rejected candidate with its reason."""
     upcoming = _get_upcoming_capacity(ctx, scan) if rejections else []
 
     def build_verdict(candidate: Candidate) -> Verdict:
@@ -241,9 +233,7 @@ def _apply_rejections(
         return _to_event_verdict(candidate, rejection)
 
     rejected = (candidate for candidate in scan.candidates if candidate.node.uid in rejections)
-    return scan.with_verdicts(
-        {candidate.node.uid: build_verdict(candidate) for candidate in rejected}
-    )
+    return scan.with_verdicts({c.node.uid: build_verdict(c) for c in rejected})
 
 
 def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[Resources]:
@@ -251,9 +241,7 @@ def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[
     if ctx.simulation is None:
         return []
     node_names = (
-        result.verdict.subject.name
-        for result in scan.results
-        if result.verdict.reason is Reason.NOT_INITIALIZED
+        r.verdict.subject.name for r in scan.results if r.verdict.reason is Reason.NOT_INITIALIZED
     )
     nodes = (ctx.view.node(name) for name in node_names)
     return [

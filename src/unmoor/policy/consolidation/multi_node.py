@@ -51,9 +51,7 @@ def find_best_removal(
     precheck = CapacityPrecheck(simulation, candidates)
     subset_budget, prefix_budget = WorkBudget(MAX_PLACEMENTS), WorkBudget(MAX_PLACEMENTS)
     removals = [
-        removal
-        for removal in find_best_subsets(ctx, precheck, candidates, subset_budget)
-        if is_allowed(removal)
+        r for r in find_best_subsets(ctx, precheck, candidates, subset_budget) if is_allowed(r)
     ]
     best_saving = max((removal.saving_usd_per_h or 0.0 for removal in removals), default=0.0)
     prefix = binary_search(ctx, candidates, precheck, prefix_budget, best_saving)

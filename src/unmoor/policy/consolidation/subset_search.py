@@ -48,7 +48,6 @@ class WorkBudget:
     """The number of pod placements that a search may still simulate."""
 
     def __init__(self, placements: int) -> None:
-        """Start with this many placements."""
         self.remaining = placements
 
     def spend(self, nodes: Iterable[Candidate], factor: int = 1) -> bool:
@@ -95,10 +94,7 @@ def _rank_candidates(
             / max(capacity_share, 1e-9)
         )
 
-    return sorted(
-        candidates,
-        key=lambda candidate: (-score(candidate), candidate.tie_breaker),
-    )
+    return sorted(candidates, key=lambda candidate: (-score(candidate), candidate.tie_breaker))
 
 
 class _SubsetSearch:
@@ -125,27 +121,27 @@ class _SubsetSearch:
 
     def _shrink(self, ordered: Sequence[Candidate]) -> Removal | None:
         extra = self._precheck.largest_replacement if self._max_replacements else ZERO
-        selected = _limit_moved_pods(
+        nodes = _limit_moved_pods(
             self._precheck.select_greedily(ordered, extra)[:MAX_COMMAND_NODES]
         )
         shrink_factor = 1.0
-        while selected and self._work_budget.spend(selected):
-            outcome = self._simulate_packed(selected)
-            dropped = self._select_nodes_to_drop(outcome, selected, shrink_factor)
+        while nodes and self._work_budget.spend(nodes):
+            outcome = self._simulate_packed(nodes)
+            dropped = self._select_nodes_to_drop(outcome, nodes, shrink_factor)
             if not dropped:
-                if not self._work_budget.spend(selected, SCORING_COST_FACTOR):
+                if not self._work_budget.spend(nodes, SCORING_COST_FACTOR):
                     return None
                 dropped = self._select_nodes_to_drop(
-                    self._simulate_scored(selected), selected, shrink_factor
+                    self._simulate_scored(nodes), nodes, shrink_factor
                 )
             if not dropped:
-                removal = try_removal(self._ctx, selected)
+                removal = try_removal(self._ctx, nodes)
                 # The simulation may need a replacement although this search allows none.
                 is_verified = not self._max_replacements or (
                     removal and fits_with_default_scoring(self._simulation, removal)
                 )
                 return removal if is_verified else None
-            selected = _exclude(selected, dropped)
+            nodes = _exclude(nodes, dropped)
             shrink_factor *= SHRINK_GROWTH
         return None
 
@@ -153,9 +149,7 @@ class _SubsetSearch:
         return self._simulation.simulate_removal([candidate.node.name for candidate in selected])
 
     def _simulate_scored(self, selected: Iterable[Candidate]) -> SchedulingOutcome:
-        return self._simulation.simulate_spread_removal(
-            [candidate.node.name for candidate in selected]
-        )
+        return self._simulation.simulate_spread_removal([c.node.name for c in selected])
 
     def _select_nodes_to_drop(
         self, outcome: SchedulingOutcome, selected: Sequence[Candidate], shrink_factor: float
@@ -167,14 +161,14 @@ class _SubsetSearch:
         unplaced |= unschedulable
         unplaced_by_node = [
             (
-                candidate,
+                node,
                 [
                     pod
-                    for pod in self._simulation.get_displaced_pods(candidate.node.name)
+                    for pod in self._simulation.get_displaced_pods(node.node.name)
                     if pod.key in unplaced
                 ],
             )
-            for candidate in selected
+            for node in selected
         ]
         missing = ZERO
         for _, pods in unplaced_by_node:
@@ -184,32 +178,28 @@ class _SubsetSearch:
         # Pods that fit not even on a new machine lack more than capacity: drop half their nodes.
         stuck = sum(any(pod.key in unschedulable for pod in pods) for _, pods in unplaced_by_node)
         dropped: list[Candidate] = []
-        for candidate, pods in reversed(unplaced_by_node):
+        for node, pods in reversed(unplaced_by_node):
             is_stuck = any(pod.key in unschedulable for pod in pods)
             if pods and (not dropped or not vector_fits(missing, ZERO) or (is_stuck and stuck > 1)):
-                dropped.append(candidate)
+                dropped.append(node)
                 stuck -= 2 if is_stuck else 0
-                missing = subtract_vectors(
-                    missing, self._precheck.get_capacity(candidate).capacity_lost
-                )
+                missing = subtract_vectors(missing, self._precheck.get_capacity(node).capacity_lost)
         return dropped
 
     def _grow(self, best: Removal | None, ordered: Sequence[Candidate]) -> Removal | None:
         """Add nodes in batches: double the batch on success and halve it on failure."""
         selected = [] if best is None else list(best.nodes)
         remaining, batch_size = _exclude(ordered, selected), INITIAL_GROW_BATCH
-        work_budget = WorkBudget(min(MAX_GROW_PLACEMENTS, self._work_budget.remaining))
+        budget = WorkBudget(min(MAX_GROW_PLACEMENTS, self._work_budget.remaining))
         while remaining and len(selected) < MAX_COMMAND_NODES:
             slots = MAX_COMMAND_NODES - len(selected)
             batch = self._precheck.select_greedily(
                 remaining, already_removed=selected, max_nodes=min(batch_size, slots)
             )
-            if not batch or not work_budget.spend([*selected, *batch]):
+            if not batch or not budget.spend([*selected, *batch]):
                 break
             removal = try_removal(self._ctx, [*selected, *batch])
-            is_affordable = removal is not None and work_budget.spend(
-                removal.nodes, SCORING_COST_FACTOR
-            )
+            is_affordable = removal is not None and budget.spend(removal.nodes, SCORING_COST_FACTOR)
             is_deletion = is_affordable and removal is not None and not removal.is_replacement
             if (
                 is_deletion
@@ -238,9 +228,7 @@ def fits_with_default_scoring(simulation: SchedulingSimulation, removal: Removal
     """
     if removal.is_replacement:
         return True
-    outcome = simulation.simulate_spread_removal(
-        [candidate.node.name for candidate in removal.nodes]
-    )
+    outcome = simulation.simulate_spread_removal([c.node.name for c in removal.nodes])
     return outcome.is_feasible and not outcome.machines
 
 

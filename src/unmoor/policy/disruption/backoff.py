@@ -21,7 +21,6 @@ from unmoor.policy.verdict import Method, Reason
 
 
 def is_recent_failure(finished_at: datetime | None, timing: Timing, moment: Moment) -> bool:
-    """Return whether a failure is recent enough to count towards the backoff."""
     return moment.is_recent(finished_at, 2 * timing.max_replacement_backoff_s)
 
 
@@ -80,7 +79,6 @@ def _list_consecutive_failures(ctx: DisruptionContext, provisioner: str) -> Sequ
 def check_backoff(
     ctx: DisruptionContext, removal: Removal, method: Method
 ) -> RemovalRejection | None:
-    """Reject a removal that is in launch backoff or validation backoff."""
     return check_launch_backoff(ctx, removal) or check_validation_backoff(ctx, removal, method)
 
 

@@ -31,16 +31,12 @@ class BalanceWeight(msgspec.Struct):
 
 def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: float | None) -> str:
     """Return why the saving does not justify the disruption, or "" if it does or is off."""
-    factor, simulation = ctx.view.settings.balanced_factor, ctx.simulation
-    if factor is None or simulation is None:
+    factor, sim = ctx.view.settings.balanced_factor, ctx.simulation
+    if factor is None or sim is None:
         return ""
-    removed = _get_candidate_weights(nodes, simulation)
+    removed = _get_candidate_weights(nodes, sim)
     removed_price = sum(weight.price for weight in removed.values())
-    totals = (
-        _get_total_weights(ctx, simulation)
-        if any(weight.disruption for weight in removed.values())
-        else {}
-    )
+    totals = _get_total_weights(ctx, sim) if any(w.disruption for w in removed.values()) else {}
     for name in sorted(removed):
         weight, total = removed[name], totals.get(name, BalanceWeight())
         if not weight.disruption:
@@ -88,9 +84,7 @@ def _get_total_weights(
                 weight.price += simulation.get_price(node.metadata.labels) or 0.0
                 node_pods = pods.filter_counted(view.pods_on(node.name), ctx.moment, timeouts)
                 weight.disruption += _sum_eviction_costs(node_pods)
-        ctx.balance_totals = {
-            name: (weight.price, weight.disruption) for name, weight in weights.items()
-        }
+        ctx.balance_totals = {name: (w.price, w.disruption) for name, w in weights.items()}
     return {name: BalanceWeight(*pair) for name, pair in ctx.balance_totals.items()}
 
 

@@ -24,11 +24,7 @@ from unmoor.policy import observe_mode
 from unmoor.policy.disruption import budgets
 from unmoor.policy.disruption.budgets import AllowedDisruptions
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import (
-    Candidate,
-    CandidateScan,
-    reject_candidate,
-)
+from unmoor.policy.disruption.types import Candidate, CandidateScan, reject_candidate
 from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -88,9 +84,7 @@ def filter_individually_allowed(
         for candidate in eligible
         if (verdict := tracker.check(candidate, scan.method, get_reason(candidate))) is not None
     }
-    return scan.with_verdicts(blocked), tuple(
-        candidate for candidate in eligible if candidate.node.uid not in blocked
-    )
+    return scan.with_verdicts(blocked), tuple(c for c in eligible if c.node.uid not in blocked)
 
 
 def find_over_budget(
@@ -119,13 +113,9 @@ def get_allowed_disruptions(
     if not _is_limited(ctx, nodes):
         return {}
     tracker, allowed = _BudgetTracker(ctx), dict[str, int]()
-    for candidate in nodes:
-        if (
-            remaining := tracker.get_remaining(candidate.provisioner, get_reason(candidate))
-        ) is not None:
-            allowed[candidate.provisioner.name] = max(
-                remaining, allowed.get(candidate.provisioner.name, 0)
-            )
+    for node in nodes:
+        if (remaining := tracker.get_remaining(node.provisioner, get_reason(node))) is not None:
+            allowed[node.provisioner.name] = max(remaining, allowed.get(node.provisioner.name, 0))
     return allowed
 
 
@@ -136,23 +126,16 @@ def get_budget_counts(ctx: DisruptionContext, provisioner: str) -> tuple[int, in
 
 
 class _BudgetTracker:
-    """Tracks the remaining budget as candidates are selected."""
-
     def __init__(
-        self,
-        ctx: DisruptionContext,
-        already_selected: Iterable[Candidate] = (),
-        *,
-        running: str = "",
+        self, ctx: DisruptionContext, selected: Iterable[Candidate] = (), *, running: str = ""
     ) -> None:
         self._ctx = ctx
         self._counts = _count_nodes(ctx, running)
         self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
-        for candidate in already_selected:
+        for candidate in selected:
             self.consume(candidate)
 
     def check(self, candidate: Candidate, method: Method, reason: str) -> Verdict | None:
-        """Return why the node exceeds a budget or limit, or None if it does not."""
         settings, name = self._ctx.view.settings, candidate.provisioner.name
         counts = self._counts
         allowed = self._get_allowed(candidate.provisioner, reason)
@@ -183,7 +166,6 @@ class _BudgetTracker:
         return None if limit is None else limit - self._counts.unavailable[provisioner.name]
 
     def consume(self, candidate: Candidate) -> None:
-        """Count the node as being disrupted."""
         self._counts.unavailable[candidate.provisioner.name] += 1
         self._counts.disrupting[candidate.provisioner.name] += 1
 
@@ -206,9 +188,7 @@ def _filter_by_mode(
     ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
     excluded = {
-        candidate.node.uid: verdict
-        for candidate in ordered
-        if (verdict := _check_mode(ctx, scan, candidate)) is not None
+        c.node.uid: verdict for c in ordered if (verdict := _check_mode(ctx, scan, c)) is not None
     }
     eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
     return scan.with_verdicts(excluded) if excluded else scan, eligible
@@ -221,13 +201,11 @@ def _check_mode(
     if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
         message = f"node {candidate.node.name} is already part of an observed command"
         return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
-    observe_reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.provisioner)
-    if bool(observe_reason) is ctx.is_observing:
+    reason = observe_mode.get_observe_reason(ctx.view, scan.method, candidate.provisioner)
+    if bool(reason) is ctx.is_observing:
         return None
     message = (
-        f"node {candidate.node.name} is only observed: {observe_reason}"
-        if observe_reason
-        else "it is not observed"
+        f"node {candidate.node.name} is only observed: {reason}" if reason else "it is not observed"
     )
     evidence = {"setting": observe_mode.SETTING} if scan.method in ctx.view.settings.observe else {}
     return reject_candidate(candidate, scan.method, Reason.OBSERVED, message, **evidence)
@@ -251,8 +229,4 @@ def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
 
 
 def _list_managed_nodes(view: View) -> Iterable[Node]:
-    return (
-        node
-        for node in view.all(NODES).values()
-        if node.is_initialized and is_managed_node(view, node)
-    )
+    return (n for n in view.all(NODES).values() if n.is_initialized and is_managed_node(view, n))

@@ -72,7 +72,6 @@ class AllowedDisruptions(msgspec.Struct, frozen=True):
 
 
 def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
-    """Return the provisioner's budgets and their validation errors."""
     text = provisioner.metadata.annotations.get(names.BUDGETS)
     if text is None:
         return (), ()
@@ -93,7 +92,6 @@ def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[F
 
 
 def has_budgets(provisioner: Provisioner) -> bool:
-    """Return whether the provisioner has the budgets annotation."""
     return names.BUDGETS in provisioner.metadata.annotations
 
 
@@ -134,9 +132,7 @@ def get_next_allowed_time(
     if errors:
         return None
     exhausted = [
-        budget
-        for budget in parsed
-        if applies_to(budget, reason) and get_node_limit(budget, nodes) <= disrupting
+        b for b in parsed if applies_to(b, reason) and get_node_limit(b, nodes) <= disrupting
     ]
     at = now
     for _ in range(MAX_WINDOWS):
@@ -155,7 +151,6 @@ def get_next_allowed_time(
 
 
 def applies_to(budget: Budget, reason: str) -> bool:
-    """Return whether the budget applies to this reason."""
     return budget.reasons is None or reason in budget.reasons
 
 
@@ -238,8 +233,6 @@ def _check_schedule(schedule: str) -> str:
     return ""
 
 
-def _build_error(
-    provisioner: Provisioner, path: str, value: str, problem: str, remedy: str
-) -> FieldError:
-    field = provisioner.terms.budgets + path
-    return FieldError(provisioner.display_ref, field, truncate_text(value), problem, remedy)
+def _build_error(pool: Provisioner, path: str, value: str, problem: str, remedy: str) -> FieldError:
+    field = pool.terms.budgets + path
+    return FieldError(pool.display_ref, field, truncate_text(value), problem, remedy)

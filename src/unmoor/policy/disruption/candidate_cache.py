@@ -33,8 +33,6 @@ _Key: TypeAlias = tuple[Method, str, str, str]
 
 
 class _Entry(msgspec.Struct, frozen=True, gc=False):
-    """Cached data for one node."""
-
     pods: tuple[Pod, ...]
     counted: tuple[Pod, ...]
     is_time_independent: bool
@@ -105,14 +103,12 @@ class CandidateCache:
         return self._machines[node.name]
 
     def get_errors(self, provisioner: Provisioner) -> tuple[FieldError, ...]:
-        """Return the provisioner's validation errors."""
         errors = self._errors.get(id(provisioner))
         if errors is None:
             errors = self._errors[id(provisioner)] = validate(provisioner)
         return errors
 
     def get_counted_pods(self, node: str) -> tuple[Pod, ...]:
-        """Return the pods that make a node non-empty."""
         return self._get_entry(node).counted
 
     def get_pod_verdicts(

@@ -36,12 +36,7 @@ class OpenBreaker(NamedTuple):
 
 
 def list_open_breakers(view: View, started_at: float, moment: Moment) -> tuple[str, ...]:
-    """Return the message of each open circuit breaker."""
-    return tuple(
-        breaker.message
-        for breaker in evaluate_breakers(view, started_at, moment).values()
-        if breaker
-    )
+    return tuple(b.message for b in evaluate_breakers(view, started_at, moment).values() if b)
 
 
 def evaluate_breakers(
@@ -77,9 +72,7 @@ def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Itera
 
 def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
     """Nodes that are deleted or not yet initialized do not count."""
-    initialized = [
-        node for node in view.sorted(NODES) if not node.is_deleting and node.is_initialized
-    ]
+    initialized = [n for n in view.sorted(NODES) if not n.is_deleting and n.is_initialized]
     not_ready = tuple(node.name for node in initialized if not node.is_ready)
     max_ratio = view.settings.max_not_ready_ratio
     if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
@@ -97,11 +90,7 @@ def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
     """
     max_failures = view.settings.max_consecutive_failures
     executed = [command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed]
-    finished = [
-        command
-        for command in executed
-        if command.status.finished_at and not command.exceeded_limits
-    ]
+    finished = [c for c in executed if c.status.finished_at and not c.exceeded_limits]
     finished.sort(key=lambda command: command.sort_key)
     last = finished[-max_failures:] if max_failures else []
     if max_failures and len(last) == max_failures and all(command.has_failed for command in last):

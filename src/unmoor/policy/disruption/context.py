@@ -47,7 +47,7 @@ class DisruptionContext:
         is_observing: bool = False,
         assumed_removed: Collection[str] = (),
     ) -> None:
-        """``simulator`` holds caches from earlier passes. ``exclusions`` are not scheduled to.
+        """``simulator`` holds caches from earlier passes. No pod is placed on ``exclusions``.
 
         With ``is_observing``, the pass covers only observed nodes, and ``assumed_removed`` are the
         nodes that observed commands would have removed.
@@ -69,18 +69,14 @@ class DisruptionContext:
         """Cached workload cooldowns."""
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
-        """Explain why pods are unschedulable.
+        """Diagnose only the first few outcomes per pass in a large cluster; then name the pods.
 
-        A diagnosis is much slower than the simulation, so in a large cluster only the first few
-        calls per pass get one. Later calls only name the pods.
+        A diagnosis is much slower than the simulation.
         """
-        node_count = len(self.view.all(NODES))
-        if (
-            self._diagnosed_nodes
-            and self._diagnosed_nodes + node_count > MAX_DIAGNOSED_NODES_PER_PASS
-        ):
+        nodes = len(self.view.all(NODES))
+        if self._diagnosed_nodes and self._diagnosed_nodes + nodes > MAX_DIAGNOSED_NODES_PER_PASS:
             return outcome.unschedulable_summary
-        self._diagnosed_nodes += node_count
+        self._diagnosed_nodes += nodes
         return outcome.diagnosis
 
     @property
@@ -97,12 +93,10 @@ class DisruptionContext:
 
     @cached_property
     def usage(self) -> SchedulerPodCache:
-        """The pod cache shared by this pass's drain simulations."""
         return SchedulerPodCache()
 
     @cached_property
     def candidate_cache(self) -> CandidateCache:
-        """Per-node data shared by all methods."""
         return self._simulator.get_candidate_cache(self.view, self.moment)
 
     @cached_property

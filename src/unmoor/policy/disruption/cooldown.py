@@ -35,21 +35,17 @@ def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> li
 
 def filter_deletable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
     """Return the candidates that a delete-only command may include."""
-    cooling_down = {
-        cooldown.owner.uid for cooldown in get_workload_cooldowns(ctx) if cooldown.blocks_deletions
-    }
+    cooling_down = {c.owner.uid for c in get_workload_cooldowns(ctx) if c.blocks_deletions}
     return [candidate for candidate in nodes if cooling_down.isdisjoint(_get_owner_uids(candidate))]
 
 
 def is_spot(candidate: Candidate) -> bool:
-    """Return whether the node is a spot instance."""
     return candidate.node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT
 
 
 def check_workload_cooldown(
     ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
 ) -> RemovalRejection | None:
-    """Reject the removal if one of the nodes' workloads is in cooldown."""
     if not get_workload_cooldowns(ctx):
         return None
     owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
@@ -110,7 +106,7 @@ def get_workload_cooldowns(ctx: DisruptionContext) -> tuple[WorkloadCooldown, ..
 
 def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
     settings = ctx.view.settings
-    cooldown_s, blocks_deletions = (
+    cooldown_s, is_strict = (
         settings.workload_move_cooldown_s,
         settings.workload_move_cooldown_on_delete,
     )
@@ -119,12 +115,7 @@ def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
         if finished_at is None or not ctx.moment.is_recent(finished_at, cooldown_s):
             continue
         if workload_recovery.has_moved_pods(ctx.view, command):
-            until, unschedulable = (
-                add_seconds(finished_at, cooldown_s),
-                command.status.unschedulable,
-            )
+            until, pending = (add_seconds(finished_at, cooldown_s), command.status.unschedulable)
             for owner in command.moved:
-                pod = unschedulable.get(owner.uid, "")
-                yield WorkloadCooldown(
-                    owner, command.name, until, blocks_deletions or bool(pod), pod
-                )
+                pod = pending.get(owner.uid, "")
+                yield WorkloadCooldown(owner, command.name, until, is_strict or bool(pod), pod)

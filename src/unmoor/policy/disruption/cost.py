@@ -79,10 +79,7 @@ def get_disruption_cost(candidate: Candidate, moment: Moment) -> float:
 def sort_candidates(candidates: Iterable[Candidate], order: str, moment: Moment) -> list[Candidate]:
     """Sort candidates, least disruptive first. ``order`` is a key of ``ORDERS``."""
     key = ORDERS[order]
-    return sorted(
-        candidates,
-        key=lambda candidate: (key(candidate, moment), candidate.tie_breaker),
-    )
+    return sorted(candidates, key=lambda candidate: (key(candidate, moment), candidate.tie_breaker))
 
 
 def _by_pods(candidate: Candidate, moment: Moment) -> SortKey:

@@ -41,7 +41,6 @@ class ProtectedPod(msgspec.Struct, frozen=True):
 
     @property
     def remedy(self) -> str:
-        """How to end the protection."""
         expiry = f", or wait until {rfc3339(self.until)}" if self.until else ""
         return f"remove it to allow disruption{expiry}"
 
@@ -81,7 +80,6 @@ def find_protected_pods(
 
 
 def has_timed_protection(pod: Pod) -> bool:
-    """True when the pod's protection may depend on the time."""
     return pod.metadata.annotations.get(names.DO_NOT_DISRUPT, names.TRUE) != names.TRUE
 
 

@@ -27,24 +27,17 @@ def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[Po
     if not consumed:
         return []
     needed = Counter(pdb.key for pdb in consumed)
-    needed.update(
-        {pdb.key for pod in evicted if not _is_ready_bare_pod(pod) for pdb in get_pdbs(pod)}
-    )
+    needed.update({pdb.key for p in evicted if not _is_ready_bare_pod(p) for pdb in get_pdbs(p)})
     pdbs = {pdb.key: pdb for pdb in consumed}.values()
     return [pdb for pdb in pdbs if 0 < pdb.status.disruptions_allowed < needed[pdb.key]]
 
 
 def filter_deadlock_free(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:
     """Select, in order, the nodes that can be drained in one command."""
-    at_risk = _get_pdb_keys(
-        (pod for candidate in ordered for pod in candidate.pods if _is_ready_bare_pod(pod)),
-        get_pdbs,
-    )
+    at_risk = _get_pdb_keys((p for c in ordered for p in c.pods if _is_ready_bare_pod(p)), get_pdbs)
     selected, evicted = [], list[Pod]()
     for candidate in ordered:
-        added = [
-            pod for pod in candidate.pods if at_risk and at_risk & _get_pdb_keys([pod], get_pdbs)
-        ]
+        added = [p for p in candidate.pods if at_risk and at_risk & _get_pdb_keys([p], get_pdbs)]
         if not (added and find_deadlocked_pdbs([*evicted, *added], get_pdbs)):
             selected.append(candidate)
             evicted += added
@@ -55,9 +48,7 @@ def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, 
     """Return the PDBs that block evicting these pods at once, and what each must allow."""
     pdbs = [pdb for pod in pods if pod.is_ready and not pod.is_deleting for pdb in get_pdbs(pod)]
     needed = Counter(pdb.key for pdb in pdbs)
-    return {
-        pdb.key: needed[pdb.key] for pdb in pdbs if pdb.status.disruptions_allowed < needed[pdb.key]
-    }
+    return {p.key: needed[p.key] for p in pdbs if p.status.disruptions_allowed < needed[p.key]}
 
 
 def filter_safe_from_returning_pods(
@@ -74,7 +65,6 @@ def filter_safe_from_returning_pods(
 
 
 def describe_returning_pods(pdb_key: Key, needed: int) -> str:
-    """Describe a result of :func:`find_too_strict_pdbs`, with the remedy."""
     return (
         "pods that tolerate the cordon can only leave the node together, but PDB "
         f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}; relax it, or "
@@ -83,7 +73,6 @@ def describe_returning_pods(pdb_key: Key, needed: int) -> str:
 
 
 def describe_deadlock(pdb: PodDisruptionBudget) -> str:
-    """Describe a deadlocked PDB, with the remedy."""
     return (
         f"the drain would stall: PDB {'/'.join(pdb.key)} allows {pdb.status.disruptions_allowed}, "
         "and bare pods would consume that permanently; relax it, or delete them"

@@ -30,7 +30,6 @@ class PoolLimitViolation(NamedTuple):
 
     @property
     def evidence(self) -> dict[str, str]:
-        """The pool and the limit, as verdict evidence."""
         return {"pool": self.pool, "bound": self.annotation}
 
 
@@ -52,7 +51,6 @@ def get_label_values(types: Iterable[InstanceType], key: str) -> set[str]:
 def check_launch_limits(
     ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
 ) -> PoolLimitViolation | None:
-    """Return the limit that replacing these nodes with these machines violates, if any."""
     for machine in machines:
         pool = machine.provisioner
         max_nodes = parse_int(_get_annotation(ctx, pool, names.MAX_NODES))
@@ -81,7 +79,6 @@ def check_launch_limits(
 def check_min_size(
     ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
 ) -> PoolLimitViolation | None:
-    """Return a violation if a node group would shrink below its minimum size."""
     removed = Counter(candidate.provisioner.name for candidate in nodes)
     for pool in removed - Counter(machine.provisioner for machine in machines):
         min_nodes = parse_int(_get_annotation(ctx, pool, names.MIN_NODES))
@@ -95,12 +92,8 @@ def check_min_size(
 
 
 def _get_annotation(ctx: DisruptionContext, pool: str, key: str) -> str:
-    provisioner = ctx.view.provisioner(pool)
-    return (
-        provisioner.metadata.annotations.get(key, "")
-        if provisioner and provisioner.converted_from
-        else ""
-    )
+    owner = ctx.view.provisioner(pool)
+    return owner.metadata.annotations.get(key, "") if owner and owner.converted_from else ""
 
 
 def _get_size_after(
@@ -109,9 +102,7 @@ def _get_size_after(
     removed = {*ctx.assumed_removed, *(candidate.node.name for candidate in nodes)}
     size = sum(replacement.provisioner == pool for replacement in machines)
     for machine in ctx.view.machines_launched_by(pool):
-        machine_nodes = ctx.view.nodes_by_provider_id(machine.provider_id)
-        is_disrupting = any(
-            node.is_deleting or node.disruption or node.name in removed for node in machine_nodes
-        )
+        owned = ctx.view.nodes_by_provider_id(machine.provider_id)
+        is_disrupting = any(n.is_deleting or n.disruption or n.name in removed for n in owned)
         size += not (machine.is_deleting or is_disrupting)
     return size

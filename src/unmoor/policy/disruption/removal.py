@@ -44,19 +44,16 @@ class Removal(msgspec.Struct, frozen=True):
 
     @property
     def is_replacement(self) -> bool:
-        """Whether the removal launches a replacement."""
         return bool(self.plan.machines)
 
 
 def reject_unschedulable(details: str) -> RemovalRejection:
-    """Return the rejection for a removal that leaves pods unschedulable."""
     return RemovalRejection(Reason.PODS_UNSCHEDULABLE, f"not all pods would schedule: {details}")
 
 
 def evaluate_removal(
     ctx: DisruptionContext, nodes: Collection[Candidate]
 ) -> Removal | RemovalRejection:
-    """Simulate removing these nodes. Return the removal, or why it is rejected."""
     simulation = ctx.simulation
     if simulation is None:
         return RemovalRejection(Reason.TYPES_UNKNOWN, "instance types are not available yet")
@@ -85,7 +82,6 @@ def evaluate_outcome(
     nodes: tuple[Candidate, ...],
     outcome: SchedulingOutcome,
 ) -> Removal | RemovalRejection:
-    """Turn a simulation outcome into a removal or a rejection."""
     if not outcome.is_feasible:
         return reject_unschedulable(ctx.explain_unschedulable(outcome))
     price = get_total_price(nodes, simulation)
@@ -139,7 +135,6 @@ def _get_node_price(candidate: Candidate, simulation: SchedulingSimulation) -> f
 
 
 def get_offering_price(labels: Mapping[str, str], simulation: SchedulingSimulation) -> float | None:
-    """Return the price of the offering that these labels name, even if it is unavailable."""
     return simulation.get_price(labels)
 
 
@@ -160,9 +155,7 @@ def _filter_cheaper_types(
 ) -> NewMachine | RemovalRejection:
     """Restrict the planned machine to instance types that are cheaper than the nodes."""
     requirements, types = planned.requirements, simulation.get_instance_types(planned.provisioner)
-    prices = {
-        name: get_worst_launch_price(types[name], requirements) for name in planned.instance_types
-    }
+    prices = {n: get_worst_launch_price(types[n], requirements) for n in planned.instance_types}
     type_names = [name for name in planned.instance_types if prices[name] < price]
     if not type_names:
         return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
@@ -216,20 +209,16 @@ def _filter_out_same_type(
 
     If the replacement would equal a removed node, that node should stay and the others be deleted.
     """
-    removed_prices: dict[str, float] = {}
+    removed: dict[str, float] = {}
     for candidate in nodes:
         name = candidate.node.metadata.labels.get(names.INSTANCE_TYPE, "")
         price = _get_node_price(candidate, simulation) or 0.0
-        removed_prices[name] = min(price, removed_prices.get(name, inf))
-    max_price = min(
-        (removed_prices[name] for name in type_names if name in removed_prices), default=inf
-    )
+        removed[name] = min(price, removed.get(name, inf))
+    max_price = min((removed[name] for name in type_names if name in removed), default=inf)
     return [name for name in type_names if prices[name] < max_price]
 
 
-def _get_replacement_price(simulation: SchedulingSimulation, machine: NewMachine) -> float:
+def _get_replacement_price(simulation: SchedulingSimulation, new: NewMachine) -> float:
     """Return the lowest worst-case launch price among the machine's instance types."""
-    types = simulation.get_instance_types(machine.provisioner)
-    return min(
-        get_worst_launch_price(types[name], machine.requirements) for name in machine.instance_types
-    )
+    types = simulation.get_instance_types(new.provisioner)
+    return min(get_worst_launch_price(types[name], new.requirements) for name in new.instance_types)

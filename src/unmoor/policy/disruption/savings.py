@@ -42,16 +42,13 @@ class NodePricer:
     """Looks up node prices in one view."""
 
     def __init__(self, view: View) -> None:
-        """Use the most recently fetched instance types."""
         self._view = view
         self._types = offerings.get_types_by_name(view)
 
     def get_price(self, node: Node) -> float | None:
-        """Return what a node costs."""
         return self._lookup(node.metadata.labels, self._view.machine_for_node(node))
 
     def get_total_price(self, nodes: Iterable[Node]) -> float | None:
-        """Return what these nodes cost together."""
         return sum_usd(map(self.get_price, nodes))
 
     def record_actual(self, command: Disruption) -> ActualCosts:

@@ -13,12 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from unmoor.engine.cluster_state import (
-    ClusterState,
-    Exclusions,
-    MachineTemplate,
-    StateNode,
-)
+from unmoor.engine.cluster_state import ClusterState, Exclusions, MachineTemplate, StateNode
 from unmoor.engine.reasons import FilterFailure
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -65,7 +60,6 @@ class SearchThrottle(msgspec.Struct, frozen=True):
 
 
 def compute_throttle(placements: int, view: View, moment: Moment) -> SearchThrottle:
-    """Return the throttle after an unsuccessful search with this many pod placements."""
     delay_s = min((placements - UNTHROTTLED_PLACEMENTS) / PLACEMENTS_PER_THROTTLE_S, MAX_THROTTLE_S)
     return SearchThrottle(moment.mono + delay_s, _get_fingerprint(view))
 
@@ -73,10 +67,7 @@ def compute_throttle(placements: int, view: View, moment: Moment) -> SearchThrot
 def _get_fingerprint(view: View) -> tuple[object, ...]:
     return (
         view.settings,
-        [
-            (provisioner.spec, provisioner.metadata.annotations)
-            for provisioner in view.sorted(PROVISIONERS)
-        ],
+        [(p.spec, p.metadata.annotations) for p in view.sorted(PROVISIONERS)],
         [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
     )
 
@@ -94,12 +85,10 @@ class SchedulingOutcome(msgspec.Struct, frozen=True):
 
     @property
     def is_feasible(self) -> bool:
-        """Whether every pod is schedulable."""
         return not self.plan.unschedulable
 
     @property
     def unschedulable(self) -> tuple[Key, ...]:
-        """The unschedulable pods."""
         return tuple(self.plan.unschedulable)
 
     @property
@@ -118,7 +107,6 @@ class SchedulingOutcome(msgspec.Struct, frozen=True):
 
     @property
     def machines(self) -> tuple[NewMachine, ...]:
-        """The new machines that the pods need."""
         return self.plan.machines
 
 
@@ -147,16 +135,14 @@ class SchedulingSimulation:
         removed: Collection[str] = (),
         cached_loads: Mapping[str, _CachedLoad] = MappingProxyType({}),
     ) -> None:
-        """Wrap ``what_if``. ``types`` includes unavailable instance types.
-
-        ``removed`` nodes are absent in every query. ``cached_loads`` come from an earlier
-        simulation.
+        """``types`` includes unavailable instance types. ``removed`` nodes are absent in every
+        query. ``cached_loads`` come from an earlier simulation.
         """
         self.types = types
         self._removed = frozenset(removed)
         self._what_if = what_if
         self._usage_cache = what_if.usage_cache
-        self._state_nodes = {state_node.name: state_node for state_node in what_if.state.nodes}
+        self._state_nodes = {node.name: node for node in what_if.state.nodes}
         self.cached_loads = {
             name: cached
             for name, cached in cached_loads.items()
@@ -177,10 +163,8 @@ class SchedulingSimulation:
     @property
     def nominated_pods(self) -> dict[Key, str]:
         """The node on which capacity is reserved for each pending pod."""
-        nodes = (state_node for state_node in self._state_nodes.values() if state_node.is_node)
-        return {
-            pod.key: node.name for node in nodes for pod in node.pods if pod.node_name != node.name
-        }
+        nodes = (node for node in self._state_nodes.values() if node.is_node)
+        return {p.key: node.name for node in nodes for p in node.pods if p.node_name != node.name}
 
     def with_removed(self, removed: Collection[str]) -> SchedulingSimulation:
         """Return a simulation in which these nodes are removed and their pods rescheduled."""
@@ -189,10 +173,8 @@ class SchedulingSimulation:
     def with_cordoned(self, nodes: Collection[str]) -> SchedulingSimulation:
         """Return a simulation with these nodes cordoned. Expensive: it is rebuilt."""
         return self.with_nodes(
-            msgspec.structs.replace(state_node, is_cordoned=True)
-            if state_node.name in nodes
-            else state_node
-            for state_node in self.state.nodes
+            msgspec.structs.replace(n, is_cordoned=True) if n.name in nodes else n
+            for n in self.state.nodes
         )
 
     def with_nodes(self, state_nodes: Iterable[StateNode]) -> SchedulingSimulation:
@@ -215,14 +197,10 @@ class SchedulingSimulation:
             return SchedulingOutcome(self._what_if.simulate_removal(nodes))
         plan = self._what_if.simulate_removal([*nodes, *sorted(self._removed.difference(nodes))])
         by_name = self._state_nodes
-        already_moved = {
-            pod.key for name in self._removed if name in by_name for pod in by_name[name].pods
-        }
-        placements = {
-            pod: target for pod, target in plan.placements.items() if pod not in already_moved
-        }
+        moved = {pod.key for name in self._removed if name in by_name for pod in by_name[name].pods}
+        placements = {pod: target for pod, target in plan.placements.items() if pod not in moved}
         base = self._what_if.simulate_removal(sorted(self._removed))
-        machines = _get_extra_machines(plan, base, already_moved)
+        machines = _get_extra_machines(plan, base, moved)
         return SchedulingOutcome(
             msgspec.structs.replace(plan, placements=placements, machines=machines)
         )
@@ -234,10 +212,7 @@ class SchedulingSimulation:
         )
 
     def get_template(self, provisioner: str) -> MachineTemplate | None:
-        """Return the template of a provisioner's next machine."""
-        return next(
-            (pool for pool in self.state.templates if pool.provisioner == provisioner), None
-        )
+        return next((t for t in self.state.templates if t.provisioner == provisioner), None)
 
     def get_instance_types(self, provisioner: str) -> Mapping[str, InstanceType]:
         """Return the instance types by name, as resolved by this provisioner's node class."""
@@ -262,7 +237,6 @@ class SchedulingSimulation:
         return self._what_if.pods_to_reschedule((node,))
 
     def get_load(self, node: str) -> NodeLoad:
-        """Return the requests of a node's reschedulable pods, and its free capacity."""
         if node not in self.cached_loads:
             if node not in self._state_nodes:
                 return NodeLoad({}, {})
@@ -290,20 +264,18 @@ class SchedulingSimulation:
     ) -> dict[str, int]:
         """Return the total free amount of each resource on all schedulable nodes."""
         total = dict.fromkeys(resource_names, 0)
-        for state_node in self._what_if.state.nodes:
-            if state_node.is_schedulable and state_node.name not in self._removed:
+        for node in self._what_if.state.nodes:
+            if node.is_schedulable and node.name not in self._removed:
                 for name in total:
-                    total[name] += max(self.get_load(state_node.name).free.get(name, 0), 0)
+                    total[name] += max(self.get_load(node.name).free.get(name, 0), 0)
         return total
 
-    def _compute_load(self, state_node: StateNode) -> NodeLoad:
+    def _compute_load(self, node: StateNode) -> NodeLoad:
         used = resources.total(
-            self._usage_cache.for_pod(pod).used for pod in state_node.pods if is_reschedulable(pod)
+            self._usage_cache.for_pod(pod).used for pod in node.pods if is_reschedulable(pod)
         )
         return NodeLoad(
-            used,
-            self._usage_cache.for_node(state_node).free,
-            is_schedulable=state_node.is_schedulable,
+            used, self._usage_cache.for_node(node).free, is_schedulable=node.is_schedulable
         )
 
     def find_unremovable(self, nodes: Iterable[str]) -> dict[str, str]:
@@ -372,9 +344,7 @@ class SimulationCache:
                 state, pending, None if last is None else last.what_if
             )
             simulation = SchedulingSimulation(
-                what_if,
-                {instance_type.name: instance_type for instance_type in instance_types},
-                cached_loads=cached_loads,
+                what_if, {it.name: it for it in instance_types}, cached_loads=cached_loads
             )
         else:
             what_if, simulation = last.what_if, last.simulation
@@ -384,26 +354,19 @@ class SimulationCache:
     def _update_with_pending(
         self, state: ClusterState, pending: PendingPods, previous: RemovalSimulator | None
     ) -> RemovalSimulator:
-        """Return the what-if solver for this state, after placing the pending pods."""
-        pending_what_if, self._pending_what_if = self._pending_what_if, None
+        solver, self._pending_what_if = self._pending_what_if, None
         if pending.pods:
-            pending_what_if = _create_or_update(
-                pending_what_if, state, previous.usage_cache if previous else self._usage_cache
+            solver = _create_or_update(
+                solver, state, previous.usage_cache if previous else self._usage_cache
             )
-            state = _with_nominated_pods(
-                state, pending.pods, pending_what_if.place_pending(pending.pods)
-            )
-            self._pending_what_if = pending_what_if
+            state = _with_nominated_pods(state, pending.pods, solver.place_pending(pending.pods))
+            self._pending_what_if = solver
         return _create_or_update(
-            previous,
-            _exclude_unready(state),
-            pending_what_if.usage_cache if pending_what_if else self._usage_cache,
+            previous, _exclude_unready(state), solver.usage_cache if solver else self._usage_cache
         )
 
 
 class _CachedSimulation(NamedTuple):
-    """The inputs and the simulation of the last pass."""
-
     inputs: SolveInputs
     what_if: RemovalSimulator
     simulation: SchedulingSimulation
@@ -434,10 +397,8 @@ def _with_nominated_pods(
         if pod.key in placements:
             nominated.setdefault(placements[pod.key], []).append(pod)
     state_nodes = tuple(
-        msgspec.structs.replace(state_node, pods=(*state_node.pods, *nominated[state_node.name]))
-        if state_node.name in nominated
-        else state_node
-        for state_node in state.nodes
+        msgspec.structs.replace(n, pods=(*n.pods, *nominated[n.name])) if n.name in nominated else n
+        for n in state.nodes
     )
     return msgspec.structs.replace(state, nodes=state_nodes)
 
@@ -445,10 +406,8 @@ def _with_nominated_pods(
 def _exclude_unready(state: ClusterState) -> ClusterState:
     """Exclude nodes that cannot run a pod immediately, whatever the pod tolerates."""
     state_nodes = tuple(
-        state_node
-        if state_node.is_up
-        else msgspec.structs.replace(state_node, is_marked_for_deletion=True)
-        for state_node in state.nodes
+        n if n.is_up else msgspec.structs.replace(n, is_marked_for_deletion=True)
+        for n in state.nodes
     )
     return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), nominations={})
 
@@ -462,11 +421,8 @@ def _get_extra_machines(
     """
     if _has_no_extra_cost(plan, base):
         return ()
-    new_pod_counts = {
-        machine.name: sum(pod not in already_moved for pod in machine.pods)
-        for machine in plan.machines
-    }
-    ranked = sorted(new_pod_counts, key=lambda name: (-new_pod_counts[name], name))
+    counts = {m.name: sum(pod not in already_moved for pod in m.pods) for m in plan.machines}
+    ranked = sorted(counts, key=lambda name: (-counts[name], name))
     chosen = frozenset(ranked[: max(len(plan.machines) - len(base.machines), 1)])
     return tuple(machine for machine in plan.machines if machine.name in chosen)
 

@@ -37,7 +37,6 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def identity(self) -> DisruptedNode:
-        """The node and machine by name and UID, as a command refers to them."""
         return DisruptedNode(
             name=self.node.name,
             uid=self.node.uid,
@@ -63,7 +62,6 @@ class CandidateResult(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def verdicts(self) -> tuple[Verdict, ...]:
-        """All verdicts, the primary one first."""
         return (self.verdict, *self.other_verdicts)
 
 

@@ -30,7 +30,6 @@ class UnrecoveredWorkload(msgspec.Struct, frozen=True):
     unschedulable_pod: str = ""
 
     def __str__(self) -> str:
-        """``ReplicaSet shop/web has 1 of 2 pods ready``."""
         name = f"{self.owner.kind} {self.owner.namespace}/{self.owner.name}"
         detail = (
             f"; pod {self.unschedulable_pod} is unschedulable" if self.unschedulable_pod else ""
@@ -60,17 +59,13 @@ def record_baseline(
         is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
         if (moved.ready or is_lost) and not _is_finished(view, moved):
             owners[owner.uid] = moved
-    return tuple(
-        sorted(owners.values(), key=lambda entry: (entry.namespace, entry.kind, entry.name))
-    )
+    return tuple(sorted(owners.values(), key=lambda o: (o.namespace, o.kind, o.name)))
 
 
 def find_new_owners(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
     """Return the owners of pods that arrived on the command's nodes after its creation."""
     recorded = {owner.uid for owner in command.moved}
-    return tuple(
-        owner for owner in record_baseline(view, command.nodes, moment) if owner.uid not in recorded
-    )
+    return tuple(o for o in record_baseline(view, command.nodes, moment) if o.uid not in recorded)
 
 
 def has_moved_pods(view: View, command: Disruption) -> bool:

@@ -61,7 +61,6 @@ class DriftResult(msgspec.Struct, frozen=True):
 
     @property
     def message(self) -> str:
-        """The differences as one message."""
         return "; ".join(difference.description for difference in self.differences)
 
     @property
@@ -76,47 +75,35 @@ class DriftResult(msgspec.Struct, frozen=True):
 
 def detect_drift(view: View, machine: Machine, provisioner: Provisioner) -> DriftResult:
     """Compare a machine with what its provisioner would launch now."""
-    differences = [
+    diffs = [
         DriftDifference(DriftReason.PROVISIONER, change)
         for change in diff_provisioner(machine, provisioner)
     ]
     nodes = view.nodes_by_provider_id(machine.provider_id)
-    differences += _compare_requirements(
-        machine, nodes[0] if len(nodes) == 1 else None, provisioner
-    )
-    name, template = (
-        get_template_name(provisioner),
-        get_node_template(view, provisioner),
-    )
+    diffs += _compare_requirements(machine, nodes[0] if len(nodes) == 1 else None, provisioner)
+    name, template = (get_template_name(provisioner), get_node_template(view, provisioner))
     if template is None:
         message = f"node template {name} does not exist"
-        return DriftResult(
-            tuple(differences), dict.fromkeys(TEMPLATE_REASONS, message) if name else {}
-        )
+        return DriftResult(tuple(diffs), dict.fromkeys(TEMPLATE_REASONS, message) if name else {})
     if validate(template):
         message = f"node template {template.name} is invalid"
-        return DriftResult(tuple(differences), dict.fromkeys(TEMPLATE_REASONS, message))
+        return DriftResult(tuple(diffs), dict.fromkeys(TEMPLATE_REASONS, message))
     dynamic, unknown = _detect_cloud_drift(view, machine, template)
-    differences += dynamic
+    diffs += dynamic
     static = diff_template(machine, template)
-    differences += [DriftDifference(DriftReason.NODE_TEMPLATE, change) for change in static]
-    return DriftResult(tuple(differences), unknown)
+    diffs += [DriftDifference(DriftReason.NODE_TEMPLATE, change) for change in static]
+    return DriftResult(tuple(diffs), unknown)
 
 
 def needs_instance_lookup(view: View, machine: Machine, provisioner: Provisioner) -> bool:
-    """Return whether drift detection needs the machine's cloud instance."""
     return bool(machine.provider_id) and get_node_template(view, provisioner) is not None
 
 
 def is_selection_pending(view: View, provisioner: Provisioner) -> bool:
-    """Return whether the node template's selectors have not been resolved yet."""
     template = get_node_template(view, provisioner)
     if template is None:
         return False
     return view.observation(QueryKind.SELECTION, template_selectors(template).subject) is None
-
-
-# Requirements.
 
 
 def _compare_requirements(
@@ -126,15 +113,13 @@ def _compare_requirements(
     sources = [(f"machine {machine.name}", machine.metadata.labels)]
     if node is not None and node.is_initialized:
         sources.append((f"node {node.name}", node.metadata.labels))
-    for requirement in Requirements.from_api(provisioner.spec.requirements):
+    for req in Requirements.from_api(provisioner.spec.requirements):
         for subject, labels in sources:
-            value = _get_label(labels, requirement.key)
-            if requirement.allows(value):
+            value = _get_label(labels, req.key)
+            if req.allows(value):
                 continue
             actual = "does not have it" if value is None else f"has {value}"
-            yield DriftDifference(
-                DriftReason.REQUIREMENTS, f"{requirement}, and {subject} {actual}"
-            )
+            yield DriftDifference(DriftReason.REQUIREMENTS, f"{req}, and {subject} {actual}")
             break
 
 

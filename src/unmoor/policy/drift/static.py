@@ -65,7 +65,6 @@ def get_node_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate |
 
 
 def build_hash_annotations(view: View, provisioner: Provisioner) -> dict[str, str]:
-    """Return the drift annotations for a new machine."""
     pool_fields = provisioner_fields(provisioner)
     template = get_node_template(view, provisioner)
     annotations = {names.PROVISIONER_HASH: hash_fields(pool_fields)}
@@ -93,9 +92,7 @@ def get_missing_annotations(
     missing = [key for key in missing if key in desired]
     drifted = machine.condition(MACHINE_DRIFTED)
     reason = drifted.reason if drifted is not None and drifted.status == "True" else ""
-    kept = {
-        key: existing[key] for key in missing if existing.get(key) and REASON_BY_HASH[key] == reason
-    }
+    kept = {k: existing[k] for k in missing if existing.get(k) and REASON_BY_HASH[k] == reason}
     if not missing:
         return {}
     backfilled = {key: desired[key] for key in missing if key not in kept}
@@ -126,7 +123,6 @@ def diff_provisioner(machine: Machine, provisioner: Provisioner) -> tuple[str, .
 
 
 def diff_template(machine: Machine, template: AWSNodeTemplate) -> tuple[str, ...]:
-    """Describe the node template's static fields that changed."""
     return _diff_fields(
         machine, names.NODE_TEMPLATE_HASH, _read_record(machine).template, template_fields(template)
     )

@@ -59,31 +59,21 @@ def propose(ctx: DisruptionContext) -> Proposal:
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
-    """Return whether the node has drifted."""
     node = candidate.node
     condition = candidate.machine.condition(MACHINE_DRIFTED)
     drifted_s = rolling_replacement.get_condition_age_s(candidate, MACHINE_DRIFTED, moment)
     if drifted_s is None or condition is None:
         message = f"node {node.name} is not known to have drifted"
         return reject_candidate(candidate, Method.DRIFT, Reason.NOT_DRIFTED, message)
-    if (
-        conflict := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)
-    ) is not None:
-        return conflict
+    if (other := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)) is not None:
+        return other
     message = f"node {node.name} has drifted, {condition.reason}: {condition.message}"
     return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, message, drifted_s=drifted_s)
 
 
 def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
-    conditions = {
-        candidate.node.uid: candidate.machine.condition(MACHINE_DRIFTED)
-        for candidate in scan.candidates
-    }
-    return {
-        uid: f"{condition.reason}: {condition.message}"
-        for uid, condition in conditions.items()
-        if condition
-    }
+    conditions = {c.node.uid: c.machine.condition(MACHINE_DRIFTED) for c in scan.candidates}
+    return {uid: f"{c.reason}: {c.message}" for uid, c in conditions.items() if c}
 
 
 def _get_provisioners(scan: CandidateScan) -> dict[str, Provisioner]:
@@ -117,7 +107,6 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
 
 
 def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
-    """Block candidates whose replacement could not be launched."""
     blocked = {}
     for name, provisioner in _get_provisioners(scan).items():
         template = get_node_template(ctx.view, provisioner)
@@ -147,22 +136,17 @@ def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> Candid
         for replacement in command.spec.replacements
     }
     blocked: dict[tuple[str, str], RemovalRejection] = {}
-    for candidate in _find_drifted_candidates(ctx, command_by_machine) if scan.candidates else ():
-        command = command_by_machine.get(candidate.machine.name)
+    for node in _find_drifted_candidates(ctx, command_by_machine) if scan.candidates else ():
+        command = command_by_machine.get(node.machine.name)
         if (
             command is not None
-            and (rejection := _check_replacement_drifted(ctx, candidate, command)) is not None
+            and (rejection := _check_replacement_drifted(ctx, node, command)) is not None
         ):
-            blocked.setdefault(
-                (candidate.provisioner.name, _get_drift_signature(candidate)), rejection
-            )
+            blocked.setdefault((node.provisioner.name, _get_drift_signature(node)), rejection)
     if not blocked:
         return scan
     return _block_candidates(
-        scan,
-        lambda candidate: blocked.get(
-            (candidate.provisioner.name, _get_drift_signature(candidate))
-        ),
+        scan, lambda c: blocked.get((c.provisioner.name, _get_drift_signature(c)))
     )
 
 
@@ -170,11 +154,7 @@ def _find_drifted_candidates(ctx: DisruptionContext, machines: Iterable[str]) ->
     """Evaluate these machines' nodes, even if the pass is restricted to other nodes."""
     view = ctx.view
     existing = filter(None, map(view.machine, machines))
-    nodes = {
-        node.name: node
-        for machine in existing
-        for node in view.nodes_by_provider_id(machine.provider_id)
-    }
+    nodes = {node.name: node for m in existing for node in view.nodes_by_provider_id(m.provider_id)}
     results = (
         evaluate_node(view, nodes[name], Method.DRIFT, should_disrupt, ctx.moment)
         for name in sorted(nodes)

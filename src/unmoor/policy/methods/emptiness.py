@@ -36,7 +36,6 @@ def propose(ctx: DisruptionContext) -> Proposal:
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
-    """Return whether the node has been empty for its TTL."""
     node, provisioner = candidate.node, candidate.provisioner
     ttl_s = provisioner.ttl_after_empty_s
     if ttl_s is None:

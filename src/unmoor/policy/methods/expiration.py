@@ -40,7 +40,6 @@ def propose(ctx: DisruptionContext) -> Proposal:
 
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
-    """Return whether the node has expired."""
     node, ttl_s = candidate.node, _get_candidate_ttl_s(candidate)
     if ttl_s is None:
         message = (
@@ -53,10 +52,8 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         return reject_candidate(
             candidate, Method.EXPIRATION, Reason.NOT_EXPIRED, message, ttl_s=ttl_s
         )
-    if (
-        conflict := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)
-    ) is not None:
-        return conflict
+    if (other := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)) is not None:
+        return other
     message = (
         f"node {node.name} has been expired for {format_duration(expired_s)} "
         f"(its TTL is {format_duration(ttl_s)})"

@@ -142,7 +142,6 @@ def get_method_spec(disruption: Disruption) -> MethodSpec | None:
 def revalidate_node(
     view: View, disruption: Disruption, node: Node, moment: Moment
 ) -> CandidateResult:
-    """Re-evaluate a node of a running command."""
     spec = get_method_spec(disruption)
     if spec is None:
         unknown = Verdict(
@@ -157,10 +156,8 @@ def revalidate_node(
     )
     if result.candidate is None or disruption.is_observed:
         return result
-    if observe_reason := observe_mode.get_observe_reason(
-        view, spec.method, result.candidate.provisioner
-    ):
-        message = f"it is now in observe mode: {observe_reason}"
+    if reason := observe_mode.get_observe_reason(view, spec.method, result.candidate.provisioner):
+        message = f"it is now in observe mode: {reason}"
         return CandidateResult(
             reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)
         )
@@ -186,7 +183,6 @@ def get_validation_delay_s(view: View, disruption: Disruption) -> float:
 
 
 def check_still_managed(view: View, disruption: Disruption, node: Node) -> Verdict | None:
-    """Return a verdict if the node is no longer managed."""
     if ownership.is_managed_node(view, node):
         return None
     return Verdict(

@@ -77,14 +77,12 @@ def rank_outcomes(
     its variant with surge machines, if it needs any.
     """
     is_enabled = ctx.view.settings.soft_taints
-    due_nodes = (
-        {node.name for node in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
-    )
+    due = {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
     alternatives = [default]
-    if ctx.simulation is not None and not due_nodes.isdisjoint(default.plan.placements.values()):
-        alternatives.insert(0, ctx.simulation.with_cordoned(due_nodes).simulate_removal(nodes))
+    if ctx.simulation is not None and not due.isdisjoint(default.plan.placements.values()):
+        alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
     for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
-        prediction = predict_drain(ctx, Drain(nodes, outcome.plan, tainted=due_nodes))
+        prediction = predict_drain(ctx, Drain(nodes, outcome.plan, tainted=due))
         if prediction.with_extra_machines is not None:
             yield SchedulingOutcome(prediction.with_extra_machines)
         yield outcome
@@ -103,7 +101,7 @@ class RollingMethod(msgspec.Struct, frozen=True):
     is_oldest_first: bool = False
 
 
-def check_other_controller(candidate: Candidate, rolling_spec: RollingMethod) -> Verdict | None:
+def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict | None:
     """Return a verdict if another controller is disrupting the node (R14)."""
     value = candidate.node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
     if value in {None, names.DISRUPTION_EXPIRED, names.DISRUPTION_DRIFTED}:
@@ -113,87 +111,73 @@ def check_other_controller(candidate: Candidate, rolling_spec: RollingMethod) ->
         f'"{value}", so another controller is disrupting it; remove the annotation to allow '
         "disruption"
     )
-    return _to_event_verdict(candidate, rolling_spec.method, Reason.MARKED_BY_OTHERS, message)
+    return _to_event_verdict(candidate, spec.method, Reason.MARKED_BY_OTHERS, message)
 
 
 def propose(
     ctx: DisruptionContext,
-    rolling_spec: RollingMethod,
+    spec: RollingMethod,
     should_disrupt: candidates.ShouldDisrupt,
     scan: CandidateScan,
     reasons: Mapping[str, str],
 ) -> Proposal:
     """Return the next command. ``reasons`` holds the command reason by node UID."""
-    ordered = sorted(
-        scan.candidates,
-        key=lambda candidate: get_sort_key(candidate.node, candidate.machine, rolling_spec),
-    )
+    ordered = sorted(scan.candidates, key=lambda c: get_sort_key(c.node, c.machine, spec))
     empties = [candidate for candidate in ordered if not candidate.pods]
-    scan, empty = budget_accounting.select_within_budgets(
-        ctx, scan, empties, rolling_spec.budget_reason
-    )
+    scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty:
-        return build_proposal(scan, empty, f"{rolling_spec.annotation_value} and empty")
+        return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
     non_empty = [candidate for candidate in ordered if candidate.pods]
     scan, allowed = budget_accounting.filter_individually_allowed(
-        ctx, scan, non_empty, lambda _: rolling_spec.budget_reason
+        ctx, scan, non_empty, lambda _: spec.budget_reason
     )
-    rejections = _find_unremovable(ctx, rolling_spec, allowed)
+    rejections = _find_unremovable(ctx, spec, allowed)
     for candidate in allowed:
         if candidate.node.uid in rejections:
             continue
         if ctx.simulation is None:
             cause = "instance types are not available yet"
-            verdict = _to_event_verdict(candidate, rolling_spec.method, Reason.TYPES_UNKNOWN, cause)
+            verdict = _to_event_verdict(candidate, spec.method, Reason.TYPES_UNKNOWN, cause)
             # Not published: it happens briefly after startup and is not specific to this node.
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
         outcome = ctx.simulation.simulate_removal([candidate.node.name])
-        if outcome.is_feasible and (
-            rejection := _check_blocked(ctx, rolling_spec, candidate, outcome)
-        ):
+        if outcome.is_feasible and (rejection := _check_blocked(ctx, spec, candidate, outcome)):
             rejections[candidate.node.uid] = _to_event_verdict(
-                candidate,
-                rolling_spec.method,
-                rejection.reason,
-                rejection.message,
-                **rejection.evidence,
+                candidate, spec.method, rejection.reason, rejection.message, **rejection.evidence
             )
             continue
         if outcome.is_feasible:
             alternatives = rank_outcomes(
-                ctx, rolling_spec.method, should_disrupt, [candidate.node.name], default := outcome
+                ctx, spec.method, should_disrupt, [candidate.node.name], default := outcome
             )
             outcome = next(
                 option
                 for option in alternatives
-                if option is default or not _check_blocked(ctx, rolling_spec, candidate, option)
+                if option is default or not _check_blocked(ctx, spec, candidate, option)
             )
             reason = (
                 f"{reasons[candidate.node.uid]}; {_describe_work(candidate, len(outcome.machines))}"
             )
             return build_proposal(scan.with_verdicts(rejections), [candidate], reason, outcome.plan)
         rejections[candidate.node.uid] = _unschedulable_verdict(
-            candidate, rolling_spec, ctx.explain_unschedulable(outcome)
+            candidate, spec, ctx.explain_unschedulable(outcome)
         )
     return build_proposal(scan.with_verdicts(rejections), (), "")
 
 
 def _check_blocked(
-    ctx: DisruptionContext,
-    rolling_spec: RollingMethod,
-    candidate: Candidate,
-    outcome: SchedulingOutcome,
+    ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate, outcome: SchedulingOutcome
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, [candidate], outcome.machines):
         return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
     removal = Removal((candidate,), outcome.plan, None, None)
     request = Drain([candidate.node.name], outcome.plan)
-    return check_backoff(ctx, removal, rolling_spec.method) or predict_drain(ctx, request).rejection
+    return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection
 
 
 def _find_unremovable(
-    ctx: DisruptionContext, rolling_spec: RollingMethod, allowed: Sequence[Candidate]
+    ctx: DisruptionContext, spec: RollingMethod, allowed: Sequence[Candidate]
 ) -> dict[str, Verdict]:
     """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
     if not allowed or ctx.simulation is None:
@@ -201,25 +185,22 @@ def _find_unremovable(
     reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
     pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
     return {
-        candidate.node.uid: _unschedulable_verdict(candidate, rolling_spec, message)
+        candidate.node.uid: _unschedulable_verdict(candidate, spec, message)
         for candidate, message in pairs
         if message is not None
     }
 
 
-def _unschedulable_verdict(
-    candidate: Candidate, rolling_spec: RollingMethod, details: str
-) -> Verdict:
+def _unschedulable_verdict(candidate: Candidate, spec: RollingMethod, details: str) -> Verdict:
     message = f"not all pods would schedule: {details}"
-    return _to_event_verdict(candidate, rolling_spec.method, Reason.PODS_UNSCHEDULABLE, message)
+    return _to_event_verdict(candidate, spec.method, Reason.PODS_UNSCHEDULABLE, message)
 
 
 def scan_candidates(
-    ctx: DisruptionContext, rolling_spec: RollingMethod, should_disrupt: candidates.ShouldDisrupt
+    ctx: DisruptionContext, spec: RollingMethod, should_disrupt: candidates.ShouldDisrupt
 ) -> CandidateScan:
-    """Evaluate every node for a rolling method."""
     return candidates.scan_nodes(
-        ctx.view, rolling_spec.method, should_disrupt, ctx.moment, ctx.candidate_cache
+        ctx.view, spec.method, should_disrupt, ctx.moment, ctx.candidate_cache
     )
 
 
@@ -230,13 +211,11 @@ def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) ->
 
 
 def get_sort_key(
-    node: Node, machine: Machine | None, rolling_spec: RollingMethod
+    node: Node, machine: Machine | None, spec: RollingMethod
 ) -> tuple[float, float, str]:
     """Return a sort key that puts the node with the oldest condition first (T050, T062)."""
-    since = None if machine is None else machine.since(rolling_spec.condition)
-    created_at = (
-        (machine or node).metadata.creation_timestamp if rolling_spec.is_oldest_first else None
-    )
+    since = None if machine is None else machine.since(spec.condition)
+    created_at = (machine or node).metadata.creation_timestamp if spec.is_oldest_first else None
     since_s, created_s = (
         float("inf") if time is None else time.timestamp() for time in (since, created_at)
     )

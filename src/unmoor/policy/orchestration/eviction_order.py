@@ -60,20 +60,15 @@ def apply_eviction_order(
         _get_priority_owner(view, command, moment),
         make_group_lookup(command.status.evict_first),
     )
-    current_group = inf if priority_owner is None else priority_owner.batch
-    due = [pod for pod in plan.to_evict if get_group(pod) <= current_group]
+    group = inf if priority_owner is None else priority_owner.batch
+    due = [pod for pod in plan.to_evict if get_group(pod) <= group]
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
     if _is_largest_first(command) and (workloads := [pod for pod in due if not get_tier(pod)]):
-        awaited = (
-            pod
-            for pod in _list_awaited_pods(view, command, moment)
-            if get_group(pod) <= current_group
-        )
-        earlier = (pod for pod in _list_earlier_pods(view, node) if get_group(pod) <= current_group)
+        awaited = (p for p in _list_awaited_pods(view, command, moment) if get_group(p) <= group)
+        earlier = (pod for pod in _list_earlier_pods(view, node) if get_group(pod) <= group)
         largest = _select_largest(workloads, awaited, earlier)
         ready_uids = {
-            pod.uid
-            for pod in _defer_behind_stateful_sets(view, command, largest, current_group, moment)
+            pod.uid for pod in _defer_behind_stateful_sets(view, command, largest, group, moment)
         }
         due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
     # Critical pods go last across all nodes of the command (R19).
@@ -92,10 +87,8 @@ def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Po
         min_size = max(min_size, get_pod_size(pod, requests))
         if min_size > largest:
             return []
-    earlier_sizes = {get_pod_size(pod, requests) for pod in earlier}
-    return [
-        pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in earlier_sizes
-    ]
+    taken = {get_pod_size(pod, requests) for pod in earlier}
+    return [pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in taken]
 
 
 def _defer_behind_stateful_sets(
@@ -108,10 +101,7 @@ def _defer_behind_stateful_sets(
     since_s = moment.since_s(command.status.phase_since) - view.settings.load_balancer_wait_s
     if not due or since_s >= ORDERING_TIMEOUT_S:
         return due
-    groups, requests = (
-        {owner.uid: owner.batch for owner in command.status.evict_first},
-        RequestsCache(),
-    )
+    groups, requests = ({o.uid: o.batch for o in command.status.evict_first}, RequestsCache())
     sizes = (
         max((get_pod_size(pod, requests) for pod in view.pods_owned_by(owner.uid)), default=inf)
         for owner in command.moved
@@ -139,10 +129,7 @@ def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:
 
 
 def _list_earlier_pods(view: View, node: Node) -> Iterator[Pod]:
-    """Yield the evictable pods on the nodes that are drained before this one."""
-    for pod in (
-        pod for name in get_adjacent_nodes(view, node.name)[0] for pod in view.pods_on(name)
-    ):
+    for pod in (p for name in get_adjacent_nodes(view, node.name)[0] for p in view.pods_on(name)):
         if _is_workload(pod) and not (
             pod.is_deleting or tolerates_cordon(pod) or _is_still_rejected(view, pod)
         ):
@@ -159,8 +146,8 @@ def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
 
 
 def _is_largest_first(command: Disruption) -> bool:
-    method_spec = get_method_spec(command)
-    return method_spec is not None and method_spec.is_cost_driven
+    spec = get_method_spec(command)
+    return spec is not None and spec.is_cost_driven
 
 
 def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool:
@@ -181,28 +168,20 @@ def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool
 def _get_priority_owner(view: View, command: Disruption, moment: Moment) -> EvictionPriority | None:
     """Return the first priority owner whose pods are not all on other nodes yet."""
     priorities = sorted(command.status.evict_first, key=lambda owner: owner.batch)
-    return next(
-        (owner for owner in priorities if _is_rescheduling(view, command, owner, moment)), None
-    )
+    return next((o for o in priorities if _is_rescheduling(view, command, o, moment)), None)
 
 
 def _is_rescheduling(
     view: View, command: Disruption, owner: EvictionPriority, moment: Moment
 ) -> bool:
     node_names = {ref.name for ref in command.nodes}
-    pods = [
-        pod for pod in view.pods_owned_by(owner.uid) if not (pod.is_deleting or pod.is_terminal)
-    ]
+    pods = [p for p in view.pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)]
     unbound = [
-        pod
-        for pod in pods
-        if not (pod.node_name or pod.is_gated) and pod.created_at >= command.created_at
+        p for p in pods if not (p.node_name or p.is_gated) and p.created_at >= command.created_at
     ]
     # A new pod is briefly unschedulable while its PVC is created or the old pod terminates.
     retry_s = view.settings.timing.unschedulable_timeout_s
-    unschedulable_since = (
-        pod.metadata.creation_timestamp for pod in unbound if pod.is_unschedulable
-    )
+    unschedulable_since = (p.metadata.creation_timestamp for p in unbound if p.is_unschedulable)
     if not all(moment.is_recent(created_at, retry_s) for created_at in unschedulable_since):
         return False
     has_unmoved_pods = any(pod.node_name in node_names for pod in pods)
@@ -214,9 +193,7 @@ def _lacks_replacement_pod(view: View, command: Disruption, owner: EvictionPrior
     node_names, pods = {ref.name for ref in command.nodes}, view.pods_owned_by(owner.uid)
     is_terminating = any(pod.is_deleting and pod.node_name in node_names for pod in pods)
     desired = (
-        workload_recovery.get_desired_ready(view, moved)
-        for moved in command.moved
-        if moved.uid == owner.uid
+        workload_recovery.get_desired_ready(view, m) for m in command.moved if m.uid == owner.uid
     )
     is_short = sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
     return is_short and (is_terminating or owner.kind == STATEFUL_SETS.kind)
@@ -266,8 +243,7 @@ def _is_replacement_expected(view: View, command: Disruption, owner: MovedOwner)
         return workload_recovery.get_desired_ready(view, owner) > 0
     pods = (pod for pod in view.pods_owned_by(owner.uid) if not pod.is_deleting)
     created = (
-        pod.node_name or (pod.is_unschedulable and pod.created_at >= command.created_at)
-        for pod in pods
+        p.node_name or (p.is_unschedulable and p.created_at >= command.created_at) for p in pods
     )
     return sum(map(bool, created)) < owner.ready
 

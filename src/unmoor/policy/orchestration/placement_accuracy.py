@@ -48,18 +48,14 @@ def record_expected(view: View, command: Disruption) -> ExpectedPlacements:
             if owner is not None:
                 targets.setdefault(owner.uid, Counter())[target] += 1
     existing = {uid: frozenset(pod.uid for pod in view.pods_owned_by(uid)) for uid in targets}
-    return ExpectedPlacements(
-        command.name, {uid: dict(count) for uid, count in targets.items()}, existing
-    )
+    return ExpectedPlacements(command.name, {uid: dict(c) for uid, c in targets.items()}, existing)
 
 
 def count_placements(view: View, plan: ExpectedPlacements) -> dict[PlacementResult, int]:
     """Count the moved pods by result, ignoring those that are not bound yet."""
     counts: Counter[PlacementResult] = Counter()
     for uid, targets in sorted(plan.targets.items()):
-        nodes = Counter(
-            {_resolve_node_name(view, target): count for target, count in sorted(targets.items())}
-        )
+        nodes = Counter({_resolve_node_name(view, to): n for to, n in sorted(targets.items())})
         # The owner may have scaled up, so count no more pods than were moved.
         remaining = sum(targets.values())
         others: list[PlacementResult] = []
@@ -70,10 +66,8 @@ def count_placements(view: View, plan: ExpectedPlacements) -> dict[PlacementResu
                 remaining -= 1
                 continue
             node = view.node(pod.node_name)
-            is_disrupted_next = node is not None and (node.has_soft_taint or bool(node.disruption))
-            others.append(
-                PlacementResult.SOFT_TAINTED if is_disrupted_next else PlacementResult.ELSEWHERE
-            )
+            is_next = node is not None and (node.has_soft_taint or bool(node.disruption))
+            others.append(PlacementResult.SOFT_TAINTED if is_next else PlacementResult.ELSEWHERE)
         counts.update(others[: max(remaining, 0)])
     return {result: counts[result] for result in PlacementResult if counts[result]}
 

@@ -42,12 +42,12 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
     excluded = disrupting | _get_destinations(command)
     selected: dict[str, Node] = {}
     ctx = DisruptionContext(view, moment)
-    for method_spec in methods_registry.METHODS:
-        rolling_method = method_spec.rolling_method
+    for spec in methods_registry.METHODS:
+        rolling = spec.rolling_method
         for node in (
-            _list_rolling_nodes(ctx, method_spec, rolling_method)
-            if rolling_method
-            else _list_likely_nodes(ctx, method_spec, disrupting, excluded)
+            _list_rolling_nodes(ctx, spec, rolling)
+            if rolling
+            else _list_likely_nodes(ctx, spec, disrupting, excluded)
         ):
             if not node.is_cordoned and node.name not in disrupting:
                 selected.setdefault(node.name, node)
@@ -55,36 +55,29 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
 
 
 def _list_rolling_nodes(
-    ctx: DisruptionContext,
-    method_spec: MethodSpec,
-    rolling_method: rolling_replacement.RollingMethod,
+    ctx: DisruptionContext, spec: MethodSpec, rolling: rolling_replacement.RollingMethod
 ) -> list[Node]:
-    """Return the due nodes in replacement order."""
-    due = rolling_replacement.find_due_nodes(ctx, method_spec.method, method_spec.should_disrupt)
+    due = rolling_replacement.find_due_nodes(ctx, spec.method, spec.should_disrupt)
     return sorted(
         due,
-        key=lambda node: rolling_replacement.get_sort_key(
-            node, ctx.view.machine_for_node(node), rolling_method
-        ),
+        key=lambda n: rolling_replacement.get_sort_key(n, ctx.view.machine_for_node(n), rolling),
     )
 
 
 def _list_likely_nodes(
-    ctx: DisruptionContext, method_spec: MethodSpec, disrupting: set[str], excluded: set[str]
+    ctx: DisruptionContext, spec: MethodSpec, disrupting: set[str], excluded: set[str]
 ) -> list[Node]:
     scan = candidates.scan_nodes(
-        ctx.view, method_spec.method, method_spec.should_disrupt, ctx.moment, ctx.candidate_cache
+        ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
     )
     eligible = [
         candidate
         for candidate in scan.candidates
-        if candidate.node.name not in disrupting and _is_acted_on(ctx.view, method_spec, candidate)
+        if candidate.node.name not in disrupting and _is_acted_on(ctx.view, spec, candidate)
     ]
-    if method_spec.is_cost_driven:
+    if spec.is_cost_driven:
         limit = int(MAX_TAINTED_RATIO * len(eligible))
-        eligible = _select_emptiest(
-            [candidate for candidate in eligible if candidate.node.name not in excluded]
-        )[:limit]
+        eligible = _select_emptiest([c for c in eligible if c.node.name not in excluded])[:limit]
     return [candidate.node for candidate in eligible]
 
 
@@ -92,51 +85,31 @@ def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
     """Return whether an active method should disrupt the node and no lasting blocker applies."""
     if node.is_deleting or node.is_cordoned or node.disruption:
         return False
-    for method_spec in methods_registry.METHODS:
-        result = candidates.evaluate_node(
-            view, node, method_spec.method, method_spec.should_disrupt, moment
-        )
-        if all(
-            verdict.reason in rolling_replacement.TRANSIENT_BLOCKERS for verdict in result.verdicts
-        ):
+    for spec in methods_registry.METHODS:
+        result = candidates.evaluate_node(view, node, spec.method, spec.should_disrupt, moment)
+        if all(v.reason in rolling_replacement.TRANSIENT_BLOCKERS for v in result.verdicts):
             return True
-        if result.candidate is not None and _is_acted_on(view, method_spec, result.candidate):
+        if result.candidate is not None and _is_acted_on(view, spec, result.candidate):
             return True
     return False
 
 
 def list_tainted_nodes(view: View) -> tuple[Node, ...]:
-    """Return the nodes with the soft taint, sorted by name."""
     return tuple(node for node in view.sorted(NODES) if node.has_soft_taint)
 
 
-def _is_acted_on(view: View, method_spec: MethodSpec, candidate: Candidate) -> bool:
-    return not observe_mode.get_observe_reason(view, method_spec.method, candidate.provisioner)
+def _is_acted_on(view: View, spec: MethodSpec, candidate: Candidate) -> bool:
+    return not observe_mode.get_observe_reason(view, spec.method, candidate.provisioner)
 
 
 def _get_destinations(command: Disruption) -> set[str]:
-    return {
-        target[len(NODE_PREFIX) :]
-        for target in command.spec.moves
-        if target.startswith(NODE_PREFIX)
-    }
+    return {to[len(NODE_PREFIX) :] for to in command.spec.moves if to.startswith(NODE_PREFIX)}
 
 
 def _select_emptiest(eligible: Iterable[Candidate]) -> list[Candidate]:
-    usage_cache = PodUsageCache()
-    ranked = [
-        (
-            _get_utilization(candidate, usage_cache) - _get_hysteresis(candidate),
-            candidate.node.name,
-            candidate,
-        )
-        for candidate in eligible
-    ]
-    return [
-        candidate
-        for utilization, _, candidate in sorted(ranked, key=lambda entry: entry[:2])
-        if utilization <= MAX_UTILIZATION
-    ]
+    usage = PodUsageCache()
+    ranked = [(_get_utilization(c, usage) - _get_hysteresis(c), c.node.name, c) for c in eligible]
+    return [c for used, _, c in sorted(ranked, key=lambda e: e[:2]) if used <= MAX_UTILIZATION]
 
 
 def _get_hysteresis(candidate: Candidate) -> float:

@@ -29,11 +29,9 @@ _NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 def can_skip_simulation(command: Disruption, nodes: Sequence[Candidate]) -> bool:
     """Return whether no pod needs rescheduling and no replacement needs revalidation."""
-    method_spec = get_method_spec(command)
+    spec = get_method_spec(command)
     may_lose_savings = (
-        bool(command.status.excluded)
-        and method_spec is not None
-        and method_spec.validate_savings is not None
+        bool(command.status.excluded) and spec is not None and spec.validate_savings is not None
     )
     checks_replacements = bool(command.spec.replacements) and (
         command.phase in _NOT_STARTED or may_lose_savings
@@ -48,19 +46,14 @@ def validate_command(
     if can_skip_simulation(command, nodes):
         return None
     assert ctx.simulation is not None
-    node_names, method_spec = (
-        [candidate.node.name for candidate in nodes],
-        get_method_spec(command),
-    )
+    node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
     outcome = ctx.simulation.simulate_removal(node_names)
     message = _check_fit(command, outcome)
-    if message and method_spec is not None and method_spec.is_rolling:
+    if message and spec is not None and spec.is_rolling:
         alternatives = rolling_replacement.rank_outcomes(
-            ctx, method_spec.method, method_spec.should_disrupt, node_names, outcome
+            ctx, spec.method, spec.should_disrupt, node_names, outcome
         )
-        message = (
-            message if all(_check_fit(command, alternative) for alternative in alternatives) else ""
-        )
+        message = message if all(_check_fit(command, option) for option in alternatives) else ""
     if message and command.phase not in _NOT_STARTED:
         # With the replacement as an existing node, greedy packing may miss the original result.
         recorded = ctx.simulation.with_nominations(
@@ -69,15 +62,13 @@ def validate_command(
         message = "" if recorded.is_feasible and not recorded.machines else message
     if message:
         return _cancelled_verdict(command, message)
-    if method_spec is None:
+    if spec is None:
         return None
     if command.phase in _NOT_STARTED:
-        return (
-            method_spec.validate(ctx, command, nodes) if method_spec.validate is not None else None
-        )
-    if method_spec.validate_savings is None or not command.status.excluded:
+        return spec.validate(ctx, command, nodes) if spec.validate is not None else None
+    if spec.validate_savings is None or not command.status.excluded:
         return None  # Replacements that are already launched are not re-evaluated.
-    return method_spec.validate_savings(ctx, command, nodes)
+    return spec.validate_savings(ctx, command, nodes)
 
 
 def find_nodes_to_exclude(
@@ -91,13 +82,8 @@ def find_nodes_to_exclude(
         return ()  # One replacement was planned for all nodes.
     assert ctx.simulation is not None
     outcome = ctx.simulation.simulate_removal([candidate.node.name for candidate in nodes])
-    unplaced = {key for machine in outcome.machines for key in machine.pods} | set(
-        outcome.unschedulable
-    )
-    pairs = [
-        (candidate, next((pod for pod in candidate.pods if pod.key in unplaced), None))
-        for candidate in nodes
-    ]
+    unplaced = {key for m in outcome.machines for key in m.pods} | set(outcome.unschedulable)
+    pairs = [(c, next((pod for pod in c.pods if pod.key in unplaced), None)) for c in nodes]
     blocked = [(candidate, pod) for candidate, pod in pairs if pod is not None]
     if len(blocked) == len(nodes):
         return ()
@@ -117,17 +103,11 @@ def find_deadlocked_nodes(
 ) -> tuple[Verdict, ...]:
     """Return verdicts for nodes whose drain would deadlock together with the others (R69)."""
     get_pdbs = partial(drain.get_pdbs, view)
-    drainable = {
-        candidate.node.uid: candidate.pods
-        for candidate in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)
-    }
+    drainable = {c.node.uid: c.pods for c in pdb_deadlock.filter_deadlock_free(nodes, get_pdbs)}
     evicted = [pod for pods in drainable.values() for pod in pods]
     return tuple(
         reject_candidate(
-            candidate,
-            get_method(command),
-            Reason.PDB_BLOCKED,
-            pdb_deadlock.describe_deadlock(pdb),
+            candidate, get_method(command), Reason.PDB_BLOCKED, pdb_deadlock.describe_deadlock(pdb)
         )
         for candidate in nodes
         if candidate.node.uid not in drainable
@@ -136,7 +116,6 @@ def find_deadlocked_nodes(
 
 
 def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
-    """Return the verdict that cancels a command because instance types are unknown."""
     return _cancelled_verdict(command, f"instance types are not available: {error}")
 
 

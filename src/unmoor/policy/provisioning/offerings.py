@@ -59,16 +59,14 @@ def build_registration_failure(
         return None
     offering = OfferingName(*parts)
     subject = f"{_get_provisioner_key(provisioner)} {offering}"
-    previous, attempts = view.observation(QueryKind.REGISTRATION_FAILURES, subject), 1
+    previous, count = view.observation(QueryKind.REGISTRATION_FAILURES, subject), 1
     if previous is not None and previous.result is not None:
         retry_window_s = 2 * view.settings.timing.registration_timeout_s
         if moment.mono <= previous.at.after(
             _get_registration_backoff_s(view, previous.result) + retry_window_s
         ):
-            attempts = previous.result + 1
-    return RegistrationFailure(
-        offering, subject, attempts, _get_registration_backoff_s(view, attempts)
-    )
+            count = previous.result + 1
+    return RegistrationFailure(offering, subject, count, _get_registration_backoff_s(view, count))
 
 
 def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str]]:
@@ -82,15 +80,11 @@ def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str
             by_key.setdefault(key, {})[offering] = until
     if not by_key:
         return {}  # The common case.
-    by_name = {
-        provisioner.name: by_key.get(_get_provisioner_key(provisioner))
-        for provisioner in view.sorted(PROVISIONERS)
-    }
+    by_name = {p.name: by_key.get(_get_provisioner_key(p)) for p in view.sorted(PROVISIONERS)}
     return {name: entries for name, entries in by_name.items() if entries is not None}
 
 
 def list_avoided_by(view: View, provisioner: str, moment: Moment) -> tuple[OfferingName, ...]:
-    """Return the offerings that a provisioner skips now, sorted by name."""
     offering_names = sorted(get_avoided_offerings(view, moment).get(provisioner, ()))
     return tuple(OfferingName(*name.rsplit(" ", 2)) for name in offering_names)
 
@@ -104,9 +98,7 @@ def _get_provisioner_key(provisioner: Provisioner) -> str:
 
 def _is_launched_by(machine: Machine, provisioner: Provisioner) -> bool:
     """Return False if the machine refers to another provisioner or an earlier version of it."""
-    owners = (
-        owner for owner in machine.metadata.owner_references if owner.kind == PROVISIONERS.kind
-    )
+    owners = (ref for ref in machine.metadata.owner_references if ref.kind == PROVISIONERS.kind)
     recorded_hash = machine.metadata.annotations.get(names.PROVISIONER_HASH, "")
     return (
         all(owner.uid == provisioner.uid for owner in owners)
@@ -157,10 +149,7 @@ def mark_unavailable(
     """
     prefixes = {prefix for name in unavailable for prefix in _list_prefixes(name)}
     return (
-        tuple(
-            instance_type.without(unavailable) if instance_type.name in prefixes else instance_type
-            for instance_type in types
-        )
+        tuple(it.without(unavailable) if it.name in prefixes else it for it in types)
         if unavailable
         else types
     )

@@ -42,12 +42,10 @@ class PendingPods(msgspec.Struct, frozen=True):
 
     @property
     def pods(self) -> tuple[Pod, ...]:
-        """All pods that need capacity."""
         return (*self.unschedulable, *self.displaced)
 
 
 def get_pending_pods(view: View, moment: Moment) -> PendingPods:
-    """Return the pods that need capacity."""
     pending, verdicts = [], []
     for pod in view.pods_without_node():
         reason = check_provisionable(view, pod)
@@ -112,13 +110,9 @@ def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:
 
 def _list_deleted_nodes(view: View) -> list[Node]:
     """Return the nodes that are being deleted, or whose Machine is."""
-    deleted = {
-        machine.provider_id for machine in view.all(MACHINES).values() if machine.is_deleting
-    }
+    deleted = {m.provider_id for m in view.all(MACHINES).values() if m.is_deleting}
     deleted.discard("")
-    return [
-        node for node in view.all(NODES).values() if node.is_deleting or node.provider_id in deleted
-    ]
+    return [n for n in view.all(NODES).values() if n.is_deleting or n.provider_id in deleted]
 
 
 def _opts_out(pod: Pod) -> bool:
@@ -134,9 +128,6 @@ def _opts_out(pod: Pod) -> bool:
         )
         for term in terms
     )
-
-
-# Warnings about preferences that hinder consolidation.
 
 
 def describe_consolidation_hindrance(pod: Pod) -> str:
@@ -155,7 +146,6 @@ def describe_consolidation_hindrance(pod: Pod) -> str:
 
 
 def build_skipped_verdict(pod: Pod, reason: str) -> Verdict:
-    """Return the verdict that no node is launched for a pod."""
     return Verdict(
         subject=object_ref(pod),
         method=Method.PROVISIONING,

@@ -1,7 +1,6 @@
 """Capacity that running disruption commands reserve for the pods that they move.
 
-A command has already found a place for its pods. Any other solve must leave that capacity to them,
-and launch nothing for them.
+Other solves must leave that capacity to those pods, and launch nothing for them.
 """
 
 from __future__ import annotations
@@ -66,7 +65,6 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def from_view(cls, view: View, moment: Moment) -> Reservations:
-        """Derive the reservations from the view's Disruptions."""
         commands = view.sorted(DISRUPTIONS)
         running = [command for command in commands if command.is_running]
         pods = dict(move for command in running for move in _list_moves(view, command))
@@ -76,11 +74,10 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             pods=dict(sorted(pods.items())),
             sources=frozenset(view.all(PODS)[key].node_name for key in pods),
             uncreated=tuple(
-                replacement
+                spec
                 for command in running
-                for replacement in command.spec.replacements
-                if replacement.name not in command.status.launched
-                and view.machine(replacement.name) is None
+                for spec in command.spec.replacements
+                if spec.name not in command.status.launched and view.machine(spec.name) is None
             ),
             recallable=frozenset(
                 node.name
@@ -211,11 +208,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
             return pod.key in queued or (is_recreated and has_ephemeral_volume(pod))
 
         pods = self.view.all(PODS)
-        needed = (
-            machine
-            for machine in plan.machines
-            if not all(is_waiting(pods[key]) for key in machine.pods)
-        )
+        needed = (m for m in plan.machines if not all(is_waiting(pods[key]) for key in m.pods))
         return replace(plan, machines=tuple(needed))
 
     def _has_moved_owner(self, pod: Pod) -> bool:
@@ -249,7 +242,6 @@ def _is_draining(view: View, command: Disruption, moment: Moment) -> bool:
 
 
 def is_blocked_by_pods(failures: Iterable[FilterFailure]) -> bool:
-    """Return whether an inter-pod constraint is among the failures."""
     return any(failure.constraint in INTER_POD_CONSTRAINTS for failure in failures)
 
 
@@ -300,16 +292,10 @@ def _get_max_capacity(
     view: View, template: MachineTemplate, replacements: Iterable[ReplacementSpec | NewMachine]
 ) -> Resources:
     """Return the most that one provisioner's replacements can use of its limited resources."""
-    instance_types = template.resolved or offerings.get_types_by_name(view)
+    types = template.resolved or offerings.get_types_by_name(view)
     total = resources.total(
-        resources.max_resources(
-            *(
-                instance_types[name].capacity
-                for name in replacement.instance_types
-                if name in instance_types
-            )
-        )
-        for replacement in replacements
-        if replacement.provisioner == template.provisioner
+        resources.max_resources(*(types[n].capacity for n in spec.instance_types if n in types))
+        for spec in replacements
+        if spec.provisioner == template.provisioner
     )
     return {name: total.get(name, 0) for name in template.remaining}

@@ -56,7 +56,6 @@ def compute_usage(view: View, provisioner: str) -> ProvisionerUsage:
 
 
 def _list_instances(view: View, provisioner: str) -> Iterator[tuple[Node | None, Machine | None]]:
-    """Yield each instance as a node, a machine or both."""
     seen = set()
     for machine in view.machines_launched_by(provisioner):
         if machine.provider_id in seen:

@@ -46,7 +46,6 @@ class ProvisionerBackoff(msgspec.Struct, frozen=True):
     remaining_s: float
 
     def __str__(self) -> str:
-        """Return the message for users."""
         shown = ", ".join(self.nodes[:MAX_LISTED_NODES])
         more = len(self.nodes) - MAX_LISTED_NODES
         return (
@@ -66,25 +65,20 @@ def get_provisioner_backoffs(
     ends when a newer node is ready or the failed nodes are gone.
     """
     if not overdue:
-        return {}  # The common case, which needs no scan.
+        return {}
     failed: dict[str, list[tuple[datetime, str]]] = {}
     newest_ready: dict[str, datetime] = {}
     for node in view.all(NODES).values():
-        provisioner, created_at = node.provisioner_name, node.metadata.creation_timestamp
-        if (
-            not provisioner
-            or node.is_deleting
-            or created_at is None
-            or not is_managed_node(view, node)
-        ):
+        pool, created_at = node.provisioner_name, node.metadata.creation_timestamp
+        if not pool or node.is_deleting or created_at is None or not is_managed_node(view, node):
             continue
         if node.is_initialized:
-            newest_ready[provisioner] = max(newest_ready.get(provisioner, created_at), created_at)
+            newest_ready[pool] = max(newest_ready.get(pool, created_at), created_at)
         elif node.name in overdue:
-            failed.setdefault(provisioner, []).append((created_at, node.name))
+            failed.setdefault(pool, []).append((created_at, node.name))
     backoffs = {}
-    for provisioner, nodes in sorted(failed.items()):
-        ready_created_at = newest_ready.get(provisioner)
+    for pool, nodes in sorted(failed.items()):
+        ready_created_at = newest_ready.get(pool)
         streak = sorted(
             failure
             for failure in nodes
@@ -96,7 +90,7 @@ def get_provisioner_backoffs(
             else 0.0
         )
         if left_s > 0:
-            backoffs[provisioner] = ProvisionerBackoff(tuple(name for _, name in streak), left_s)
+            backoffs[pool] = ProvisionerBackoff(tuple(name for _, name in streak), left_s)
     return backoffs
 
 

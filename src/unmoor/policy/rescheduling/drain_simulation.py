@@ -51,10 +51,8 @@ class PodBinder:
         *,
         is_strict: bool = False,
     ) -> None:
-        """The caches and variants are modified as pods are bound.
-
-        With ``is_strict``, each move must also be valid in ``after``, which the scheduler does not
-        check.
+        """The caches and variants are modified as pods are bound. With ``is_strict``, each move
+        must also be valid in ``after``, which the scheduler does not check.
         """
         self._after, self._during, self._variants = after, during, variants
         self._is_strict = is_strict
@@ -100,71 +98,54 @@ class PodBinder:
         """
         if not tolerates_cordon(pod):
             return False
-        pod_info = self._during.get_pod_info(pod)
-        if not (feasible := feasible_nodes(pod_info, self._during)):
+        info = self._during.get_pod_info(pod)
+        if not (feasible := feasible_nodes(info, self._during)):
             return False
-        totals = weighted_totals(len(feasible), score_nodes(pod_info, feasible, self._during))
-        top_score, remaining = max(totals), self._after.nodes
-        best = [
-            node_info.name
-            for node_info, total in zip(feasible, totals, strict=True)
-            if total == top_score
-        ]
-        if down := [
-            name
-            for name in best
-            if name in remaining and remaining[name].state_node.is_marked_for_deletion
-        ]:
+        totals = weighted_totals(len(feasible), score_nodes(info, feasible, self._during))
+        top_score, after = max(totals), self._after.nodes
+        best = [n.name for n, total in zip(feasible, totals, strict=True) if total == top_score]
+        if down := [n for n in best if n in after and after[n].state_node.is_marked_for_deletion]:
             self.on_down_node[pod.key] = down[0]
-        return best[0] not in remaining
+        return best[0] not in after
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
-        pod_info = self._after.get_pod_info(pod)
-        allowed = feasible_after = [
-            node_info.name for node_info in feasible_nodes(pod_info, self._after)
-        ]
-        if is_early and self._depends_on_others(pod_info):
-            feasible_during = {
-                node_info.name for node_info in feasible_nodes(pod_info, self._during)
-            }
+        info = self._after.get_pod_info(pod)
+        allowed = feasible_after = [n.name for n in feasible_nodes(info, self._after)]
+        if is_early and self._depends_on_others(info):
+            feasible_during = {node_info.name for node_info in feasible_nodes(info, self._during)}
             # Required affinity must still hold when the drained nodes are gone.
             remaining = (
                 name
                 for name, node_info in self._after.nodes.items()
                 if not node_info.state_node.is_marked_for_deletion
             )
-            eligible = feasible_after if self._is_strict or pod_info.pod_affinity else remaining
+            eligible = feasible_after if self._is_strict or info.pod_affinity else remaining
             allowed = [name for name in eligible if name in feasible_during]
-        if (node := self._select_node(pod_info, allowed)) is None:
+        if (node := self._select_node(info, allowed)) is None:
             return False
         self.is_valid_after_drain &= node in feasible_after
         self.placements[pod.key] = node
-        if relaxed := _get_relaxed_preferences(pod_info, self._after, node):
+        if relaxed := _get_relaxed_preferences(info, self._after, node):
             self.relaxed[pod.key] = relaxed
-        self._after.assume(node, pod_info)
-        self._during.assume(node, pod_info)
+        self._after.assume(node, info)
+        self._during.assume(node, info)
         for variant in self._variants.get(node, ()):
-            variant.add_pod(pod_info)
+            variant.add_pod(info)
         return True
 
-    def _depends_on_others(self, pod_info: PodInfo) -> bool:
+    def _depends_on_others(self, info: PodInfo) -> bool:
         """Return whether pods on the drained nodes can make other nodes infeasible."""
-        has_anti_affinity = any(self._during.anti_affinity_terms.selecting(pod_info.pod))
-        return bool(
-            pod_info.pod_affinity
-            or pod_info.pod_anti_affinity
-            or pod_info.spreads
-            or has_anti_affinity
-        )
+        is_repelled = any(self._during.anti_affinity_terms.selecting(info.pod))
+        return bool(info.pod_affinity or info.pod_anti_affinity or info.spreads or is_repelled)
 
-    def _select_node(self, pod_info: PodInfo, allowed: Iterable[str]) -> str | None:
+    def _select_node(self, info: PodInfo, allowed: Iterable[str]) -> str | None:
         feasible = [self._during.nodes[name] for name in allowed]
         while feasible:
-            totals = weighted_totals(len(feasible), score_nodes(pod_info, feasible, self._during))
+            totals = weighted_totals(len(feasible), score_nodes(info, feasible, self._during))
             best = feasible.pop(totals.index(max(totals)))
             if not any(
-                filters.filter_resources(pod_info.requests, variant.free)
-                or filters.filter_node(pod_info, variant.state_node)
+                filters.filter_resources(info.requests, variant.free)
+                or filters.filter_node(info, variant.state_node)
                 for variant in self._variants.get(best.name, ())
             ):
                 return best.name
@@ -175,10 +156,10 @@ def _get_relaxed_preferences(required: PodInfo, cache: Cache, node: str) -> tupl
     """Return the preferences that are relaxed, in order, until the pod fits the node."""
     is_tainted = bool(cache.nodes[node].state_node.taints)
     for relaxation in range(required.relaxation):
-        pod_info = cache.get_pod_info(required.pod, relaxation)
+        info = cache.get_pod_info(required.pod, relaxation)
         is_certain = relaxation == required.relaxation - 1 and not is_tainted
-        if is_certain or not filter_one_node(pod_info, cache, node):
-            return pod_info.relaxed
+        if is_certain or not filter_one_node(info, cache, node):
+            return info.relaxed
     return required.relaxed
 
 
@@ -206,7 +187,6 @@ class DrainSimulation:
     """The drain of some nodes, which can be run repeatedly in different orders."""
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
-        """Build the nodes as they are during and after the drain."""
         assert ctx.simulation is not None, "a drain simulation requires a scheduling simulation"
         node_names, tainted = request.node_names, request.tainted
         if tainted is None:
@@ -217,20 +197,13 @@ class DrainSimulation:
         self.largest_first = request.is_cost_driven and not self.is_deadline_near
         self.run_count = 0
         self._usage, self._variants = request.usage or ctx.usage, request.variants
-        nodes = (state_node for state_node in ctx.simulation.state.nodes if state_node.is_node)
+        nodes = (n for n in ctx.simulation.state.nodes if n.is_node)
         # Ties go to the first node, and must not depend on the names of replacements.
-        ordered = sorted(nodes, key=lambda state_node: state_node.name in request.launched)
-        state_nodes = [
-            _as_seen_by_scheduler(ctx.view, state_node, request.launched) for state_node in ordered
-        ]
+        ordered = sorted(nodes, key=lambda n: n.name in request.launched)
+        state_nodes = [_as_seen_by_scheduler(ctx.view, n, request.launched) for n in ordered]
         state_nodes += [variants[0] for variants in request.variants.values()]
-        self._after = [
-            state_node for state_node in state_nodes if state_node.name not in node_names
-        ]
-        self._during = [
-            _as_during_drain(ctx.view, state_node, node_names, tainted)
-            for state_node in state_nodes
-        ]
+        self._after = [n for n in state_nodes if n.name not in node_names]
+        self._during = [_as_during_drain(ctx.view, n, node_names, tainted) for n in state_nodes]
 
     def run(
         self, waves: list[list[Pod]], *, is_reversed: bool = False, is_strict: bool = False
@@ -242,7 +215,7 @@ class DrainSimulation:
         self.run_count += 1
         view, step = self.view, -1 if is_reversed else 1
         empty = {
-            name: [ExistingNode(state_node, view) for state_node in variants]
+            name: [ExistingNode(node, view) for node in variants]
             for name, variants in self._variants.items()
         }
         after = Cache.from_nodes(view, self._after[::step], self._usage)
@@ -287,9 +260,7 @@ def get_expected_name(machine: NewMachine) -> str:
 def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -> StateNode:
     """Return the empty replacement, as the offering that the cloud would pick."""
     template, types = simulation.get_launch_options(machine.provisioner)
-    choice = predict_launch(
-        (types[type_name] for type_name in machine.instance_types), machine.requirements
-    )
+    choice = predict_launch((types[n] for n in machine.instance_types), machine.requirements)
     name = get_expected_name(machine)
     labels = {
         **{req.key: value for req in machine.requirements if (value := pick_label_value(req))},
@@ -323,19 +294,15 @@ def simulate_remainder(
         incoming.setdefault(to, []).append(view.all(kinds.PODS)[key])
     return simulation.with_nodes(
         replace(
-            state_node,
-            pods=(
-                *(pod for pod in state_node.pods if pod.key not in placed),
-                *incoming.get(state_node.name, ()),
-            ),
+            node,
+            pods=(*(p for p in node.pods if p.key not in placed), *incoming.get(node.name, ())),
         )
-        for state_node in list_nodes(simulation, request.plan).values()
+        for node in list_nodes(simulation, request.plan).values()
     ).simulate_removal(request.node_names)
 
 
-def with_cordon(state_node: StateNode) -> StateNode:
-    """Return the node as kube-scheduler sees it after a cordon."""
-    return replace(state_node, is_cordoned=True, taints=(*state_node.taints, taint.CORDON))
+def with_cordon(node: StateNode) -> StateNode:
+    return replace(node, is_cordoned=True, taints=(*node.taints, taint.CORDON))
 
 
 def _is_deadline_near(ctx: DisruptionContext, name: str) -> bool:
@@ -353,27 +320,17 @@ def is_down(node: Node) -> bool:
 
 
 def _as_during_drain(
-    view: View, state_node: StateNode, node_names: Container[str], tainted: Container[str]
+    view: View, state: StateNode, drained: Container[str], tainted: Container[str]
 ) -> StateNode:
-    if (
-        (node := view.node(state_node.name)) is not None
-        and is_down(node)
-        and node.name not in node_names
-    ):
-        state_node = replace(state_node, is_marked_for_deletion=False, taints=node.spec.taints)
-    if not state_node.is_up and any(not pod.node_name for pod in state_node.pods):
+    if (node := view.node(state.name)) is not None and is_down(node) and node.name not in drained:
+        state = replace(state, is_marked_for_deletion=False, taints=node.spec.taints)
+    if not state.is_up and any(not pod.node_name for pod in state.pods):
         # Capacity reserved for pending pods does not count for spread or affinity yet.
-        state_node = replace(
-            state_node, pods=tuple(pod for pod in state_node.pods if pod.node_name)
-        )
-    if state_node.name in node_names:
-        return with_cordon(state_node)
-    is_tainted = state_node.name in tainted
-    return (
-        replace(state_node, taints=(*state_node.taints, taint.SOFT_TAINT))
-        if is_tainted
-        else state_node
-    )
+        state = replace(state, pods=tuple(pod for pod in state.pods if pod.node_name))
+    if state.name in drained:
+        return with_cordon(state)
+    is_tainted = state.name in tainted
+    return replace(state, taints=(*state.taints, taint.SOFT_TAINT)) if is_tainted else state
 
 
 def _as_seen_by_scheduler(view: View, state_node: StateNode, launched: Container[str]) -> StateNode:

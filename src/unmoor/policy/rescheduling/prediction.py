@@ -21,7 +21,6 @@ __all__ = ["MAX_ORDER_SEARCH_NODES", "Drain", "DrainPrediction", "predict_drain"
 
 
 def predict_drain(ctx: DisruptionContext, request: Drain) -> DrainPrediction:
-    """Predict a drain's eviction order, extra machines and unschedulable pods."""
     return DrainPrediction(ctx, request)
 
 
@@ -29,12 +28,10 @@ class DrainPrediction:
     """Each part is computed when it is first read, since simulations use up the pass's budget."""
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
-        """Use :func:`predict_drain`."""
         self._ctx, self._request = ctx, request
 
     @property
     def evict_first(self) -> tuple[EvictionPriority, ...]:
-        """The owners whose pods must be evicted first."""
         is_fixed = self._max_attempts == 1 or self._ctx.simulation is None
         return () if is_fixed else self._order.evict_first
 
@@ -77,9 +74,7 @@ class DrainPrediction:
     @cached_property
     def _moved(self) -> list[Key]:
         pods = (pod for name in self._request.node_names for pod in self._ctx.view.pods_on(name))
-        return [*self._request.plan.placements] or [
-            pod.key for pod in pods if is_reschedulable(pod)
-        ]
+        return [*self._request.plan.placements] or [p.key for p in pods if is_reschedulable(p)]
 
     @property
     def _max_attempts(self) -> int:

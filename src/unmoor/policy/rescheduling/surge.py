@@ -62,9 +62,7 @@ def _apply_placements(
     ctx: DisruptionContext, plan: SchedulingResult, result: SimulationResult
 ) -> SchedulingResult:
     """Use the simulated placements, and drop machines that received no pod."""
-    planned = {
-        drain_simulation.get_expected_name(machine): machine.name for machine in plan.machines
-    }
+    planned = {drain_simulation.get_expected_name(m): m.name for m in plan.machines}
     placements = {pod: planned.get(to, to) for pod, to in result.binder.placements.items()}
     machines = (
         _pin_machine(ctx, machine, pods)
@@ -88,9 +86,7 @@ def _pin_machine(ctx: DisruptionContext, machine: NewMachine, pods: tuple[Key, .
         for keys in (machine.pods, pods)
     )
     types = simulation.get_instance_types(machine.provisioner)
-    by_type = {
-        name: available_offerings(types[name], requirements) for name in machine.instance_types
-    }
+    by_type = {n: available_offerings(types[n], requirements) for n in machine.instance_types}
     prices = [offering.price_usd_per_h for group in by_type.values() for offering in group]
     return replace(
         machine,

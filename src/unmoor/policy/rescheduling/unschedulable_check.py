@@ -129,10 +129,8 @@ def _check_pending_competitors(
         return ""
     node_names, usage = request.node_names, ctx.usage
     state_nodes = list_nodes(simulation, request.plan).values()
-    remaining = [state_node for state_node in state_nodes if state_node.name not in node_names]
-    drained = [
-        with_cordon(state_node) for state_node in state_nodes if state_node.name in node_names
-    ]
+    remaining = [node for node in state_nodes if node.name not in node_names]
+    drained = [with_cordon(n) for n in state_nodes if n.name in node_names]
     # If a sibling takes the capacity after the eviction, the workload is no worse off.
     owners = [pod.metadata.controller for pod in moved if not pod.is_unmanaged]
     other_workloads = [pod for pod in competitors if pod.metadata.controller not in owners]
@@ -161,7 +159,7 @@ def _find_competitors(
     pending = pending_pods.get_pending_pods(view, ctx.moment).unschedulable if moved else ()
     if not pending:
         return []
-    placed = {pod.key for state_node in simulation.state.nodes for pod in state_node.pods}
+    placed = {pod.key for node in simulation.state.nodes for pod in node.pods}
     repelled = [selector for pod in moved for selector in _get_repelled_selectors(view, pod)]
     return [
         pod
@@ -169,21 +167,17 @@ def _find_competitors(
         if pod.key not in placed
         and (
             any(selector.matches_pod(pod) for selector in repelled)
-            or any(
-                selector.matches_pod(other)
-                for selector in _get_repelled_selectors(view, pod)
-                for other in moved
-            )
+            or any(s.matches_pod(p) for s in _get_repelled_selectors(view, pod) for p in moved)
         )
     ]
 
 
 def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
     """Return the selectors of the pod's required anti-affinity and hard topology spread."""
-    pod_info = build_required_pod_info(pod, view)
+    info = build_required_pod_info(pod, view)
     return [
-        *(term.pod_selector for term in pod_info.pod_anti_affinity),
-        *(term.pod_selector for term in pod_info.spreads),
+        *(term.pod_selector for term in info.pod_anti_affinity),
+        *(term.pod_selector for term in info.spreads),
     ]
 
 
@@ -194,7 +188,7 @@ def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, reque
     )
     node_names, moved = set(request.node_names), [pod for wave in waves for pod in wave]
     state_nodes = list_nodes(simulation, request.plan)
-    remaining = [state_node for name, state_node in state_nodes.items() if name not in node_names]
+    remaining = [node for name, node in state_nodes.items() if name not in node_names]
     covered: dict[Key, list[Pod]] = {}
     for pod in (pod for pod in moved if pod.is_ready and pod.node_name in node_names):
         for pdb in drain.get_pdbs(view, pod):
@@ -235,14 +229,8 @@ def _has_peers_in_domain(
         return False
     for term in _get_required_affinity(pod):
         key, selection = term.topology_key, build_term(pod, term, view).pod_selector
-        in_domain = (
-            state_node
-            for state_node in state_nodes
-            if state_node.labels.get(key) == target.labels.get(key)
-        )
-        if not any(
-            selection.matches_pod(other) for state_node in in_domain for other in state_node.pods
-        ):
+        in_domain = (n for n in state_nodes if n.labels.get(key) == target.labels.get(key))
+        if not any(selection.matches_pod(other) for n in in_domain for other in n.pods):
             return False
     return True
 
@@ -258,20 +246,14 @@ def _find_unschedulable(
     New machines do not count: provisioning assumes that those pods have left, and launches none.
     """
     keys = {pod.key for pod in evicted}
-    state_nodes = [
-        replace(
-            state_node,
-            is_cordoned=True,
-            pods=tuple(pod for pod in state_node.pods if pod.key not in keys),
-        )
-        if state_node.name in node_names
-        else state_node
-        for state_node in original
+    nodes = [
+        replace(n, is_cordoned=True, pods=tuple(pod for pod in n.pods if pod.key not in keys))
+        if n.name in node_names
+        else n
+        for n in original
     ]
-    state_nodes.append(
-        StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=tuple(evicted))
-    )
-    outcome = simulation.with_nodes(state_nodes).simulate_removal([_EVICTED_NODE])
+    nodes.append(StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=tuple(evicted)))
+    outcome = simulation.with_nodes(nodes).simulate_removal([_EVICTED_NODE])
     return {*outcome.unschedulable, *(pod for machine in outcome.machines for pod in machine.pods)}
 
 
@@ -310,9 +292,4 @@ def _get_required_affinity(pod: Pod) -> Sequence[PodAffinityTerm]:
 def _find_peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
     """Return the other pods that a required affinity term of the pod selects."""
     selectors = (build_term(pod, term, view).pod_selector for term in _get_required_affinity(pod))
-    return [
-        other.key
-        for selector in selectors
-        for other in others
-        if other is not pod and selector.matches_pod(other)
-    ]
+    return [p.key for s in selectors for p in others if p is not pod and s.matches_pod(p)]

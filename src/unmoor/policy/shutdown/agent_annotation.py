@@ -42,12 +42,11 @@ def is_terminated_by_agent(pod: Pod, own_pod: str) -> bool:
     return not (pod.is_terminal or pod.is_static or "/".join(pod.key) == own_pod)
 
 
-def encode(annotation: AgentAnnotation) -> str:
+def encode(agent: AgentAnnotation) -> str:
     """Return the annotation's value; equal settings give equal text."""
-    config = annotation.config
+    config = agent.config
     table = [
-        {"priority": bucket.priority, shutdown_config.SECONDS: bucket.period_s}
-        for bucket in config.by_priority
+        {"priority": b.priority, shutdown_config.SECONDS: b.period_s} for b in config.by_priority
     ]
     document = {
         shutdown_config.PERIOD: format_go(config.period_s),
@@ -57,9 +56,7 @@ def encode(annotation: AgentAnnotation) -> str:
             shutdown_config.GATE: config.gate,
             shutdown_config.PRIORITY_GATE: config.priority_gate,
         },
-        **msgspec.to_builtins(
-            _AgentFields(annotation.limit_s, annotation.error, annotation.own_pod)
-        ),
+        **msgspec.to_builtins(_AgentFields(agent.limit_s, agent.error, agent.own_pod)),
     }
     return msgspec.json.encode(document).decode()
 

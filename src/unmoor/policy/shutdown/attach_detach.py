@@ -42,7 +42,6 @@ class AttachableVolume(msgspec.Struct, frozen=True):
         return f"{_CSI}{self.driver}^{self.handle}"
 
     def get_attachment_name(self, node_name: str) -> str:
-        """Return the name of its VolumeAttachment for a node."""
         return "csi-" + hashlib.sha256((self.handle + self.driver + node_name).encode()).hexdigest()
 
 
@@ -75,7 +74,6 @@ def get_pod_volumes(pod: Pod, view: View) -> tuple[tuple[AttachableVolume, ...],
 
 
 def is_controller_attach_enabled(node: Node) -> bool:
-    """True if the node's kubelet leaves attaching and detaching to the controller."""
     return names.CONTROLLER_MANAGED_ATTACH in node.metadata.annotations
 
 
@@ -116,7 +114,6 @@ class AttachmentState(msgspec.Struct, frozen=True):
         return self if is_running else replace(self, detach_requested_at=now)
 
     def mark_unreported(self) -> AttachmentState:
-        """Record that the volume was removed from ``volumesAttached``."""
         return replace(self, is_reported=False)
 
 

@@ -61,7 +61,6 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     @property
     def is_active(self) -> bool:
-        """True when a shutdown is to be delayed and pods are to be terminated."""
         return bool(self.buckets)
 
     @property
@@ -182,7 +181,6 @@ def _format_field(field: str, seconds: float) -> str:
 
 
 def quote_value(value: object) -> str:
-    """Return any decoded value, shortened for a message."""
     try:
         return reprlib.repr(value)
     except ValueError:  # Python prints no integer of over 4,300 digits

@@ -72,12 +72,10 @@ class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def pods_left(self) -> tuple[str, ...]:
-        """The pods that have yet to leave."""
         return tuple(pod.name for pod in self.pods if not _remains_on_node(pod, self.effects))
 
     @property
     def volumes_left(self) -> tuple[str, ...]:
-        """The volumes that have yet to be detached."""
         return tuple(volume.name for volume in self.volumes if not volume.stays)
 
     @property
@@ -87,7 +85,6 @@ class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def get_lost_node_status(view: View, node: Node, moment: Moment) -> LostNodeStatus:
-    """Derive a node's status from its pods, VolumeAttachments, PVCs and volumes."""
     effects = tuple(taint.effect for taint in get_out_of_service_taints(node))
     pods = [
         (pod, _build_stuck_pod(node, pod, moment))
@@ -137,9 +134,7 @@ def is_mounted(view: View, node: Node, volume: str, attachment: str) -> bool:
     if not attachment.startswith("csi-"):
         return bool(in_use)  # it may be any of them
     listed = map(from_unique_name, in_use)
-    return any(
-        entry is None or entry.get_attachment_name(node.name) == attachment for entry in listed
-    )
+    return any(v is None or v.get_attachment_name(node.name) == attachment for v in listed)
 
 
 def format_items(items: Sequence[str], noun: str) -> str:
@@ -158,16 +153,15 @@ def _build_stuck_pod(node: Node, pod: Pod, moment: Moment) -> StuckPod:
     name = "/".join(pod.key)
     if pod.is_deleting:
         return StuckPod(name, StuckPodState.TERMINATING)
-    evicting = [no_execute for no_execute in node.spec.taints if no_execute.effect == NO_EXECUTE]
+    evicting = [t for t in node.spec.taints if t.effect == NO_EXECUTE]
     times = [
         add_seconds(
-            max(no_execute.time_added or moment.wall, pod.metadata.creation_timestamp or MIN_TIME),
-            toleration_s,
+            max(t.time_added or moment.wall, pod.metadata.creation_timestamp or MIN_TIME), delay_s
         )
-        for no_execute in evicting
-        if (toleration_s := _get_toleration_s(pod, no_execute)) is not None
+        for t in evicting
+        if (delay_s := _get_toleration_s(pod, t)) is not None
     ]
-    taint = next((no_execute for no_execute in evicting if no_execute.key == TAINT.key), TAINT)
+    taint = next((t for t in evicting if t.key == TAINT.key), TAINT)
     state = (
         StuckPodState.TOLERATING if _get_toleration_s(pod, taint) is None else StuckPodState.BOUND
     )
@@ -176,13 +170,9 @@ def _build_stuck_pod(node: Node, pod: Pod, moment: Moment) -> StuckPod:
 
 def _get_toleration_s(pod: Pod, taint: Taint) -> int | None:
     """The first matching toleration counts. None: without a limit."""
-    for toleration in pod.spec.tolerations:
-        if tolerates(toleration, taint):
-            return (
-                None
-                if toleration.toleration_seconds is None
-                else max(toleration.toleration_seconds, 0)
-            )
+    for rule in pod.spec.tolerations:
+        if tolerates(rule, taint):
+            return None if rule.toleration_seconds is None else max(rule.toleration_seconds, 0)
     return 0
 
 
@@ -211,9 +201,7 @@ def _build_stuck_volume(
 
 
 def _describe_pods(status: LostNodeStatus) -> list[str]:
-    by_state = {
-        state: [pod.name for pod in status.pods if pod.state is state] for state in StuckPodState
-    }
+    by_state = {state: [p.name for p in status.pods if p.state is state] for state in StuckPodState}
     messages = []
     if terminating := by_state[StuckPodState.TERMINATING]:
         if status.is_ready:
@@ -249,9 +237,7 @@ def _describe_volumes(status: LostNodeStatus) -> list[str]:
     by_outcome: dict[str, list[str]] = {}
     for volume in status.volumes:
         by_outcome.setdefault(_describe_detach(status, volume), []).append(volume.name)
-    return [
-        f"{format_items(volumes, 'volume')}: {outcome}" for outcome, volumes in by_outcome.items()
-    ]
+    return [f"{format_items(group, 'volume')}: {outcome}" for outcome, group in by_outcome.items()]
 
 
 def _describe_detach(status: LostNodeStatus, volume: StuckVolume) -> str:

@@ -96,24 +96,20 @@ def read_power_state(view: View, node: Node, since: float, moment: Moment) -> Po
     """
     readings = []
     for kind, subject in list_power_queries(view, node):
-        observation = view.observation(kind, subject)
-        if observation is None or observation.requested_at < since:
+        response = view.observation(kind, subject)
+        if response is None or response.requested_at < since:
             return None
         reading = (
-            _from_cloud(node, observation)
-            if kind is QueryKind.INSTANCE
-            else _from_fencing(observation)
+            _from_cloud(node, response) if kind is QueryKind.INSTANCE else _from_fencing(response)
         )
-        max_age_s = view.settings.timing.power_state_ttl_s
-        if reading.state is PowerState.OFF and moment.mono - observation.requested_at > max_age_s:
+        ttl_s = view.settings.timing.power_state_ttl_s
+        if reading.state is PowerState.OFF and moment.mono - response.requested_at > ttl_s:
             stale = (
-                f"{reading.detail}, but that response is over {max_age_s:g} s old "
+                f"{reading.detail}, but that response is over {ttl_s:g} s old "
                 "(timing.powerStateTTL)"
             )
             reading = PowerReading(PowerState.UNKNOWN, stale)
-        readings.append(
-            msgspec.structs.replace(reading, expires_at=observation.requested_at + max_age_s)
-        )
+        readings.append(msgspec.structs.replace(reading, expires_at=response.requested_at + ttl_s))
     for state in (PowerState.ON, PowerState.OFF):
         for reading in readings:
             if reading.state is state:
@@ -122,9 +118,7 @@ def read_power_state(view: View, node: Node, since: float, moment: Moment) -> Po
         f'providerID "{node.provider_id}" belongs to no configured cloud, and there is no fencing '
         "plug-in (use --cloud or --fencing)"
     )
-    return PowerReading(
-        PowerState.UNKNOWN, "; ".join(reading.detail for reading in readings) or no_source
-    )
+    return PowerReading(PowerState.UNKNOWN, "; ".join(r.detail for r in readings) or no_source)
 
 
 def _from_cloud(node: Node, observation: Observation[CloudInstance]) -> PowerReading:

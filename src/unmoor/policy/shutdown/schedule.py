@@ -65,12 +65,10 @@ class ShutdownSchedule(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
 
     @property
     def pods(self) -> tuple[ScheduledPod, ...]:
-        """All pods, in order."""
         return tuple(pod for phase in self.phases for pod in phase.pods)
 
     @property
     def exceeds_limit(self) -> bool:
-        """True when logind is known to allow less than is requested."""
         return self.limit_s is not None and self.requested_s > self.limit_s
 
 
@@ -123,12 +121,10 @@ def build_schedule(
     A phase with pods counts in full, because it also waits for their volumes.
     """
     phases, total_s = [], 0
-    for priority_group in group_by_priority(
-        config.buckets, (pod for pod in pods if not pod.is_terminal)
-    ):
-        priority, period_s = priority_group.bucket.priority, priority_group.bucket.period_s
+    for group in group_by_priority(config.buckets, (pod for pod in pods if not pod.is_terminal)):
+        priority, period_s = group.bucket.priority, group.bucket.period_s
         left_s = None if limit_s is None else limit_s - total_s
-        scheduled = tuple(_schedule_pod(pod, period_s, left_s) for pod in priority_group.pods)
+        scheduled = tuple(_schedule_pod(pod, period_s, left_s) for pod in group.pods)
         phases.append(
             SchedulePhase(priority=priority, period_s=period_s, starts_by_s=total_s, pods=scheduled)
         )

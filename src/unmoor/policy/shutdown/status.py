@@ -24,7 +24,6 @@ REJECTED_STATUS_MESSAGE = f"Pod was rejected: {REJECTED_MESSAGE}"
 
 
 def is_announced_by_kubelet(node: Node) -> bool:
-    """Return whether the Ready condition reports that the node is shutting down."""
     ready = find_condition(node.status.conditions, "Ready")
     return ready is not None and NOT_READY_MESSAGE in ready.message
 
@@ -62,7 +61,6 @@ def disrupted(pod: Pod, now: datetime) -> JSON:
 
 
 def is_disrupted(pod: Pod) -> bool:
-    """True for a pod with the condition that ``disrupted`` sets."""
     target = find_condition(pod.status.conditions, "DisruptionTarget")
     return target is not None and target.message == TERMINATED_MESSAGE
 

@@ -120,7 +120,6 @@ class DrainPlan(msgspec.Struct, frozen=True):
 
 
 def get_tier(pod: Pod) -> int:
-    """Return the pod's index in :data:`TIERS`."""
     name = pod.spec.priority_class_name
     return TIERS.index(name) if name in TIERS else 0
 
@@ -153,9 +152,7 @@ def plan_drain(
         )
     tier = min((get_tier(pod) for pod in waiting if pod.uid not in returning), default=0)
     to_evict = [
-        pod
-        for pod in running
-        if get_tier(pod) == tier or pod.uid in returning or _is_urgent(pod, left_s)
+        p for p in running if get_tier(p) == tier or p.uid in returning or _is_urgent(p, left_s)
     ]
     if left_s is not None:
         to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
@@ -233,7 +230,6 @@ def is_blocked_by_pdbs(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> bool:
 
 
 def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
-    """Describe the PDB that blocks a pod, with its status and the remedy."""
     name = f"{pod.namespace}/{pod.name}"
     listed = ", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
     if len(pdbs) > 1:

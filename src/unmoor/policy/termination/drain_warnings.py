@@ -42,7 +42,6 @@ SUMMARY_MESSAGES = {
 
 
 def get_warnings(pod: Pod) -> tuple[DrainWarning, ...]:
-    """Return the warnings for evicting a pod."""
     checks = {
         DrainWarning.BARE: pod.is_unmanaged,
         DrainWarning.EMPTY_DIR: pod.has_empty_dir,

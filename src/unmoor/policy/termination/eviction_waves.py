@@ -22,10 +22,7 @@ MAX_SEQUENTIAL_NODES = 10
 
 
 def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
-    """Return a pod's size bucket, or 0 if its requests are invalid.
-
-    ``requests`` caches parsed requests across calls.
-    """
+    """Return a pod's size bucket, or 0 if its requests are invalid."""
     try:
         return size_class(pod, (requests or RequestsCache()).get(pod))
     except QuantityError:
@@ -57,18 +54,13 @@ def build_eviction_waves(
     )
     pods = [view.all(kinds.PODS)[key] for key in moved]
     requests = RequestsCache()
-    sort_keys = {
+    order = {
         pod.key: (-get_pod_size(pod, requests) if largest_first else 0, _get_creation_delay(pod))
         for pod in pods
     }
 
     def rank(pod: Pod) -> tuple[object, ...]:
-        return (
-            sort_keys[pod.key],
-            nodes.get(pod.node_name, -1),
-            -(pod.spec.priority or 0),
-            pod.key,
-        )
+        return (order[pod.key], nodes.get(pod.node_name, -1), -(pod.spec.priority or 0), pod.key)
 
     evicted = Counter[tuple[float, Key]]()
     waves: dict[tuple[int, float, int], list[Pod]] = {}
@@ -82,7 +74,7 @@ def build_eviction_waves(
         for (_, _, batch), wave in waves.items():
             wave.reverse()
             if not batch:  # Later batches start whenever a PDB recovers, regardless of size.
-                wave.sort(key=lambda pod: sort_keys[pod.key])
+                wave.sort(key=lambda pod: order[pod.key])
     return [waves[key] for key in sorted(waves)]
 
 
@@ -93,11 +85,7 @@ def make_batch_key(
     if not largest_first:
         return lambda _: (0, 0)
     requests = RequestsCache()
-    nodes = {
-        name: index
-        for index, name in enumerate(node_names)
-        if len(node_names) <= MAX_SEQUENTIAL_NODES
-    }
+    nodes = {n: i for i, n in enumerate(node_names) if len(node_names) <= MAX_SEQUENTIAL_NODES}
     return lambda pod: (-get_pod_size(pod, requests), nodes.get(pod.node_name, 0))
 
 

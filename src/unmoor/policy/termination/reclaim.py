@@ -29,19 +29,19 @@ PLANNING_S = 10.0
 
 
 def get_reclaim_time(view: View, node: Node) -> datetime | None:
-    """Return when the cloud reclaims the node's instance, None if it has not warned."""
+    """Return when the cloud reclaims the node's instance, or None without a notice."""
     times = (machine.reclaim_at for machine in view.machines_by_provider_id(node.provider_id))
     return min(filter(None, times), default=None)
 
 
 def get_remaining_s(view: View, node: Node, moment: Moment) -> float | None:
-    """Return the time in which the node's pods must end, None without a warning."""
+    """Return the time in which the node's pods must end, or None without a reclaim notice."""
     deadline = get_reclaim_time(view, node)
     return None if deadline is None else (deadline - moment.wall).total_seconds() - MARGIN_S
 
 
 def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
-    """Return, by uid, the pods that are on a warned node or may replace a pod that is."""
+    """Return, by UID, the pods on a node with a reclaim notice, and their possible replacements."""
     owners = {
         owner.uid
         for machine in view.all(MACHINES).values()

@@ -26,7 +26,6 @@ _TYPES = {
 
 
 def to_undecodable(kind: str, raw: JSON, error: object) -> Undecodable:
-    """Describe ``raw`` as far as it is readable. ``error`` is the decoder's error."""
     meta, spec = _get_object(raw, "metadata"), _get_object(raw, "spec")
     ref = Ref(
         kind,
@@ -61,10 +60,8 @@ def _append_value(problem: str, raw: JSON) -> str:
     for part in _PART.finditer(match["path"]):
         try:
             if part["any"]:
-                bad_keys = [
-                    key for key, item in value.items() if _TYPES[type(item)] == match["type"]
-                ]
-                value = {bad_keys[0]: value[bad_keys[0]]}
+                keys = [key for key, item in value.items() if _TYPES[type(item)] == match["type"]]
+                value = {keys[0]: value[keys[0]]}
                 break
             value = value[part["field"] or int(part["index"])]
         except (LookupError, TypeError, AttributeError):

@@ -96,8 +96,7 @@ class InvalidObjectMessage(str):
     __slots__ = ()
 
 
-def ignore_error(_resource: Resource[Any], _problem: str) -> None:
-    """Discard the error."""
+def ignore_error(_resource: Resource[Any], _problem: str) -> None: ...
 
 
 class _PagesExpired(ApiError):
@@ -146,7 +145,6 @@ class Informer:
         return self._synced.is_set()
 
     async def wait_synced(self) -> None:
-        """Wait until every kind has been listed at least once."""
         await self._synced.wait()
 
     async def run(
@@ -159,11 +157,9 @@ class Informer:
         else:
             self._synced.set()
         async with asyncio.TaskGroup() as tasks:
-            for resource in resources:
-                query = (queries or {}).get(resource.kind, ALL)
-                tasks.create_task(
-                    self._run_kind(resource, query), name=f"informer of {resource.plural}"
-                )
+            for res in resources:
+                query = (queries or {}).get(res.kind, ALL)
+                tasks.create_task(self._run_kind(res, query), name=f"informer of {res.plural}")
 
     async def _run_kind(self, resource: Resource[Any], query: Query) -> None:
         cursor = _Cursor()
@@ -300,7 +296,6 @@ class Informer:
             await self._clock.sleep(self._backoff_s(cursor.failures, retry_after_s))
 
     def _backoff_s(self, failures: int, retry_after_s: float) -> float:
-        """Return the jittered backoff, or the server's capped Retry-After if that is longer."""
         timing = self._timing()
         backoff_s: float = timing.watch_backoff_s * 2 ** min(failures - 1, 10)
         capped_s = min(backoff_s, timing.max_watch_backoff_s)
@@ -342,7 +337,6 @@ def _needs_relist(event: Any) -> bool:
 
 
 def _resource_version(obj: Any) -> str:
-    """The resourceVersion of a struct or of plain JSON."""
     if isinstance(obj, dict):
         return str(obj.get("metadata", {}).get("resourceVersion", ""))
     return str(obj.metadata.resource_version)

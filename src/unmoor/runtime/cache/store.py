@@ -37,7 +37,6 @@ Listener = Callable[[str, Any | None, Any | None], None]
 
 
 def resource_version(obj: Object) -> int:
-    """Return the resourceVersion as an integer; 0 if it is missing or not numeric."""
     return _parse_version(obj.metadata.resource_version)
 
 
@@ -47,29 +46,25 @@ class Store(View):
     def __init__(
         self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
     ) -> None:
-        """Start empty."""
         super().__init__(settings, identity)
         self._listeners: list[Listener] = []
         self._observation_listeners: list[Callable[[QueryKind, str], None]] = []
         self._tombstones: OrderedDict[str, float] = OrderedDict()
         self._undecodable_at: dict[str, dict[Key, float]] = {kind: {} for kind in KINDS}
         self._touched: dict[str, set[Key | str]] = {}
-        """Per kind being listed: keys and UIDs updated by own requests since the list began."""
+        """Per kind being listed: keys and UIDs that this process has read or written since then."""
         self._listed: dict[str, set[Key]] = {}
         """Per kind being replaced: the keys that the list has been applied to so far."""
 
     def subscribe(self, listener: Listener) -> None:
-        """Call ``listener`` on every change, in subscription order."""
         self._listeners.append(listener)
 
     def subscribe_observations(self, listener: Callable[[QueryKind, str], None]) -> None:
-        """Call ``listener`` with the kind and subject of every recorded observation."""
         self._observation_listeners.append(listener)
 
     # Called by informers.
 
     def begin_list(self, resource: Resource[Any]) -> None:
-        """Note the start of a list, which will supersede everything cached so far."""
         self._touched[resource.kind] = set()
         self._listed.pop(resource.kind, None)
 
@@ -263,20 +258,16 @@ class Store(View):
         else:
             self._add_tombstone(uid, math.inf)
 
-    def record(self, query_kind: QueryKind, subject: str, observation: Observation[Any]) -> None:
-        """Store the latest observation for a query."""
-        by_subject = self._observations[query_kind]
+    def record(self, kind: QueryKind, subject: str, new: Observation[Any]) -> None:
+        by_subject = self._observations[kind]
         earlier = by_subject.pop(subject, None)
-        by_subject[subject] = (
-            observation.with_previous(earlier) if query_kind is QueryKind.SELECTION else observation
-        )
+        by_subject[subject] = new.with_previous(earlier) if kind is QueryKind.SELECTION else new
         while len(by_subject) > MAX_OBSERVATIONS:
             del by_subject[next(iter(by_subject))]
         for listener in self._observation_listeners:
-            listener(query_kind, subject)
+            listener(kind, subject)
 
     def forget_observation(self, query_kind: QueryKind, subject: str) -> None:
-        """Drop one observation, if present."""
         self._observations[query_kind].pop(subject, None)
 
     def forget_observations(self) -> None:
@@ -284,7 +275,6 @@ class Store(View):
         self._observations.clear()
 
     def configure(self, settings: Settings) -> None:
-        """Replace the settings."""
         self.settings = settings
         self.version += 1
 
@@ -299,14 +289,11 @@ class Store(View):
             return False
         return key not in self._listed.get(kind, ())
 
-    def _predates_list(self, kind: str, cached: Any, as_of: float) -> bool:
+    def _predates_list(self, kind: str, obj: Any, as_of: float) -> bool:
         """True if a list as of this version would include the object if it still existed."""
-        return resource_version(cached) <= as_of or self._is_superseded(
-            kind, cached.key, cached.uid
-        )
+        return resource_version(obj) <= as_of or self._is_superseded(kind, obj.key, obj.uid)
 
     def _is_stale(self, uid: str, version: float, cached: Any | None) -> bool:
-        """True if an update is no newer than the cached object or its tombstone."""
         if version <= self._tombstones.get(uid, -1):
             return True
         return cached is not None and version <= resource_version(cached)

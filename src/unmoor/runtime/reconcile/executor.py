@@ -33,7 +33,6 @@ class ThreadExecutor:
     """Runs work on one daemon thread, which starts with the first work."""
 
     def __init__(self, name: str = "unmoor-pass", gc_tuner: GcTuner | None = None) -> None:
-        """``name`` is the thread's name; ``gc_tuner`` keeps full collections out of passes."""
         self._name = name
         self._gc_context = nullcontext if gc_tuner is None else gc_tuner.during_pass
         self._jobs: SimpleQueue[_Job] = SimpleQueue()

@@ -137,7 +137,6 @@ class Interpreter:
         recorder: Recorder,
         fencing: Fencing | None = None,
     ) -> None:
-        """Store the ports."""
         self._api = api
         self._store = store
         self._clock = clock
@@ -153,7 +152,6 @@ class Interpreter:
         self._inbox = InterruptionInbox(None, store, clock)
 
     def use_interruptions(self, interruptions: Interruptions | None) -> None:
-        """Receive and acknowledge interruption notices through this port."""
         self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
 
     async def execute(
@@ -252,7 +250,6 @@ class Interpreter:
                 return None
 
     def _record_local(self, effect: Nominate | Avoid | Suppose) -> None:
-        """Store locally generated state as observations."""
         if isinstance(effect, Suppose):
             self._record_result(
                 QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions, None
@@ -430,21 +427,19 @@ class Interpreter:
         return await self._query_cloud(QueryKind.TERMINATION, effect.provider_id, terminate)
 
     async def _observe(self, effect: Observe) -> Problem | None:
-        kind, subject = effect.kind, effect.subject
+        kind, key = effect.kind, effect.subject
         match kind:
-            case _ if kind in _CLOUD_QUERIES:  # of the cloud
+            case _ if kind in _CLOUD_QUERIES:
                 query = _CLOUD_QUERIES[kind]
-                return await self._query_cloud(kind, subject, lambda cloud: query(cloud, subject))
+                return await self._query_cloud(kind, key, lambda cloud: query(cloud, key))
             case QueryKind.OBJECT if effect.ref is not None:
                 problem = await self._read(effect.ref)
-                self._record_result(kind, subject, True if problem is None else None, problem)
+                self._record_result(kind, key, True if problem is None else None, problem)
                 return problem
             case QueryKind.POWER:
-                return await self._run_query(kind, subject, lambda: self._power_state(effect.ref))
+                return await self._run_query(kind, key, lambda: self._power_state(effect.ref))
             case QueryKind.MESSAGES | QueryKind.SCHEDULED_EVENTS:
-                return await self._run_query(
-                    kind, subject, lambda: self._inbox.fetch(kind, subject)
-                )
+                return await self._run_query(kind, key, lambda: self._inbox.fetch(kind, key))
             case QueryKind.PODS:
                 return await self._list_node_pods(effect.subject)
             case QueryKind.NODES:
@@ -461,14 +456,12 @@ class Interpreter:
         return await self._run_query(kind, subject, lambda: query(self._require_cloud()))
 
     async def _run_query(self, kind: QueryKind, subject: str, call: _Call) -> Problem | None:
-        started_at, result, problem = self._clock.now().mono, None, None
+        start, result, problem = self._clock.now().mono, None, None
         try:
             result = await call()
         except PortError as error:
             problem = to_problem(error)
-        self._store.record(
-            kind, subject, Observation(self._clock.now(), result, problem, started_at)
-        )
+        self._store.record(kind, subject, Observation(self._clock.now(), result, problem, start))
         return problem
 
     async def _power_state(self, ref: Ref | None) -> str:

@@ -17,7 +17,6 @@ class InterruptionInbox:
     """The part of the interpreter that uses the interruptions port."""
 
     def __init__(self, port: Interruptions | None, store: Store, clock: Clock) -> None:
-        """Without a port, every call fails."""
         self._port = port
         self._store = store
         self._clock = clock
@@ -34,10 +33,8 @@ class InterruptionInbox:
                 wait_s=timing.interruption_poll_timeout_s,
                 visibility_s=timing.interruption_visibility_timeout_s,
             )
-        for notice in notices:
-            self._store.record(
-                QueryKind.INTERRUPTION, notice.id, Observation(self._clock.now(), notice)
-            )
+        for msg in notices:
+            self._store.record(QueryKind.INTERRUPTION, msg.id, Observation(self._clock.now(), msg))
         return len(notices)
 
     async def acknowledge(self, notice: Interruption) -> Problem | None:

@@ -57,11 +57,9 @@ class InlineExecutor:
     """Runs a pass on the event loop, and awaits ``delay`` before returning the result."""
 
     def __init__(self, delay: Callable[[], Awaitable[None]] | None = None) -> None:
-        """Without ``delay``, results are returned immediately."""
         self._delay = delay
 
     async def run(self, work: Callable[[], Any]) -> Any:
-        """Run ``work`` and return its result."""
         result = work()
         if self._delay is not None:
             await self._delay()
@@ -81,7 +79,6 @@ class ReconcileLoop:
         observers: Sequence[Observer] = (),
         may_act: MayAct = lambda: True,
     ) -> None:
-        """Store the dependencies that all workers share."""
         self.store = store
         self.interpreter = interpreter
         self.clock = clock
@@ -111,7 +108,6 @@ class ReconcileLoop:
                 tasks.create_task(worker.run(tasks), name=worker.reconciler.name)
 
     def enqueue_all(self) -> None:
-        """Reconcile every key again, after a change of leadership or settings."""
         for worker in self._workers:
             worker.enqueue_all()
 
@@ -128,15 +124,11 @@ class ReconcileLoop:
 
     @property
     def is_idle(self) -> bool:
-        """True when no key is ready or being reconciled."""
         return all(worker.is_idle for worker in self._workers)
 
     def has_urgent_backlog(self) -> bool:
         """Return whether reconcilers that are not urgent should wait."""
-        if (
-            sum(worker.in_flight + len(worker.queue) for worker in self._urgent_workers)
-            < URGENT_BACKLOG
-        ):
+        if sum(w.in_flight + len(w.queue) for w in self._urgent_workers) < URGENT_BACKLOG:
             self._backlog_since = None
             return False
         now = self.clock.now().mono
@@ -146,13 +138,10 @@ class ReconcileLoop:
 
     def worker_usage(self) -> dict[str, tuple[int, int]]:
         """Return (keys in flight, concurrency limit) by reconciler name."""
-        return {
-            worker.reconciler.name: (worker.in_flight, worker.max_in_flight)
-            for worker in self._workers
-        }
+        return {w.reconciler.name: (w.in_flight, w.max_in_flight) for w in self._workers}
 
     def record(self, record: StepRecord) -> None:
-        """Hand a record to every observer."""
+        """Pass a record to every observer; a crash of one is reported to the others."""
         crashes: list[tuple[Observer, str]] = []
         for observer in self._observers:
             try:
@@ -168,10 +157,8 @@ class ReconcileLoop:
 
     def _on_change(self, kind: str, old: Any | None, new: Any | None) -> None:
         # A blocked worker rechecks on every change whether it can continue.
-        for worker in (
-            self._workers if self.blocked_workers else self._workers_by_kind.get(kind, ())
-        ):
-            worker.on_change(kind, old, new)
+        for w in self._workers if self.blocked_workers else self._workers_by_kind.get(kind, ()):
+            w.on_change(kind, old, new)
 
     def _on_observation(self, kind: QueryKind, subject: str) -> None:
         for worker in self._workers:
@@ -199,7 +186,6 @@ class _Worker:
 
     @property
     def is_idle(self) -> bool:
-        """True when no key is ready, being reconciled or still to be scanned."""
         return self.queue.is_idle and self._scan is None
 
     def enqueue_all(self) -> None:
@@ -225,7 +211,6 @@ class _Worker:
                     yield count
 
     def on_change(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue the keys that a changed object maps to."""
         for key in self._map_keys(kind, old, new):
             self.queue.add(key)
             if new is not None and self.reconciler.resync_s is not None:
@@ -234,7 +219,6 @@ class _Worker:
             self._ready.set()
 
     def enqueue(self, key: Key) -> None:
-        """Enqueue one key."""
         self.queue.add(key)
         self._ready.set()
 
@@ -249,7 +233,6 @@ class _Worker:
         return keys
 
     async def run(self, tasks: asyncio.TaskGroup) -> None:
-        """Reconcile ready keys until cancelled."""
         clock = self._loop.clock
         while True:
             # Any change between here and the wait sets it again.
@@ -287,7 +270,6 @@ class _Worker:
             self._loop.blocked_workers -= 1
 
     async def _wait(self, until: float | None) -> None:
-        """Wait for a change, or at most until ``until`` if it is set."""
         if until is None:
             await self._ready.wait()
             return
@@ -338,7 +320,6 @@ class _Worker:
         self._finish(key, StepRecord(name, key, moment, version, step, outcomes, crash))
 
     def _finish(self, key: Key, record: StepRecord) -> None:
-        """Store the memory, notify the observers and requeue the key."""
         self._store_memory(key, None if record.crash else record.step.memory)
         self._loop.record(record)
         now = self._loop.clock.now().mono
@@ -355,17 +336,13 @@ class _Worker:
         self.in_flight -= 1
         self._ready.set()
 
-    def _finish_crashed(self, key: Key, moment: Moment, crash: str) -> None:
+    def _finish_crashed(self, key: Key, now: Moment, crash: str) -> None:
         version = self._loop.store.version
-        self._finish(
-            key, StepRecord(self.reconciler.name, key, moment, version, Step(), crash=crash)
-        )
+        self._finish(key, StepRecord(self.reconciler.name, key, now, version, Step(), crash=crash))
 
-    def _record_crash(self, subject: Key, moment: Moment, crash: str) -> None:
+    def _record_crash(self, key: Key, now: Moment, crash: str) -> None:
         version = self._loop.store.version
-        self._loop.record(
-            StepRecord(self.reconciler.name, subject, moment, version, Step(), crash=crash)
-        )
+        self._loop.record(StepRecord(self.reconciler.name, key, now, version, Step(), crash=crash))
 
     def _store_memory(self, key: Key, memory: Any | None) -> None:
         self.memories.pop(key, None)

@@ -66,5 +66,4 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def new_or_old(old: Object | None, new: Object | None) -> Any:
-    """Return the new object, or the old one if it was deleted."""
     return new if new is not None else old

@@ -69,12 +69,10 @@ def map_unready_node_with_volumes(view: View, old: Node | None, new: Node | None
 def map_attachment_to_unready_node(
     view: View, old: VolumeAttachment | None, new: VolumeAttachment | None
 ) -> Iterable[str]:
-    """The node that a volume is attached to, when it is not Ready."""
     return map_unready_node_with_volumes(view, None, view.node(new_or_old(old, new).spec.node_name))
 
 
 def map_shutdown_pod_to_owner(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """If cleanup is enabled, the controller of a pod that a node shutdown terminated."""
     return (
         ()
         if view.settings.shutdown_pod_history_limit is None
@@ -85,7 +83,6 @@ def map_shutdown_pod_to_owner(view: View, old: Pod | None, new: Pod | None) -> I
 def map_node_to_shutdown_pod_owners(
     view: View, old: Node | None, new: Node | None
 ) -> Iterable[str]:
-    """The same for all pods of a node, when it is first seen."""
     if view.settings.shutdown_pod_history_limit is None or old is not None or new is None:
         return ()
     return _shutdown_pod_owners(view.pods_on(new.name))
@@ -126,13 +123,11 @@ SHUTDOWN_RECONCILERS: tuple[Reconciler, ...] = (
 
 
 def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """The node itself, once it is being deleted."""
     del view, old
     return (new.name,) if new is not None and new.is_deleting else ()
 
 
 def map_pod_to_deleting_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """The node that a pod is on, or was on, when that node is being deleted."""
     return _filter_deleting(view, {pod.spec.node_name for pod in (old, new) if pod is not None})
 
 
@@ -148,15 +143,12 @@ def map_machine_to_deleting_nodes(
 ) -> Iterable[str]:
     """A Machine's deleting nodes, whose ownership may have changed."""
     ids = {obj.provider_id for obj in (old, new) if obj is not None}
-    return _filter_deleting(
-        view, {node.name for id_ in ids for node in view.nodes_by_provider_id(id_)}
-    )
+    return _filter_deleting(view, {n.name for id_ in ids for n in view.nodes_by_provider_id(id_)})
 
 
 def map_attachment_to_deleting_node(
     view: View, old: VolumeAttachment | None, new: VolumeAttachment | None
 ) -> Iterable[str]:
-    """The node that a volume is attached to."""
     return _filter_deleting(view, {obj.spec.node_name for obj in (old, new) if obj is not None})
 
 
@@ -176,12 +168,10 @@ def map_machine(view: View, old: Machine | None, new: Machine | None) -> Iterabl
 
 
 def map_node_to_machine(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """The machine behind a node."""
     return _machine_names(view, {obj.provider_id for obj in (old, new) if obj is not None})
 
 
 def map_pod_to_machine(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """The Machine of the node that a pod is or was bound or nominated to."""
     names = {pod.spec.node_name or pod.nominated_to for pod in (old, new) if pod is not None}
     nodes = [node for name in names if (node := view.node(name)) is not None]
     return _machine_names(view, {node.spec.provider_id for node in nodes})
@@ -190,7 +180,6 @@ def map_pod_to_machine(view: View, old: Pod | None, new: Pod | None) -> Iterable
 def map_provisioner_to_machines(
     view: View, old: Provisioner | None, new: Provisioner | None
 ) -> Iterable[str]:
-    """All Machines of a Provisioner, unless only its status changed."""
     if old is not None and new is not None and _provisioner_state(old) == _provisioner_state(new):
         return ()
     names = {obj.name for obj in (old, new) if obj is not None}
@@ -211,7 +200,6 @@ def _machine_names(view: View, provider_ids: set[str]) -> Iterable[str]:
 
 
 def map_unschedulable_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """Trigger provisioning when a pod becomes unschedulable without a nominated node."""
     del view
     return (SINGLETON_KEY,) if _needs_capacity(new) and not _needs_capacity(old) else ()
 
@@ -231,7 +219,6 @@ def map_departing_node(view: View, old: Node | None, new: Node | None) -> Iterab
 
 
 def map_reclaimed_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """Trigger provisioning at once when a Machine is deleted after a spot warning."""
     del view
     return (SINGLETON_KEY,) if _is_reclaimed(new) and not _is_reclaimed(old) else ()
 
@@ -241,39 +228,26 @@ def _is_reclaimed(obj: Machine | None) -> bool:
 
 
 def map_disruption(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
-    """Trigger on any change of a Disruption."""
     del view, old, new
     return (SINGLETON_KEY,)
 
 
 def map_disrupted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """Trigger on a node that has or had the disruption annotation."""
     del view
     return (SINGLETON_KEY,) if any(obj is not None and obj.disruption for obj in (old, new)) else ()
 
 
 def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """Trigger on a node that has or had the soft taint."""
     del view
-    return (
-        (SINGLETON_KEY,)
-        if any(obj is not None and obj.has_soft_taint for obj in (old, new))
-        else ()
-    )
+    return (SINGLETON_KEY,) if any(n is not None and n.has_soft_taint for n in (old, new)) else ()
 
 
 def map_replacement_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """Trigger on a Machine that is or was a command's replacement."""
     del view
-    return (
-        (SINGLETON_KEY,)
-        if any(obj is not None and obj.replacement_for for obj in (old, new))
-        else ()
-    )
+    return (SINGLETON_KEY,) if any(m is not None and m.replacement_for for m in (old, new)) else ()
 
 
 def map_provisioner(view: View, old: Provisioner | None, new: Provisioner | None) -> Iterable[str]:
-    """The provisioner itself."""
     del view
     return (new_or_old(old, new).name,)
 
@@ -281,7 +255,6 @@ def map_provisioner(view: View, old: Provisioner | None, new: Provisioner | None
 def map_template(
     view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
 ) -> Iterable[str]:
-    """The node template itself."""
     del view
     return (new_or_old(old, new).name,)
 
@@ -289,7 +262,6 @@ def map_template(
 def map_provisioner_to_template(
     view: View, old: Provisioner | None, new: Provisioner | None
 ) -> Iterable[str]:
-    """The node template that a provisioner names, when that has changed."""
     del view
     before, after = (None if obj is None else obj.spec.provider_ref for obj in (old, new))
     return (after.name,) if after is not None and after != before else ()
@@ -298,41 +270,33 @@ def map_provisioner_to_template(
 def map_template_to_machines(
     view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
 ) -> Iterable[str]:
-    """All machines of the provisioners that name a template."""
     name = new_or_old(old, new).name
-    users = [
+    provisioners = [
         obj.name
         for obj in view.sorted(PROVISIONERS)
         if obj.spec.provider_ref is not None and obj.spec.provider_ref.name == name
     ]
-    return [obj.name for user in users for obj in view.machines_launched_by(user)]
+    return [obj.name for owner in provisioners for obj in view.machines_launched_by(owner)]
 
 
 def map_machine_to_provisioner(
     view: View, old: Machine | None, new: Machine | None
 ) -> Iterable[str]:
-    """A Machine's Provisioner, when its contribution to the usage has changed."""
     if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
-    return _existing_provisioners(
-        view, {obj.provisioner_name for obj in (old, new) if obj is not None}
-    )
+    return _existing_provisioners(view, {m.provisioner_name for m in (old, new) if m is not None})
 
 
 def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node's Provisioner, when its contribution to the usage has changed."""
     if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
     nodes = [obj for obj in (old, new) if obj is not None]
-    machines = [
-        machine for node in nodes for machine in view.machines_by_provider_id(node.provider_id)
-    ]
+    machines = [m for node in nodes for m in view.machines_by_provider_id(node.provider_id)]
     names = {node.provisioner_name for node in nodes}
     return _existing_provisioners(view, names | {machine.provisioner_name for machine in machines})
 
 
 def _usage_state(obj: Machine | Node) -> tuple[object, ...]:
-    """The fields that affect a Provisioner's resource usage."""
     return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity)
 
 
@@ -349,7 +313,6 @@ def map_unowned_lease(view: View, old: Lease | None, new: Lease | None) -> Itera
 
 
 def map_deleted_node_to_lease(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """The lease of a node that is gone."""
     del view
     return (old.name,) if old is not None and new is None else ()
 
@@ -414,10 +377,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="steering",
         step=soft_taint.reconcile,
-        watches=(
-            WatchSpec("Disruption", map_disruption),
-            WatchSpec("Node", map_soft_tainted_node),
-        ),
+        watches=(WatchSpec("Disruption", map_disruption), WatchSpec("Node", map_soft_tainted_node)),
         is_singleton=True,
         mode=ExecutionMode.WORKER,
     ),
@@ -438,12 +398,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         triggered_by=QueryKind.INTERRUPTION,
         is_urgent=True,
     ),
-    Reconciler(
-        name="interruption-queue",
-        step=polling.receive,
-        is_singleton=True,
-        is_urgent=True,
-    ),
+    Reconciler(name="interruption-queue", step=polling.receive, is_singleton=True, is_urgent=True),
     Reconciler(name="scheduled-events", step=polling.find_scheduled, is_singleton=True),
     Reconciler(
         name="garbage",
@@ -461,9 +416,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         ),
     ),
     Reconciler(
-        name="consistency",
-        step=consistency.reconcile,
-        watches=(WatchSpec("Machine", map_machine),),
+        name="consistency", step=consistency.reconcile, watches=(WatchSpec("Machine", map_machine),)
     ),
     Reconciler(
         name="provisioner",
@@ -491,9 +444,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         is_singleton=True,
     ),
     Reconciler(
-        name="settings",
-        step=settings.reconcile,
-        watches=(WatchSpec("ConfigMap", map_settings),),
+        name="settings", step=settings.reconcile, watches=(WatchSpec("ConfigMap", map_settings),)
     ),
     *SHUTDOWN_RECONCILERS,
 )

@@ -33,7 +33,6 @@ class WorkQueue:
     """Keys that are ready, being processed, or delayed."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self._ready: OrderedDict[Key, None] = OrderedDict()
         self._processing: set[Key] = set()
         self._dirty: set[Key] = set()
@@ -51,11 +50,9 @@ class WorkQueue:
 
     @property
     def is_idle(self) -> bool:
-        """True when no key is ready or being processed."""
         return not self._ready and not self._processing
 
     def add(self, key: Key) -> None:
-        """Enqueue a key, or mark it dirty if it is being processed."""
         if key in self._processing:
             self._dirty.add(key)
         else:
@@ -106,9 +103,8 @@ class WorkQueue:
             self._ready.move_to_end(key, last=False)
 
     def failed(self, key: Key, now: float, retry_after_s: float = 0.0) -> float:
-        """Requeue a failed key with exponential backoff, and return the delay.
-
-        ``retry_after_s``: the server's Retry-After.
+        """Requeue with exponential backoff, or the server's longer Retry-After; return the
+        delay.
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
@@ -119,7 +115,7 @@ class WorkQueue:
         return delay_s
 
     def next_at(self) -> float | None:
-        """When the next waiting key wakes; None when none waits."""
+        """When the next delayed key is due; None if there is none."""
         while self._heap and self._is_stale(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
@@ -141,7 +137,6 @@ class WorkQueue:
             self._ready[key] = None
 
     def _is_stale(self, entry: tuple[float, int, Key]) -> bool:
-        """True if the key was processed or rescheduled since this entry was pushed."""
         return self._waiting.get(entry[2]) is not entry
 
     def _compact(self) -> None:

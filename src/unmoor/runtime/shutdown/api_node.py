@@ -33,13 +33,7 @@ class ApiNode:
     """One node, read and updated through the API server."""
 
     def __init__(
-        self,
-        api: Api,
-        clock: Clock,
-        name: str,
-        *,
-        log: Callable[[Log], None],
-        own_pod: str = "",
+        self, api: Api, clock: Clock, name: str, *, log: Callable[[Log], None], own_pod: str = ""
     ) -> None:
         """``own_pod``: ``namespace/name`` of the agent's own pod, which is never terminated."""
         self._api, self._clock, self._log = api, clock, log
@@ -51,7 +45,7 @@ class ApiNode:
         self._stopping: dict[str, asyncio.Event] = {}
         self._permits = asyncio.Semaphore(pod_deletion.MAX_CONCURRENT_PODS)
         self._killing: set[str] = set()
-        self._volumes_kept = 0
+        self._remaining_volumes = 0
         self.synced = asyncio.Event()
         """Set once the node and its pods have been listed."""
 
@@ -81,17 +75,16 @@ class ApiNode:
 
     @property
     def is_registered(self) -> bool:
-        """True while the Node is known to exist."""
         return self._store.node(self._name) is not None
 
     async def active_pods(self) -> Sequence[Pod]:
-        """The pods that can be terminated through the API, as last seen."""
+        """The cached pods that can be terminated through the API."""
         await self.synced.wait()
         pods = self._store.pods_on(self._name)
         active = [pod for pod in pods if self._is_active(pod)]
         spared = [pod for pod in pods if not (self._is_active(pod) or pod.is_terminal)]
         if (node := self._store.node(self._name)) is not None:
-            self._volumes_kept = pod_deletion.count_remaining_volumes(node, active, spared)
+            self._remaining_volumes = pod_deletion.count_remaining_volumes(node, active, spared)
         return active
 
     async def announce(self) -> None:
@@ -105,7 +98,7 @@ class ApiNode:
             await self._clear_reason(pod)
 
     async def uninstall(self) -> None:
-        """Remove all that an agent writes to its Node. Raises PortError."""
+        """Remove everything that the agent writes to its Node. Raises PortError."""
         await self._converge(
             lambda node, managers: (
                 node_patches.withdraw(node, managers) or node_patches.maintain(node, None)
@@ -113,7 +106,6 @@ class ApiNode:
         )
 
     async def publish(self, notice: Notice) -> None:
-        """Queue an event."""
         await self.synced.wait()
         if (target := notice.pod or self._store.node(self._name)) is not None:
             event = Publish(
@@ -138,7 +130,7 @@ class ApiNode:
         A volume that stays in ``status.volumesInUse`` is not detached for six minutes.
         """
         await self._recorder.flush()
-        while await self._count_volumes_in_use() > self._volumes_kept:
+        while await self._count_volumes_in_use() > self._remaining_volumes:
             await self._clock.sleep(RETRY_S)
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
@@ -240,14 +232,10 @@ class ApiNode:
 
     def _current(self, pod: Pod) -> Pod | None:
         """Return the cached pod; None once it is gone or waits only for finalizers."""
-        cached = self._store.get(PODS, pod.name, pod.namespace)
-        if (
-            cached is None
-            or cached.uid != pod.uid
-            or cached.metadata.deletion_grace_period_seconds == 0
-        ):
+        obj = self._store.get(PODS, pod.name, pod.namespace)
+        if obj is None or obj.uid != pod.uid or obj.metadata.deletion_grace_period_seconds == 0:
             return None
-        return cached
+        return obj
 
     def _on_change(self, kind: str, old: Any | None, _new: Any | None) -> None:
         self._any_changed.set()
@@ -318,10 +306,8 @@ class ApiNode:
         raise ApiError(HTTPStatus.CONFLICT, "Conflict", f"node/{self._name} keeps changing")
 
     def _agent_config(self, driver: ShutdownDriver) -> agent_annotation.AgentAnnotation:
-        config, link = driver.state.config, driver.state.logind
-        return agent_annotation.AgentAnnotation(
-            config, link.limit_s or None, link.error, self._own_pod
-        )
+        cfg, bus = driver.state.config, driver.state.logind
+        return agent_annotation.AgentAnnotation(cfg, bus.limit_s or None, bus.error, self._own_pod)
 
     async def _wait_for_config_change(self, driver: ShutdownDriver) -> None:
         before = self._agent_config(driver)

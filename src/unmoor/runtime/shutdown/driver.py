@@ -23,7 +23,6 @@ class ShutdownDriver:
     """The shutdown manager of one node. ``state`` is read-only, for admission, health and tests."""
 
     def __init__(self, config: Config, ports: ShutdownPorts) -> None:
-        """Nothing happens before ``run``."""
         self._ports = ports
         self.state = graceful.start(config).state
         self._pending: dict[asyncio.Task[None], Call] = {}
@@ -55,7 +54,6 @@ class ShutdownDriver:
                 self._run_immediate(protocol.Disconnect())
 
     async def until(self, holds: Callable[[graceful.ShutdownState], bool]) -> None:
-        """Wait until the predicate is true of the state."""
         while not holds(self.state):
             await self._changed.wait()
 
@@ -74,9 +72,7 @@ class ShutdownDriver:
         self._handle(protocol.PodBound(pod))
 
     def marks_seen(self) -> None:
-        """Report shutdown marks on the node or its pods, repeating the withdrawal if it was
-        done.
-        """
+        """Report leftover shutdown marks on the node or its pods, to repeat the withdrawal."""
         self._handle(protocol.MarksSeen())
 
     def _handle(self, event: Input) -> None:

@@ -20,7 +20,6 @@ MAX_MANAGER_BYTES = 128
 
 
 def validate_patch_options(options: RequestOptions, patch_type: PatchType) -> None:
-    """Raise 422 for invalid PatchOptions."""
     causes: list[StatusCause] = []
     if patch_type != "apply" and options.force is not None:
         text = "may not be specified for non-apply patch"
@@ -45,7 +44,6 @@ class ApplyRequest:
         options: RequestOptions,
         dry_run: bool,  # noqa: FBT001
     ) -> None:
-        """Store the target and the request options."""
         self._store, self._table, self._key = store, table, key
         self._options, self._dry_run = options, dry_run
 
@@ -55,7 +53,6 @@ class ApplyRequest:
         body: Any,
         subresource: str,
     ) -> JSON:
-        """Run the apply. ``begin_update`` starts an update of an existing object."""
         if subresource == "scale":
             return self._apply_scale(begin_update(self._table, self._key, subresource), body)
         if self._key not in self._table.objects and not subresource:
@@ -68,13 +65,11 @@ class ApplyRequest:
     def _merge(self, update: UpdateRequest, config: JSON) -> JSON:
         update.verb = "patch"
         update.dry_run, update.options = self._dry_run, self._options
-        options, subresource = self._options, update.manager_subresource
-        field_manager = field_tracking.new_field_manager(
-            self._store, self._table, options, APPLY, subresource
-        )
+        options, sub = self._options, update.manager_subresource
+        manager = field_tracking.new_field_manager(self._store, self._table, options, APPLY, sub)
         force = bool(options.force)
         new, update.managed_fields = field_tracking.apply_config(
-            field_manager, update.old, config, force=force
+            manager, update.old, config, force=force
         )
         return self._handle_nulls(new)
 
@@ -106,16 +101,14 @@ class ApplyRequest:
         if meta["name"] != name:
             text = f"the name of the object ({meta['name']}) does not match the name on the URL"
             raise errors.bad_request(f"{text} ({name})")
-        managed_fields = field_tracking.track_apply_create(
-            self._store, self._table, self._options, config
-        )
+        managed = field_tracking.track_apply_create(self._store, self._table, self._options, config)
         return create.create(
             self._store,
             self._table,
             namespace,
             config,
             dry_run=self._dry_run,
-            track_fields=lambda _body, _obj: managed_fields,
+            track_fields=lambda _body, _obj: managed,
         )
 
     def _apply_scale(self, update: UpdateRequest, body: Any) -> JSON:

@@ -48,11 +48,9 @@ class CachingDecoder:
     """Decodes raw JSON to structs, caching the latest version by type and UID."""
 
     def __init__(self) -> None:
-        """Start with an empty cache."""
         self._caches: dict[Any, dict[str, tuple[str, Any]]] = {}
 
     def decode(self, resource: Resource[T], obj: JSON) -> T | Undecodable:
-        """Decode the object as ``resource.type``, or return the decoding failure."""
         target_type: Any = resource.type
         if target_type == _RAW:
             return cast("T", obj)
@@ -74,7 +72,6 @@ class CachingDecoder:
         return decoded
 
     def forget(self, resource: Resource[Any], obj: JSON) -> None:
-        """Drop a deleted object from the cache."""
         self._caches.get(resource.type, {}).pop(obj["metadata"]["uid"], None)
 
 
@@ -91,7 +88,7 @@ class DirectApi:
         *,
         manager: str = DEFAULT_FIELD_MANAGER,
     ) -> None:
-        """Use ``manager`` as field manager. Clients of one server may share a decoder."""
+        """``manager`` is the field manager. Clients of one server may share a decoder."""
         self._server = server
         self._decoder = decoder or CachingDecoder()
         self._options = (
@@ -105,7 +102,6 @@ class DirectApi:
     async def list(
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
     ) -> ListPage[T]:
-        """List one page."""
         result = self._server.list(resource, query, limit=limit, continue_token=continue_token)
         items: list[T] = []
         broken: list[Undecodable] = []
@@ -120,7 +116,6 @@ class DirectApi:
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Stream changes after a resourceVersion until the server closes the watch."""
         watch = self._server.watch(resource, query, since=since)
         decode = self._decoder.decode
         try:
@@ -143,13 +138,11 @@ class DirectApi:
             watch.is_open = False
 
     async def get(self, ref: Ref) -> JSON:
-        """GET the current object."""
         return self._server.get(ref)
 
     async def create(
         self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
     ) -> JSON:
-        """POST."""
         return self._server.create(
             ref,
             _json_round_trip(body),
@@ -159,7 +152,6 @@ class DirectApi:
         )
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = "") -> JSON:
-        """PUT."""
         payload = _json_round_trip(body)
         return self._server.replace(ref, payload, subresource=subresource, options=self._options)
 
@@ -172,7 +164,6 @@ class DirectApi:
         subresource: str = "",
         dry_run: bool = False,
     ) -> JSON:
-        """PATCH."""
         payload = _json_round_trip(body)
         options = self._apply_options if patch_type == "apply" else self._options
         return self._server.patch(
@@ -185,7 +176,6 @@ class DirectApi:
         )
 
     async def delete(self, ref: Ref, options: DeleteOptions = _NO_OPTIONS) -> JSON:
-        """DELETE."""
         return self._server.delete(ref, options)
 
 
@@ -200,7 +190,6 @@ def _to_watch_event(
 async def send_bookmarks(
     server: ApiServer, clock: Clock, *, interval_s: float = BOOKMARK_INTERVAL_S
 ) -> None:
-    """Send bookmarks to all watches periodically, until cancelled."""
     while True:
         await clock.sleep(interval_s)
         server.send_bookmarks()

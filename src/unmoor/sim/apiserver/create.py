@@ -37,7 +37,6 @@ def create(
     dry_run: bool = False,
     track_fields: ManagedFieldsBuilder | None = None,
 ) -> JSON:
-    """Store a new object and return it as stored."""
     resource = table.resource
     check_kind(resource, body)
     meta = _build_metadata(store, table, namespace, body.get("metadata") or {})
@@ -73,10 +72,7 @@ def create(
 
 
 def restore(store: ApiStorage, table: ResourceTable, body: JSON) -> JSON:
-    """Store an object from another cluster, keeping its UID, times, owners and status.
-
-    Only the resourceVersion is assigned here.
-    """
+    """Store an object from another cluster as it is, with only a new resourceVersion."""
     resource = table.resource
     check_kind(resource, body)
     meta = dict(body.get("metadata") or {})
@@ -94,7 +90,6 @@ def restore(store: ApiStorage, table: ResourceTable, body: JSON) -> JSON:
 
 
 def _prune_and_default(table: ResourceTable, obj: JSON) -> JSON:
-    """Apply the CRD schema, or else the table's defaulter."""
     if table.crd_schema is not None:
         return table.crd_schema.prune(obj)
     return obj if table.defaulter is None else table.defaulter(obj, True)
@@ -139,7 +134,6 @@ def _decode_error(resource: Resource[Any], problem: str) -> Exception:
 def _build_metadata(
     store: ApiStorage, table: ResourceTable, namespace: str, requested: JSON
 ) -> JSON:
-    """Build a new object's metadata from the client's fields and the server-set ones."""
     _check_create_metadata(table, namespace, requested)
     meta = {field: value for field, value in requested.items() if value is not None}
     for field in _SERVER_SET_FIELDS:
@@ -177,21 +171,17 @@ def _check_create_metadata(table: ResourceTable, namespace: str, requested: JSON
         raise errors.new_error(500, "", text)
 
 
-def _admit_namespace(store: ApiStorage, table: ResourceTable, namespace: str, name: str) -> None:
-    """NamespaceLifecycle admission: reject creation in a missing or terminating one."""
-    if not namespace:
+def _admit_namespace(store: ApiStorage, table: ResourceTable, ns: str, name: str) -> None:
+    """NamespaceLifecycle admission: reject creation in a missing or terminating namespace."""
+    if not ns:
         return
     namespaces = store.tables["Namespace"]
-    namespace_obj = namespaces.objects.get(("", namespace))
+    namespace_obj = namespaces.objects.get(("", ns))
     if namespace_obj is None:
-        raise errors.not_found(namespaces.resource, namespace)
+        raise errors.not_found(namespaces.resource, ns)
     if "deletionTimestamp" in namespace_obj["metadata"]:
         cause = StatusCause(
-            "NamespaceTerminating",
-            f"namespace {namespace} is being terminated",
-            "metadata.namespace",
+            "NamespaceTerminating", f"namespace {ns} is being terminated", "metadata.namespace"
         )
-        text = (
-            f"unable to create new content in namespace {namespace} because it is being terminated"
-        )
+        text = f"unable to create new content in namespace {ns} because it is being terminated"
         raise errors.forbidden(table.resource, name, text, cause)

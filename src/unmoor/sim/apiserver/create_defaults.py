@@ -60,13 +60,9 @@ def prepare_for_create(store: ApiStorage, table: ResourceTable, obj: JSON) -> JS
 
 def _prepare_pod(store: ApiStorage, table: ResourceTable, obj: JSON) -> JSON:
     spec = {**_POD_SPEC, **obj["spec"]} if obj.get("spec") else dict(_POD_SPEC)
-    spec["containers"] = [
-        _default_container(container) for container in spec.get("containers") or ()
-    ]
+    spec["containers"] = [_default_container(c) for c in spec.get("containers") or ()]
     if "initContainers" in spec:
-        spec["initContainers"] = [
-            _default_container(container) for container in spec["initContainers"]
-        ]
+        spec["initContainers"] = [_default_container(c) for c in spec["initContainers"]]
     spec["tolerations"] = _add_default_tolerations(spec.get("tolerations") or [])
     _resolve_priority(store, table, obj, spec)
     pod_status = {"phase": "Pending", "qosClass": _compute_qos_class(spec)}
@@ -101,16 +97,8 @@ def _resolve_priority(store: ApiStorage, table: ResourceTable, obj: JSON, spec: 
     name = spec.get("priorityClassName") or ""
     classes = store.tables["PriorityClass"].objects if "PriorityClass" in store.tables else {}
     if not name:
-        global_defaults = [
-            priority_class
-            for priority_class in classes.values()
-            if priority_class.get("globalDefault")
-        ]
-        lowest = min(
-            global_defaults,
-            key=lambda priority_class: int(priority_class.get("value", 0)),
-            default=None,
-        )
+        defaults = [pc for pc in classes.values() if pc.get("globalDefault")]
+        lowest = min(defaults, key=lambda pc: int(pc.get("value", 0)), default=None)
         value = 0 if lowest is None else lowest.get("value", 0)
         if lowest is not None:
             spec["priorityClassName"] = lowest["metadata"]["name"]
@@ -135,7 +123,6 @@ def _resolve_priority(store: ApiStorage, table: ResourceTable, obj: JSON, spec: 
 
 
 def _compute_qos_class(spec: JSON) -> str:
-    """Compute the QoS class from the CPU and memory of all containers."""
     has_resources = False
     guaranteed = True
     for container in (*spec["containers"], *(spec.get("initContainers") or ())):
@@ -160,7 +147,6 @@ def _prepare_node(_store: ApiStorage, _table: ResourceTable, obj: JSON) -> JSON:
 
 
 def default_allocatable(node_status: JSON) -> JSON:
-    """Default a node's allocatable to its capacity."""
     if node_status and node_status.get("capacity") and not node_status.get("allocatable"):
         return {**node_status, "allocatable": node_status["capacity"]}
     return node_status
@@ -216,9 +202,7 @@ def _prepare_job(_store: ApiStorage, _table: ResourceTable, obj: JSON) -> JSON:
 
 def _default_template(template: JSON) -> JSON:
     spec = {**_TEMPLATE_SPEC, **(template.get("spec") or {})}
-    spec["containers"] = [
-        _default_container(container) for container in spec.get("containers") or ()
-    ]
+    spec["containers"] = [_default_container(c) for c in spec.get("containers") or ()]
     return {**template, "spec": spec}
 
 

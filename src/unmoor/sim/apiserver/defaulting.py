@@ -134,13 +134,9 @@ def apply_defaults(kind: str, obj: JSON) -> JSON:
     if kind == "Pod":
         new = _default_pod_spec(new)
     if kind in _STRATEGY_FIELDS:
-        new = _map_field(
-            new, _STRATEGY_FIELDS[kind], lambda value: _default_strategy(kind, value), {}
-        )
+        new = _map_field(new, _STRATEGY_FIELDS[kind], lambda v: _default_strategy(kind, v), {})
     new = _map_field(new, "template", _default_template)
-    new = _map_field(
-        new, "volumeClaimTemplates", lambda value: _map_items(value, _default_claim_template)
-    )
+    new = _map_field(new, "volumeClaimTemplates", lambda v: _map_items(v, _default_claim_template))
     return obj if new is spec else {**obj, "spec": new}
 
 
@@ -198,9 +194,7 @@ def _default_template(template: Any) -> Any:
 
 def _default_claim_template(claim: Any) -> Any:
     claim = _set_defaults(claim, {"apiVersion": "v1", "kind": "PersistentVolumeClaim"})
-    claim = _map_field(
-        claim, "spec", lambda spec: _set_defaults(spec, {"volumeMode": "Filesystem"})
-    )
+    claim = _map_field(claim, "spec", lambda s: _set_defaults(s, {"volumeMode": "Filesystem"}))
     return _set_defaults(claim, {"status": {"phase": "Pending"}})
 
 
@@ -256,16 +250,13 @@ def _default_container(container: Any) -> Any:
     if isinstance(container, dict) and container.get("imagePullPolicy") is None:
         container = {**container, "imagePullPolicy": default_pull_policy(container.get("image"))}
     container = _map_field(container, "ports", lambda ports: _map_items(ports, _default_port))
-    container = _map_field(
-        container, "env", lambda env_vars: _map_items(env_vars, _default_env_var)
-    )
+    container = _map_field(container, "env", lambda env: _map_items(env, _default_env_var))
     for name in ("livenessProbe", "readinessProbe", "startupProbe"):
         container = _map_field(container, name, _default_probe)
     return container
 
 
 def default_pull_policy(image: Any) -> str:
-    """Return the default imagePullPolicy for an image."""
     text = image if isinstance(image, str) else ""
     tag = text.rpartition(":")[2]
     return "Always" if tag in {text, "latest"} or "/" in tag else "IfNotPresent"
@@ -285,9 +276,7 @@ def _default_env_source(source: Any) -> Any:
 
 def _default_probe(probe: Any) -> Any:
     probe = _set_defaults(probe, _PROBE_DEFAULTS)
-    return _map_field(
-        probe, "httpGet", lambda value: _set_defaults(value, {"scheme": "HTTP", "path": "/"})
-    )
+    return _map_field(probe, "httpGet", lambda v: _set_defaults(v, {"scheme": "HTTP", "path": "/"}))
 
 
 def _default_volume(volume: Any) -> Any:
@@ -330,10 +319,7 @@ def _default_secret(obj: JSON) -> JSON:
     obj = {"type": "Opaque", **obj}
     string_data = obj.pop("stringData", None) or {}
     if string_data:
-        encoded = {
-            name: base64.b64encode((text or "").encode()).decode()
-            for name, text in string_data.items()
-        }
+        encoded = {k: base64.b64encode((v or "").encode()).decode() for k, v in string_data.items()}
         obj["data"] = {**(obj.get("data") or {}), **encoded}
     return obj
 
@@ -384,11 +370,7 @@ def _default_network_policy(obj: JSON) -> JSON:
 
 def _default_policy_rule(rule: JSON) -> JSON:
     ports: list[Any] = rule.get("ports") or []
-    return (
-        {**rule, "ports": [{"protocol": "TCP", **(port or {})} for port in ports]}
-        if ports
-        else rule
-    )
+    return {**rule, "ports": [{"protocol": "TCP", **(p or {})} for p in ports]} if ports else rule
 
 
 PASSIVE_DEFAULTERS: dict[str, Callable[[JSON], JSON]] = {

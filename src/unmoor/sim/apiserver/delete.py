@@ -32,11 +32,7 @@ def parse_delete_options(body: JSON | None) -> DeleteOptions:
     propagation: Any = body.get("propagationPolicy") or ""
     if propagation not in {"", "Background", "Foreground", "Orphan"}:
         cause = errors.unsupported_value("propagationPolicy", propagation, _PROPAGATION_POLICIES)
-        details = {
-            "group": "meta.k8s.io",
-            "kind": "DeleteOptions",
-            "causes": [cause.to_json()],
-        }
+        details = {"group": "meta.k8s.io", "kind": "DeleteOptions", "causes": [cause.to_json()]}
         text = f'DeleteOptions.meta.k8s.io "" is invalid: {cause}'
         raise errors.new_error(422, "Invalid", text, details)
     return DeleteOptions(
@@ -84,16 +80,11 @@ def check_preconditions(table: ResourceTable, old: JSON, options: DeleteOptions)
 
 
 def _compute_finalizers(meta: JSON, options: DeleteOptions) -> list[str]:
-    """Return the finalizers adjusted for the propagation policy."""
     current: list[str] = list(meta.get("finalizers") or ())
     if not options.propagation:
         return current
     required = PROPAGATION_FINALIZERS.get(options.propagation, "")
-    kept = [
-        finalizer
-        for finalizer in current
-        if finalizer not in {FOREGROUND, ORPHAN} or finalizer == required
-    ]
+    kept = [f for f in current if f not in {FOREGROUND, ORPHAN} or f == required]
     return [*kept, required] if required and required not in kept else kept
 
 
@@ -169,15 +160,13 @@ def _delete_pod(store: ApiStorage, table: ResourceTable, key: Key, options: Dele
     meta = old["metadata"]
     grace_s = _pod_grace_s(old, options)
     if "deletionTimestamp" in meta:
-        previous_grace_s = meta.get("deletionGracePeriodSeconds", 0)
-        if previous_grace_s == 0:  # Only finalizers block it, as for any other kind.
+        old_grace_s = meta.get("deletionGracePeriodSeconds", 0)
+        if old_grace_s == 0:  # Only finalizers block it, as for any other kind.
             return _delete_generic(store, table, key, options)
-        if options.grace_s is None or grace_s >= previous_grace_s:
+        if options.grace_s is None or grace_s >= old_grace_s:
             # The grace period can only be shortened.
             return old
-        requested_at = _parse_timestamp(meta["deletionTimestamp"]) - timedelta(
-            seconds=previous_grace_s
-        )
+        requested_at = _parse_timestamp(meta["deletionTimestamp"]) - timedelta(seconds=old_grace_s)
     else:
         requested_at = store.wall()
     finalizers = _compute_finalizers(meta, options)

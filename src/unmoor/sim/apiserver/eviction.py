@@ -30,7 +30,6 @@ _MULTIPLE_PDBS_MESSAGE = (
 
 
 def evict(store: ApiStorage, key: Key, body: JSON, *, dry_run: bool = False) -> JSON:
-    """POST pods/eviction."""
     if (body.get("metadata") or {}).get("name") != key[1]:
         raise errors.bad_request("name in URL does not match name in Eviction object")
     pods = store.tables["Pod"]
@@ -74,17 +73,13 @@ def _selector_matches(selector: JSON, labels: dict[str, str]) -> bool:
 
 
 def _can_ignore_pdbs(pod: JSON) -> bool:
-    """Check whether the pod is in a state that no PDB counts as healthy."""
     phase = (pod.get("status") or {}).get("phase")
     return phase in {"Pending", *delete.TERMINAL_PHASES} or "deletionTimestamp" in pod["metadata"]
 
 
 def _is_ready(pod: JSON) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
-    return any(
-        condition.get("type") == "Ready" and condition.get("status") == "True"
-        for condition in conditions
-    )
+    return any(c.get("type") == "Ready" and c.get("status") == "True" for c in conditions)
 
 
 def _can_evict_unhealthy(pod: JSON, pdb: JSON) -> bool:
@@ -105,7 +100,6 @@ def _pdb_violation_error(message: str, retry_after_s: int = 0) -> ApiError:
 
 
 def _check_and_decrement(store: ApiStorage, pdb: JSON, pod: JSON, options: DeleteOptions) -> None:
-    """Consume one disruption from the PDB, or raise."""
     name = pdb["metadata"]["name"]
     pdb_status = pdb.get("status") or {}
     if pdb_status.get("observedGeneration", 0) < pdb["metadata"].get("generation", 0):
@@ -147,9 +141,7 @@ def _format_exhausted_message(name: str, pdb_status: JSON) -> str:
 
 
 def _set_disruption_disallowed(pdb: JSON, conditions: list[JSON], now: str) -> list[JSON]:
-    old = next(
-        (condition for condition in conditions if condition.get("type") == "DisruptionAllowed"), {}
-    )
+    old = next((c for c in conditions if c.get("type") == "DisruptionAllowed"), {})
     transition_time = now if old.get("status") != "False" else old.get("lastTransitionTime", now)
     new = {
         "type": "DisruptionAllowed",
@@ -161,11 +153,10 @@ def _set_disruption_disallowed(pdb: JSON, conditions: list[JSON], now: str) -> l
     }
     if not old:
         return [*conditions, new]
-    return [new if condition is old else condition for condition in conditions]
+    return [new if c is old else c for c in conditions]
 
 
 def _delete_pod(store: ApiStorage, key: Key, options: DeleteOptions) -> None:
-    """Add the DisruptionTarget condition, then delete the pod."""
     pods = store.tables["Pod"]
     pod = pods.objects[key]
     delete.check_preconditions(pods, pod, options)

@@ -45,13 +45,10 @@ def update_last_applied(obj: JSON, config: JSON) -> JSON:
     if not _get_last_applied(obj):
         return obj
     config_meta = config.get("metadata") or {}
-    config_annotations = dict(config_meta.get("annotations") or {})
-    config_annotations.pop(LAST_APPLIED, None)
+    kept = dict(config_meta.get("annotations") or {})
+    kept.pop(LAST_APPLIED, None)
     meta = {name: value for name, value in config_meta.items() if name != "annotations"}
-    stripped = {
-        **config,
-        "metadata": {**meta, "annotations": config_annotations} if config_annotations else meta,
-    }
+    stripped = {**config, "metadata": {**meta, "annotations": kept} if kept else meta}
     text = msgspec.json.encode(stripped, order="sorted").decode() + "\n"
     annotations = {**obj["metadata"]["annotations"], LAST_APPLIED: text}
     return {**obj, "metadata": {**obj["metadata"], "annotations": annotations}}
@@ -108,30 +105,27 @@ def new_field_manager(
     operation: str,
     subresource: str = "",
 ) -> FieldManager:
-    """Build the field manager for one write."""
     resource = table.resource
     identity = ManagerIdentity(
         options.manager or UNKNOWN_MANAGER, operation, resource.api_version, subresource
     )
-    field_manager = FieldManager(
+    manager = FieldManager(
         get_type_schema(table), identity, _new_path_filter(table.strategy, subresource), store.now()
     )
     if table.strategy.scale is not None:
-        field_manager.replicas_path = tuple(f"f:{step}" for step in table.strategy.scale.replicas)
-    return field_manager
+        manager.replicas_path = tuple(f"f:{step}" for step in table.strategy.scale.replicas)
+    return manager
 
 
 def _new_path_filter(strategy: ResourceStrategy, subresource: str) -> PathFilter:
     if subresource != "status":
         return (lambda path: path[0] != "f:status") if strategy.has_status else (lambda _: True)
-    reset_fields = {f"f:{field}" for field in strategy.status_reset_metadata}
+    reset = {f"f:{field}" for field in strategy.status_reset_metadata}
 
     def is_tracked(path: FieldPath) -> bool:
         if path[0] != "f:metadata":
             return path[0] == "f:status"
-        return not strategy.status_keeps_metadata and (
-            len(path) == 1 or path[1] not in reset_fields
-        )
+        return not strategy.status_keeps_metadata and (len(path) == 1 or path[1] not in reset)
 
     return is_tracked
 
@@ -139,27 +133,19 @@ def _new_path_filter(strategy: ResourceStrategy, subresource: str) -> PathFilter
 def track_create(
     store: ApiStorage, table: ResourceTable, options: RequestOptions, body: JSON, obj: JSON
 ) -> list[JSON]:
-    """Return the managedFields of ``obj``, which was created from the request ``body``."""
-    field_manager = new_field_manager(store, table, options, UPDATE)
-    admission_paths = _ADMISSION_FIELDS.get(table.resource.kind, ())
-    if admission_paths:
-        client_set = FieldDiff(
-            field_manager.schema, field_manager.zero_object, _extract_fields(body, admission_paths)
-        ).written
-        is_tracked, prefixes = (
-            field_manager.is_tracked,
-            {pattern[:2] for pattern in admission_paths},
-        )
+    manager = new_field_manager(store, table, options, UPDATE)
+    paths = _ADMISSION_FIELDS.get(table.resource.kind, ())
+    if paths:
+        sent = FieldDiff(manager.schema, manager.zero_object, _extract_fields(body, paths)).written
+        is_tracked, prefixes = (manager.is_tracked, {pattern[:2] for pattern in paths})
 
         def is_admission_field(path: FieldPath) -> bool:
-            return path[:2] in prefixes and any(
-                _has_prefix(path, pattern) for pattern in admission_paths
-            )
+            return path[:2] in prefixes and any(_has_prefix(path, p) for p in paths)
 
-        field_manager.is_tracked = lambda path: (
-            is_tracked(path) and (path in client_set or not is_admission_field(path))
+        manager.is_tracked = lambda path: (
+            is_tracked(path) and (path in sent or not is_admission_field(path))
         )
-    return managers.encode(field_manager.create(obj), [])
+    return managers.encode(manager.create(obj), [])
 
 
 def _has_prefix(path: FieldPath, pattern: FieldPath) -> bool:
@@ -181,70 +167,57 @@ def _extract_fields(body: JSON, paths: tuple[FieldPath, ...]) -> JSON:
 def track_apply_create(
     store: ApiStorage, table: ResourceTable, options: RequestOptions, config: JSON
 ) -> list[JSON]:
-    """Return the managedFields of an object that an apply creates."""
-    field_manager = new_field_manager(store, table, options, APPLY)
-    return managers.encode(field_manager.apply({}, config, {}, force=True)[1], [])
+    manager = new_field_manager(store, table, options, APPLY)
+    return managers.encode(manager.apply({}, config, {}, force=True)[1], [])
 
 
-def track_update(field_manager: FieldManager, old: JSON, new: JSON, requested: Any) -> list[JSON]:
+def track_update(manager: FieldManager, old: JSON, new: JSON, requested: Any) -> list[JSON]:
     """Return the managedFields after an update, which may carry its own (``requested``)."""
     old_entries: list[JSON] = old["metadata"].get("managedFields") or []
     managed = managers.decode(old_entries) or {}
-    if (
-        requested is not None
-        and requested != old_entries
-        and not field_manager.identity.subresource
-    ):
+    if requested is not None and requested != old_entries and not manager.identity.subresource:
         if requested == [{}]:
             return []
         managed = managers.decode(requested) or managed
-    if field_manager.identity.subresource == "scale" and not _has_replicas_owner(
-        managed, field_manager
-    ):
+    if manager.identity.subresource == "scale" and not _has_replicas_owner(managed, manager):
         return old_entries
-    return managers.encode(field_manager.update(old, new, managed), old_entries)
+    return managers.encode(manager.update(old, new, managed), old_entries)
 
 
-def _has_replicas_owner(managed: ManagedFields, field_manager: FieldManager) -> bool:
-    return any(field_manager.replicas_path in owned.paths for owned in managed.values())
+def _has_replicas_owner(managed: ManagedFields, manager: FieldManager) -> bool:
+    return any(manager.replicas_path in owned.paths for owned in managed.values())
 
 
 def _apply_with_last_applied(
-    field_manager: FieldManager, live: JSON, config: JSON, managed: ManagedFields, *, force: bool
+    manager: FieldManager, live: JSON, config: JSON, managed: ManagedFields, *, force: bool
 ) -> tuple[JSON, ManagedFields]:
     """Apply, letting kubectl take over fields from its last client-side apply."""
     try:
-        return field_manager.apply(live, config, managed, force=force)
+        return manager.apply(live, config, managed, force=force)
     except managers.ApplyConflictError as conflict:
-        if field_manager.identity.manager != KUBECTL_MANAGER:
+        if manager.identity.manager != KUBECTL_MANAGER:
             raise
-        allowed = find_last_applied_paths(field_manager.schema, live)
+        allowed = find_last_applied_paths(manager.schema, live)
         others = {identity: paths - allowed for identity, paths in conflict.paths.items()}
         others = {identity: paths for identity, paths in others.items() if paths}
         if others:
             raise managers.ApplyConflictError(others) from conflict
-        return field_manager.apply(live, config, managed, force=True)
+        return manager.apply(live, config, managed, force=True)
 
 
 def apply_config(
-    field_manager: FieldManager, old: JSON, config: JSON, *, force: bool
+    manager: FieldManager, old: JSON, config: JSON, *, force: bool
 ) -> tuple[JSON, list[JSON]]:
     """Return the applied object and its managedFields. Raises 409 on a conflict."""
     meta = old["metadata"]
     old_entries: list[JSON] = meta.get("managedFields") or []
     live = {**old, "metadata": {name: meta[name] for name in meta if name != "managedFields"}}
     managed = managers.decode(old_entries) or {}
-    if field_manager.identity.subresource == "scale" and not _has_replicas_owner(
-        managed, field_manager
-    ):
-        initial_manager = ManagerIdentity(
-            managers.BEFORE_FIRST_APPLY, UPDATE, SCALE_VERSION, "scale"
-        )
-        managed[initial_manager] = managers.OwnedFields(
-            frozenset({field_manager.replicas_path}), field_manager.now
-        )
+    if manager.identity.subresource == "scale" and not _has_replicas_owner(managed, manager):
+        initial = ManagerIdentity(managers.BEFORE_FIRST_APPLY, UPDATE, SCALE_VERSION, "scale")
+        managed[initial] = managers.OwnedFields(frozenset({manager.replicas_path}), manager.now)
     try:
-        new, managed = _apply_with_last_applied(field_manager, live, config, managed, force=force)
+        new, managed = _apply_with_last_applied(manager, live, config, managed, force=force)
     except managers.ApplyConflictError as conflict:
         causes = [
             {
@@ -255,7 +228,7 @@ def apply_config(
             for identity, field in conflict.conflicts
         ]
         raise errors.new_error(409, "Conflict", conflict.message, {"causes": causes}) from conflict
-    if field_manager.identity.manager == KUBECTL_MANAGER:
+    if manager.identity.manager == KUBECTL_MANAGER:
         new = update_last_applied(new, config)
     entries = managers.encode(managed, old_entries)
     return (old if new == live else new), entries

@@ -32,7 +32,6 @@ GVK_EXTENSION = "x-kubernetes-group-version-kind"
 
 @lru_cache(maxsize=1)
 def load_builtin_schemas() -> SchemaRegistry:
-    """Load the schemas of built-in kinds, as kube-apiserver publishes them."""
     text = resources.files("unmoor.sim").joinpath("data", OPENAPI_FILE).read_bytes()
     return SchemaRegistry(msgspec.json.decode(text)["schemas"])
 
@@ -47,13 +46,11 @@ def _index_schema_names() -> dict[tuple[str, str, str], str]:
 
 
 def find_builtin_schema(group: str, version: str, kind: str) -> Schema | None:
-    """Return the schema of a built-in kind, or None if it is unknown."""
     name = _index_schema_names().get((group, version, kind))
     return load_builtin_schemas().get(name) if name is not None else None
 
 
 def get_type_schema(table: ResourceTable) -> Schema:
-    """Return the schema of a served kind, building it on first use."""
     if table.type_schema is None:
         resource: Resource[Any] = table.resource
         if table.crd_schema is not None:
@@ -79,13 +76,11 @@ class FieldValidator:
     def __init__(
         self, table: ResourceTable, options: RequestOptions, features: ServerFeatures
     ) -> None:
-        """Select the checks from the request options and server features."""
         self._table = table
         self._options = options
         self._checks_types = features.checks_types
         self._is_strict = options.validation == "Strict"
         self.is_enabled = self._checks_types or options.validation != "Ignore"
-        """False if no check applies."""
 
     def validate(self, body: JSON) -> JSON:
         """Validate the body of a create or update. Raises 400."""
@@ -120,19 +115,17 @@ class FieldValidator:
             problem = self._find_type_error(schema, obj)
             if problem:
                 raise new_error(problem)
-        unknown = type_errors.find_unknown_fields(schema, obj)
+        extra = type_errors.find_unknown_fields(schema, obj)
         if table.strategy.is_custom or not in_order:
-            unknown.sort()
+            extra.sort()
         messages = [f'duplicate field "{name}"' for name in self._options.duplicate_fields]
-        messages += [f'unknown field "{name}"' for name in unknown]
+        messages += [f'unknown field "{name}"' for name in extra]
         if messages and self._is_strict:
             raise new_error(f"strict decoding error: {', '.join(messages)}")
         if self._options.validation == "Warn" and self._options.warn is not None:
             for text in messages:
                 self._options.warn(text)
-        return (
-            type_errors.drop_unknown_fields(schema, obj) if unknown and self._checks_types else obj
-        )
+        return type_errors.drop_unknown_fields(schema, obj) if extra and self._checks_types else obj
 
     def _find_type_error(self, schema: Schema, obj: JSON) -> str:
         """For custom kinds, only the metadata is decoded into a Go struct."""
@@ -144,7 +137,6 @@ class FieldValidator:
 
 
 def validate_apply_config(table: ResourceTable, body: Any, options: RequestOptions) -> None:
-    """Raise if an apply configuration does not match the kind's schema."""
     resource = table.resource
     if not isinstance(body, dict):
         raise errors.bad_request(
@@ -168,15 +160,11 @@ def validate_apply_config(table: ResourceTable, body: Any, options: RequestOptio
     meta = body.get("metadata")
     if isinstance(meta, dict) and meta.get("managedFields") is not None:
         raise errors.bad_request("metadata.managedFields must be nil")
-    schema_errors = type_errors.find_apply_errors(get_type_schema(table), body)
-    if schema_errors:
+    errs = type_errors.find_apply_errors(get_type_schema(table), body)
+    if errs:
         meta = meta if isinstance(meta, dict) else {}
         object_key = f"{meta.get('namespace', '')}/{meta.get('name', '')}"
-        listed = (
-            schema_errors[0]
-            if len(schema_errors) == 1
-            else "\n  ".join(["errors:", *schema_errors])
-        )
+        listed = errs[0] if len(errs) == 1 else "\n  ".join(["errors:", *errs])
         text = (
             f"failed to create typed patch object ({object_key}; {group}/{version_name}, "
             f"Kind={kind}): "

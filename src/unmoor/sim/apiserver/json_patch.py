@@ -137,7 +137,6 @@ def _read(document: Any, path: list[str]) -> Any:
 
 
 def _edit(document: Any, path: list[str], op: str, value: Any) -> Any:
-    """Copy along the path, and add, replace or remove at its end."""
     if not path:
         if op == "remove":
             raise JsonPatchError("the whole document cannot be removed")

@@ -31,7 +31,6 @@ class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
     """Also serve kinds that are stored but never acted on."""
 
     def tracks_fields(self, kind: str) -> bool:
-        """Check whether new objects of this kind get managedFields."""
         return self.tracks_managers or (self.tracks_node_managers and kind == "Node")
 
 

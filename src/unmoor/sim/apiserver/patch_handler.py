@@ -11,7 +11,6 @@ from unmoor.sim.apiserver.managed_fields import type_errors
 
 
 def apply_patch(kind: str, old: JSON, body: Any, patch_type: PatchType) -> JSON:
-    """Return the patched object. Raises ApiError if the patch cannot be applied."""
     if patch_type == "json":
         return _check_type_meta(_apply_json_patch(old, body), old)
     if not isinstance(body, dict):
@@ -50,14 +49,12 @@ def _apply_json_patch(old: JSON, body: Any) -> JSON:
 def _check_type_meta(result: JSON, old: JSON) -> JSON:
     """Reject a change of kind or apiVersion, and restore them if the patch removed them."""
     for name in ("kind", "apiVersion"):
-        actual, expected = result.get(name), old.get(name)
-        if actual == expected:
+        got, want = result.get(name), old.get(name)
+        if got == want:
             continue
-        if actual:
-            raise errors.invalid_patch_result(
-                f"{errors.format_value(actual)}: {name} must be {expected}"
-            )
-        result = {**result, name: expected}
+        if got:
+            raise errors.invalid_patch_result(f"{errors.format_value(got)}: {name} must be {want}")
+        result = {**result, name: want}
     return result
 
 

@@ -16,9 +16,7 @@ def set_pod_condition(
         "lastTransitionTime": now,
     }
     new |= details
-    old = next(
-        (condition for condition in conditions if condition.get("type") == condition_type), None
-    )
+    old = next((c for c in conditions if c.get("type") == condition_type), None)
     if old is None:
         return [*conditions, new]
     if old.get("status") == "True":
@@ -27,4 +25,4 @@ def set_pod_condition(
             name: value for name, value in old.items() if value is not None
         }:
             return conditions
-    return [new if condition is old else condition for condition in conditions]
+    return [new if c is old else c for c in conditions]

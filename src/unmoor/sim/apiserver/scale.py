@@ -16,12 +16,10 @@ _BUILTIN_SCALE_PATHS = ScalePaths(
 
 
 def get_scale_paths(strategy: ResourceStrategy) -> ScalePaths:
-    """Return the kind's replica and selector paths."""
     return strategy.scale or _BUILTIN_SCALE_PATHS
 
 
 def build_scale(table: ResourceTable, obj: JSON) -> JSON:
-    """Build the Scale of an object."""
     meta, paths = obj["metadata"], get_scale_paths(table.strategy)
     fields = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
     replicas = _get_nested(obj, paths.replicas)
@@ -56,7 +54,6 @@ def build_patch_base(table: ResourceTable, obj: JSON) -> JSON:
 
 
 def update_scale(update: UpdateRequest, desired: JSON) -> JSON:
-    """Write the Scale's replica count to the object."""
     table, old = update.table, update.old
     version = (desired.get("metadata") or {}).get("resourceVersion")
     if version and version != old["metadata"]["resourceVersion"]:
@@ -69,12 +66,9 @@ def update_scale(update: UpdateRequest, desired: JSON) -> JSON:
     return build_scale(table, update.apply(with_replicas(table, replicas, old)))
 
 
-def validate_replicas(update: UpdateRequest, replicas: Any) -> None:
-    """Raise 422 unless ``replicas`` is a non-negative integer."""
-    if not isinstance(replicas, int) or replicas < 0:
-        cause = errors.invalid_value(
-            "spec.replicas", replicas, "must be greater than or equal to 0"
-        )
+def validate_replicas(update: UpdateRequest, count: Any) -> None:
+    if not isinstance(count, int) or count < 0:
+        cause = errors.invalid_value("spec.replicas", count, "must be greater than or equal to 0")
         raise errors.invalid(update.table.resource, update.key[1], cause)
 
 

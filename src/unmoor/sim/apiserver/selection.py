@@ -14,7 +14,6 @@ from unmoor.sim.apiserver.strategies import META_FIELDS, NAMESPACED_FIELDS, Reso
 
 
 def encode_continue_token(snapshot_id: str, version: str, start: int) -> str:
-    """Encode the token for the page that begins at index ``start``."""
     body = json.dumps({"list": snapshot_id, "rv": version, "start": start})
     return base64.urlsafe_b64encode(body.encode()).decode()
 
@@ -52,7 +51,6 @@ class SelectionPredicate:
         return equal.get("spec.nodeName", "")
 
     def matches(self, obj: JSON) -> bool:
-        """Check whether the query selects the object."""
         meta = obj["metadata"]
         if self._namespace and meta.get("namespace") != self._namespace:
             return False

@@ -114,13 +114,11 @@ class ApiServer:
         return str(self.store.version)
 
     def resources(self) -> tuple[Resource[Any], ...]:
-        """Return the kinds that are currently served."""
         return tuple(table.resource for table in self.store.tables.values())
 
     # Reads
 
     def get(self, ref: Ref, subresource: str = "") -> JSON:
-        """GET one object, or its scale."""
         table = self._get_table(ref.kind)
         obj = table.objects.get(_storage_key(table, ref))
         if obj is None:
@@ -132,7 +130,6 @@ class ApiServer:
         return obj
 
     def has(self, ref: Ref) -> bool:
-        """Check whether the object exists."""
         table = self._get_table(ref.kind)
         return _storage_key(table, ref) in table.objects
 
@@ -169,13 +166,11 @@ class ApiServer:
         )
 
     def _select(self, table: ResourceTable, query: Query) -> Objects:
-        predicate = SelectionPredicate(table.strategy, query)
-        node = predicate.node_name
+        pred = SelectionPredicate(table.strategy, query)
+        node = pred.node_name
         keys = sorted(table.keys_by_node.get(node, ())) if node else table.sorted_keys()
         objects = [table.objects[key] for key in keys]
-        return (
-            objects if predicate.matches_all else [obj for obj in objects if predicate.matches(obj)]
-        )
+        return objects if pred.matches_all else [obj for obj in objects if pred.matches(obj)]
 
     def _save_snapshot(self, snapshot_id: str, items: Objects) -> None:
         self._snapshots[snapshot_id] = items
@@ -208,7 +203,6 @@ class ApiServer:
         dry_run: bool = False,
         options: RequestOptions = DEFAULT_OPTIONS,
     ) -> JSON:
-        """POST to a collection, or to a subresource of an existing object."""
         table = self._get_table(ref.kind)
         if not subresource:
             return self._create(table, ref.namespace, body, options, dry_run=dry_run)
@@ -220,13 +214,7 @@ class ApiServer:
         raise errors.method_not_allowed()
 
     def _create(
-        self,
-        table: ResourceTable,
-        namespace: str,
-        body: JSON,
-        options: RequestOptions,
-        *,
-        dry_run: bool,
+        self, table: ResourceTable, ns: str, body: JSON, options: RequestOptions, *, dry_run: bool
     ) -> JSON:
         if table.on_empty is not None:
             text = "create not allowed while custom resource definition is terminating"
@@ -236,15 +224,12 @@ class ApiServer:
         if validator.is_enabled:
             create.check_kind(table.resource, body)
             body = validator.validate(body)
-        track_fields = None
+        track = None
         if self.features.tracks_fields(table.resource.kind):
-            track_fields = partial(field_tracking.track_create, self.store, table, options)
-        return create.create(
-            self.store, table, namespace, body, dry_run=dry_run, track_fields=track_fields
-        )
+            track = partial(field_tracking.track_create, self.store, table, options)
+        return create.create(self.store, table, ns, body, dry_run=dry_run, track_fields=track)
 
     def restore(self, ref: Ref, body: JSON) -> JSON:
-        """Store an object from another cluster, as if restoring an etcd backup."""
         table = self._get_table(ref.kind)
         validator = FieldValidator(table, DEFAULT_OPTIONS, self.features)
         return create.restore(
@@ -260,7 +245,6 @@ class ApiServer:
         dry_run: bool = False,
         options: RequestOptions = DEFAULT_OPTIONS,
     ) -> JSON:
-        """PUT an object, its status, its scale, or a namespace's finalizers."""
         table = self._get_table(ref.kind)
         key = _storage_key(table, ref)
         if table.resource.kind == "Namespace" and subresource == "finalize":
@@ -301,10 +285,8 @@ class ApiServer:
         if options is not DEFAULT_OPTIONS or patch_type == "apply":
             apply.validate_patch_options(options, patch_type)
         if patch_type == "apply":
-            request = apply.ApplyRequest(
-                self.store, table, _storage_key(table, ref), options, dry_run
-            )
-            return request.run(self._begin_update, body, subresource)
+            req = apply.ApplyRequest(self.store, table, _storage_key(table, ref), options, dry_run)
+            return req.run(self._begin_update, body, subresource)
         update = self._begin_update(table, _storage_key(table, ref), subresource)
         update.verb = "patch"
         update.dry_run, update.options = dry_run, options
@@ -333,7 +315,6 @@ class ApiServer:
         return update
 
     def delete(self, ref: Ref, options: DeleteOptions = _NO_OPTIONS) -> JSON:
-        """DELETE one object."""
         table = self._get_table(ref.kind)
         return delete.delete(self.store, table, _storage_key(table, ref), options)
 
@@ -351,7 +332,6 @@ class ApiServer:
     # Watch and history maintenance
 
     def send_bookmarks(self) -> None:
-        """Send a bookmark to every open watch."""
         for watch in self._prune_watches():
             watch.request_bookmark(self.store.version)
         for table in self.store.tables.values():

@@ -29,14 +29,10 @@ def allocate(table: ResourceTable, obj: JSON, old: JSON | None = None) -> JSON:
     service_type = spec.get("type", "ClusterIP")
     if service_type == "ExternalName":
         return {**obj, "spec": _omit_keys(spec, _IP_FIELDS)}
-    other_specs = [
-        service.get("spec") or {} for service in table.objects.values() if service is not old
-    ]
+    others = [svc.get("spec") or {} for svc in table.objects.values() if svc is not old]
     start = crc32(obj["metadata"]["uid"].encode())
     address = (
-        spec.get("clusterIP")
-        or old_spec.get("clusterIP")
-        or _allocate_cluster_ip(other_specs, start)
+        spec.get("clusterIP") or old_spec.get("clusterIP") or _allocate_cluster_ip(others, start)
     )
     families, policy = ["IPv4"], "SingleStack"
     if address == HEADLESS and not spec.get("selector"):
@@ -51,7 +47,7 @@ def allocate(table: ResourceTable, obj: JSON, old: JSON | None = None) -> JSON:
     if service_type not in NODE_PORT_SERVICE_TYPES:
         ports = [_omit_keys(port, ("nodePort",)) for port in spec.get("ports") or ()]
     else:
-        ports = list(_allocate_node_ports(spec, old_spec, _collect_node_ports(other_specs), start))
+        ports = list(_allocate_node_ports(spec, old_spec, _collect_node_ports(others), start))
     return {**obj, "spec": {**spec, "ports": ports} if ports else spec}
 
 
@@ -69,15 +65,11 @@ def _collect_node_ports(other_specs: list[JSON]) -> set[Any]:
 
 
 def _allocate_node_ports(spec: JSON, old_spec: JSON, used: set[Any], start: int) -> Iterator[JSON]:
-    old_node_ports = {
-        _port_key(old_port): old_port.get("nodePort") for old_port in old_spec.get("ports") or ()
-    }
+    old_node_ports = {_port_key(p): p.get("nodePort") for p in old_spec.get("ports") or ()}
     for port in spec.get("ports") or ():
         node_port = port.get("nodePort") or old_node_ports.get(_port_key(port))
         if not node_port and spec.get("allocateLoadBalancerNodePorts", True):
-            node_port = _find_free(
-                start, NODE_PORT_COUNT, lambda offset: FIRST_NODE_PORT + offset, used
-            )
+            node_port = _find_free(start, NODE_PORT_COUNT, lambda i: FIRST_NODE_PORT + i, used)
         used.add(node_port)
         yield {**port, "nodePort": node_port} if node_port else port
 
@@ -89,9 +81,7 @@ def _port_key(port: JSON) -> tuple[Any, Any]:
 def _find_free(start: int, count: int, value_at: Callable[[int], T], used: set[Any]) -> T:
     """Return the first unused value from ``start`` on, or that at ``start`` if all are."""
     candidates = (value_at((start + step) % count) for step in range(count))
-    return next(
-        (candidate for candidate in candidates if candidate not in used), value_at(start % count)
-    )
+    return next((c for c in candidates if c not in used), value_at(start % count))
 
 
 def _omit_keys(obj: JSON, names: tuple[str, ...]) -> JSON:

@@ -33,7 +33,6 @@ class WriteRecord:
     __slots__ = ("obj", "old", "type", "version")
 
     def __init__(self, version: int, change: ChangeType, obj: JSON, old: JSON | None) -> None:
-        """Record the write."""
         self.version = version
         self.type = change
         self.obj = obj
@@ -62,7 +61,6 @@ class ResourceTable:
     )
 
     def __init__(self, resource: Resource[Any]) -> None:
-        """Start empty."""
         self.resource = resource
         self.strategy: ResourceStrategy = get_strategy(resource)
         self.crd_schema: StructuralSchema | None = None
@@ -89,7 +87,6 @@ class ResourceTable:
         self._sorted_keys: list[Key] | None = None
 
     def append(self, entry: WriteRecord) -> None:
-        """Append to the history and notify the waiters."""
         history = self.history
         history.append(entry)
         if len(history) >= 2 * MIN_HISTORY_ENTRIES:
@@ -98,13 +95,11 @@ class ResourceTable:
             self.notify_waiters()
 
     def notify_waiters(self) -> None:
-        """Call and clear the waiters, in registration order."""
         waiters, self.waiters = self.waiters, []
         for waiter in waiters:
             waiter()
 
     def trim_history(self, count: int) -> None:
-        """Drop the oldest entries of the history."""
         if count:
             self.compacted_version = self.history[count - 1].version
             self.trimmed += count
@@ -121,11 +116,9 @@ class ResourceTable:
         return self._sorted_keys
 
     def invalidate_sorted_keys(self) -> None:
-        """Drop the cached order after a key is added or removed."""
         self._sorted_keys = None
 
     def reindex(self, key: Key, old: JSON | None, new: JSON | None) -> None:
-        """Update ``keys_by_node`` for one write."""
         old_node, new_node = _get_node_name(old), _get_node_name(new)
         if old_node and old_node != new_node:
             self.keys_by_node[old_node].discard(key)
@@ -153,7 +146,6 @@ class ApiStorage:
     def __init__(
         self, clock: Callable[[], datetime], rng: Random, resources: Iterable[Resource[Any]]
     ) -> None:
-        """Create an empty table for each resource."""
         self._clock = clock
         self._rng = rng
         self._cached_timestamp: tuple[datetime | None, str] = (None, "")
@@ -170,12 +162,10 @@ class ApiStorage:
         return table
 
     def drop_table(self, kind: str) -> None:
-        """Stop serving a kind."""
         del self.tables[kind]
         self.discovery_version += 1
 
     def wall(self) -> datetime:
-        """Return the wall-clock time."""
         return self._clock()
 
     def now(self) -> str:
@@ -188,12 +178,10 @@ class ApiStorage:
         return text
 
     def new_uid(self) -> str:
-        """Generate a UID in UUIDv4 format."""
         digits = f"{self._rng.getrandbits(128):032x}"
         return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:]}"
 
     def new_name_suffix(self) -> str:
-        """Generate the random suffix for ``generateName``."""
         return "".join(self._rng.choices(_SUFFIX_ALPHABET, k=SUFFIX_LENGTH))
 
     def put(self, table: ResourceTable, key: Key, new: JSON) -> JSON:

@@ -61,12 +61,7 @@ MERGE_KEYS: dict[str, dict[str, str]] = {
         "status.hostIPs": "ip",
         "status.resourceClaimStatuses": "name",
     },
-    "Node": {
-        **_METADATA,
-        **_CONDITIONS,
-        "spec.podCIDRs": PRIMITIVE,
-        "status.addresses": "type",
-    },
+    "Node": {**_METADATA, **_CONDITIONS, "spec.podCIDRs": PRIMITIVE, "status.addresses": "type"},
     "Deployment": _WORKLOAD,
     "ReplicaSet": _WORKLOAD,
     "StatefulSet": _WORKLOAD,
@@ -112,31 +107,25 @@ def _merge_map(merge_keys: dict[str, str], path: str, target: JSON, patch: JSON)
     return target if is_json_equal(target, result) else result
 
 
-def _merge_fields(merge_keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:
+def _merge_fields(keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:
     for name, value in _iter_fields(patch):
-        field_path = f"{path}.{name}" if path else name
+        child = f"{path}.{name}" if path else name
         if value is None:
             result.pop(name, None)
             continue
         old = result.get(name)
         if isinstance(value, dict):
-            result[name] = _merge_map(
-                merge_keys, field_path, old if isinstance(old, dict) else {}, value
-            )
-        elif isinstance(value, list) and field_path in merge_keys:
+            result[name] = _merge_map(keys, child, old if isinstance(old, dict) else {}, value)
+        elif isinstance(value, list) and child in keys:
             order = _parse_order(patch.get(ORDER_PREFIX + name))
             result[name] = (
-                _merge_list(merge_keys, field_path, old, (value, order))
-                if old
-                else _strip_directives(value)
+                _merge_list(keys, child, old, (value, order)) if old else _strip_directives(value)
             )
         else:
             result[name] = value
 
 
-def _apply_list_directives(
-    merge_keys: dict[str, str], path: str, result: JSON, patch: JSON
-) -> None:
+def _apply_list_directives(keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:
     """Apply ``$deleteFromPrimitiveList`` and standalone ``$setElementOrder`` directives."""
     for name, value in patch.items():
         if name.startswith(DELETE_FROM_PREFIX):
@@ -145,16 +134,10 @@ def _apply_list_directives(
                 result[field] = [element for element in result[field] if element not in value]
         elif name.startswith(ORDER_PREFIX) and name[len(ORDER_PREFIX) :] not in patch:
             field = name[len(ORDER_PREFIX) :]
-            field_path = f"{path}.{field}" if path else field
+            child = f"{path}.{field}" if path else field
             order = _parse_order(value)
-            if (
-                order is not None
-                and isinstance(result.get(field), list)
-                and field_path in merge_keys
-            ):
-                result[field] = _order_items(
-                    result[field], order, merge_keys[field_path], result[field]
-                )
+            if order is not None and isinstance(result.get(field), list) and child in keys:
+                result[field] = _order_items(result[field], order, keys[child], result[field])
 
 
 def _parse_order(value: Any) -> list[Any] | None:
@@ -173,9 +156,7 @@ def _iter_fields(patch: JSON) -> Iterator[tuple[str, Any]]:
 
 def _strip_directives(items: list[Any]) -> list[Any]:
     """Build a list that did not exist before; merge keys are not required."""
-    return [
-        element for element in items if not (isinstance(element, dict) and DIRECTIVE in element)
-    ]
+    return [item for item in items if not (isinstance(item, dict) and DIRECTIVE in item)]
 
 
 def _merge_list(
@@ -193,8 +174,7 @@ def _merge_list(
         if not isinstance(item, dict) or key not in item:
             raise StrategicPatchError(f"map: {item} does not contain declared merge key: {key}")
         index = next(
-            (i for i, element in enumerate(merged) if _get_merge_value(element, key) == item[key]),
-            None,
+            (i for i, e in enumerate(merged) if _get_merge_value(e, key) == item[key]), None
         )
         if item.get(DIRECTIVE) == "delete":
             merged = [element for element in merged if _get_merge_value(element, key) != item[key]]
@@ -221,14 +201,12 @@ def _order_items(items: list[Any], order: list[Any], key: str, live_items: list[
         name = _get_merge_value(item, key)
         return live_names.index(name) if name in live_names else -1
 
-    patch_items = sorted(
-        (element for element in items if _get_merge_value(element, key) in names),
-        key=lambda element: names.index(_get_merge_value(element, key)),
+    patched = sorted(
+        (e for e in items if _get_merge_value(e, key) in names),
+        key=lambda e: names.index(_get_merge_value(e, key)),
     )
     server_only = [element for element in items if _get_merge_value(element, key) not in names]
     result: list[Any] = []
-    while patch_items and server_only:
-        result.append(
-            (patch_items if rank(patch_items[0]) < rank(server_only[0]) else server_only).pop(0)
-        )
-    return [*result, *patch_items, *server_only]
+    while patched and server_only:
+        result.append((patched if rank(patched[0]) < rank(server_only[0]) else server_only).pop(0))
+    return [*result, *patched, *server_only]

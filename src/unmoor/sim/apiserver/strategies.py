@@ -139,9 +139,7 @@ _STRATEGIES: dict[str, ResourceStrategy] = {
         has_status=True, returns_deleted=True, fields=NAMESPACED_FIELDS
     ),
     "VolumeAttachment": ResourceStrategy(
-        has_status=True,
-        returns_deleted=True,
-        status_keeps_metadata=True,
+        has_status=True, returns_deleted=True, status_keeps_metadata=True
     ),
     "CSINode": ResourceStrategy(returns_deleted=True),
     "ConfigMap": ResourceStrategy(fields=NAMESPACED_FIELDS),
@@ -186,7 +184,6 @@ _WITHOUT_STATUS: tuple[str, ...] = ()
 
 
 def get_strategy(resource: Resource[Any]) -> ResourceStrategy:
-    """Return the strategy of a kind. Kinds that are not built in are custom."""
     if resource.kind in _STRATEGIES:
         return _STRATEGIES[resource.kind]
     if resource.is_built_in:

@@ -81,7 +81,6 @@ class UpdateRequest:
         self.old: JSON = old
 
     def apply(self, desired: JSON) -> JSON:
-        """Validate and store ``desired``, and return the resulting object."""
         old, table = self.old, self.table
         if desired is old and self.managed_fields is None:
             return old
@@ -114,7 +113,6 @@ class UpdateRequest:
     # Metadata
 
     def _build_metadata(self, desired: JSON | None) -> JSON:
-        """Combine the client's metadata with the server-owned fields."""
         old: JSON = self.old["metadata"]
         if desired is old:
             return old
@@ -138,7 +136,6 @@ class UpdateRequest:
         return meta
 
     def _check_identity(self, desired: JSON, old: JSON) -> None:
-        """Raise if the name, namespace or resourceVersion does not match the stored object."""
         name = self.key[1]
         if desired.get("name", name) != name:
             text = f"the name of the object ({desired['name']}) does not match the name on the URL"
@@ -183,12 +180,10 @@ class UpdateRequest:
     def _validate_no_new_finalizers(self, meta: JSON) -> list[StatusCause]:
         old = self.old["metadata"]
         existing = old.get("finalizers") or ()
-        added = [
-            finalizer for finalizer in meta.get("finalizers") or () if finalizer not in existing
-        ]
+        added = [f for f in meta.get("finalizers") or () if f not in existing]
         if "deletionTimestamp" not in old or not added:
             return []
-        listed = ", ".join(f'"{finalizer}"' for finalizer in added)
+        listed = ", ".join(f'"{f}"' for f in added)
         text = (
             "no new finalizers can be added if the object is being deleted, found new finalizers "
             f"[]string{{{listed}}}"
@@ -238,7 +233,6 @@ class UpdateRequest:
         return self._prepare_for_update(new)
 
     def _prepare_for_update(self, new: JSON) -> JSON:
-        """Apply the kind-specific normalization and server-managed fields."""
         old, spec = self.old, new.get("spec") or {}
         match self.table.resource.kind:
             case "Node":
@@ -328,7 +322,6 @@ class UpdateRequest:
 
 
 def _normalize_metadata(desired: JSON) -> JSON:
-    """Drop nulls and empty collections from metadata."""
     meta = {field: value for field, value in desired.items() if value is not None}
     for field in _OMIT_IF_EMPTY:
         if field in meta and not meta[field]:
@@ -379,11 +372,7 @@ def _validate_gates(old: JSON, new: JSON) -> Iterable[StatusCause]:
 
 
 def _strip_mutable_fields(spec: JSON) -> JSON:
-    kept = {
-        name: value
-        for name, value in spec.items()
-        if name not in _MUTABLE_POD_FIELDS and name != _GATES
-    }
+    kept = {k: v for k, v in spec.items() if k not in _MUTABLE_POD_FIELDS and k != _GATES}
     if kept.get("terminationGracePeriodSeconds", 0) < 0:
         kept["terminationGracePeriodSeconds"] = 1
     for group in ("containers", "initContainers"):

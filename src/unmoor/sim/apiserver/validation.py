@@ -50,7 +50,6 @@ _FINALIZER_MESSAGE = "name is neither a standard finalizer name nor is it fully 
 
 @lru_cache(maxsize=16_384)
 def is_subdomain(name: str) -> bool:
-    """Check for a valid DNS-1123 subdomain."""
     return len(name) <= MAX_NAME_CHARS and _SUBDOMAIN.fullmatch(name) is not None
 
 
@@ -107,7 +106,6 @@ def validate_metadata(
     meta: JSON,
     is_custom: bool,  # noqa: FBT001
 ) -> Iterator[StatusCause]:
-    """Validate labels, annotations, finalizers and owner references."""
     for key, value in (meta.get("labels") or {}).items():
         cause = _validate_label(key, value)
         if cause is not None:
@@ -149,7 +147,6 @@ def _validate_owner_references(
 
 
 def validate_name(name: str) -> Iterator[StatusCause]:
-    """Validate the name of a new object as a DNS subdomain."""
     if not name:
         yield errors.required("metadata.name", "name or generateName is required")
     elif not is_subdomain(name):
@@ -157,7 +154,6 @@ def validate_name(name: str) -> Iterator[StatusCause]:
 
 
 def validate_path_segment_name(name: str) -> Iterator[StatusCause]:
-    """Validate the name of a new object as a path segment."""
     if not name:
         yield errors.required("metadata.name", "name or generateName is required")
     elif name in {".", ".."}:
@@ -190,7 +186,6 @@ def find_quantity_error(resource: Resource[Any], obj: JSON) -> str:
 
 
 def validate_spec(resource: Resource[Any], obj: JSON) -> Iterator[StatusCause]:
-    """Validate the spec and status of a built-in object."""
     validate = _VALIDATORS.get(resource.kind)
     return validate(obj) if validate is not None else iter(())
 

@@ -54,7 +54,6 @@ class ServerWatch:
 
     @property
     def kind(self) -> str:
-        """The kind that is watched."""
         return self._table.resource.kind
 
     def next(self) -> RawWatchEvent | None:
@@ -113,7 +112,6 @@ class ServerWatch:
         self._table.waiters.append(callback)
 
     def close(self, error: ApiError | None = None) -> None:
-        """Close the watch, optionally with an error."""
         self.is_open = False
         self._error = error
         self._table.notify_waiters()

@@ -60,7 +60,6 @@ def add_sidecar(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None
 
 
 def add_overhead(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add a RuntimeClass and its overhead."""
     del variant, ctx
     app.spec |= {"runtimeClassName": SANDBOX, "overhead": OVERHEAD}
 
@@ -98,7 +97,6 @@ def add_pod_resources(app: GeneratedApp, variant: int, ctx: GenerationContext) -
 
 
 def add_priority(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Set one of the PriorityClasses."""
     del ctx
     name = sorted(PRIORITIES)[variant % len(PRIORITIES)]
     value, policy = PRIORITIES[name]
@@ -106,13 +104,11 @@ def add_priority(app: GeneratedApp, variant: int, ctx: GenerationContext) -> Non
 
 
 def add_do_not_evict(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add the do-not-evict annotation."""
     del variant, ctx
     app.annotations = {**app.annotations, names.DO_NOT_EVICT: TRUE}
 
 
 def add_scheduling_gate(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add a scheduling gate."""
     del variant, ctx
     append_at(app.spec, ("schedulingGates",), {"name": "example.com/quota"})
 
@@ -170,7 +166,6 @@ def _container_requests(container: JSON) -> dict[str, int]:
 
 
 def build_priority_and_runtime_classes() -> list[Manifest]:
-    """Build the PriorityClasses and the RuntimeClass."""
     class_manifests = []
     for name, (value, policy) in PRIORITIES.items():
         ref, body = objects.stored_object(kinds.PRIORITY_CLASSES, name)
@@ -224,7 +219,6 @@ HOST_PORTS = (
 
 
 def add_node_selector(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add a node selector with one or two labels."""
     zone = {names.ZONE: ctx.zones[variant % len(ctx.zones)]}
     pool = {POOL: POOLS[variant % len(POOLS)]}
     on_demand = {names.CAPACITY_TYPE: names.ON_DEMAND}
@@ -233,14 +227,12 @@ def add_node_selector(app: GeneratedApp, variant: int, ctx: GenerationContext) -
 
 
 def add_node_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add required node affinity."""
     terms = [{"matchExpressions": expressions} for expressions in _node_terms(variant, ctx)]
     node_affinity = app.spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
     node_affinity.setdefault(REQUIRED, {}).setdefault("nodeSelectorTerms", []).extend(terms)
 
 
 def add_preferred_node_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add preferred node affinity terms with different weights."""
     for weight, expressions in enumerate(_node_terms(variant, ctx), start=1):
         preferred_term = {"weight": 40 * weight, "preference": {"matchExpressions": expressions}}
         append_at(app.spec, ("affinity", "nodeAffinity", PREFERRED), preferred_term)
@@ -316,21 +308,18 @@ TEMPLATE_HASH = "pod-template-hash"
 
 
 def _add_spread(
-    app: GeneratedApp, key: str, when_unsatisfiable: str = "DoNotSchedule", **fields: object
+    app: GeneratedApp, key: str, action: str = "DoNotSchedule", **fields: object
 ) -> None:
     """Merge into an existing constraint: the API rejects duplicate (key, action) pairs."""
     constraints = app.spec.setdefault("topologySpreadConstraints", [])
     for constraint in constraints:
-        if (constraint["topologyKey"], constraint["whenUnsatisfiable"]) == (
-            key,
-            when_unsatisfiable,
-        ):
+        if (constraint["topologyKey"], constraint["whenUnsatisfiable"]) == (key, action):
             constraint.update(fields)
             return
     body = {
         "topologyKey": key,
         "maxSkew": 1,
-        "whenUnsatisfiable": when_unsatisfiable,
+        "whenUnsatisfiable": action,
         "labelSelector": selector({APP: app.name}),
     }
     constraints.append({**body, **fields})
@@ -384,12 +373,8 @@ def _add_required_term(app: GeneratedApp, affinity_type: str, term: JSON) -> Non
     append_at(app.spec, ("affinity", affinity_type, REQUIRED), term)
 
 
-def _add_preferred_term(app: GeneratedApp, affinity_type: str, weight: int, term: JSON) -> None:
-    append_at(
-        app.spec,
-        ("affinity", affinity_type, PREFERRED),
-        {"weight": weight, "podAffinityTerm": term},
-    )
+def _add_preferred_term(app: GeneratedApp, kind: str, weight: int, term: JSON) -> None:
+    append_at(app.spec, ("affinity", kind, PREFERRED), {"weight": weight, "podAffinityTerm": term})
 
 
 def _pod_term(key: str, labels: dict[str, str] | None = None, *expressions: JSON) -> JSON:
@@ -404,7 +389,7 @@ def _term_for_app(app: GeneratedApp, other: GeneratedApp, key: str) -> JSON:
 
 
 def add_self_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Require all pods in one zone, or on one host if the profile allows conflicts."""
+    """Require all pods in one zone, or sometimes on one host if conflicts are allowed."""
     is_hard = ctx.profile.allows_conflicts and variant % 4 == 3  # noqa: PLR2004
     key = names.HOSTNAME if is_hard else names.ZONE
     _add_required_term(app, POD_AFFINITY, _pod_term(key, {APP: app.name}))
@@ -418,7 +403,6 @@ def add_affinity_to_other(app: GeneratedApp, variant: int, ctx: GenerationContex
 
 
 def add_preferred_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Prefer another app's zone."""
     other = ctx.other_app(app, variant)
     _add_preferred_term(app, POD_AFFINITY, 50, _term_for_app(app, other, names.ZONE))
 
@@ -433,7 +417,6 @@ def add_host_anti_affinity(app: GeneratedApp, variant: int, ctx: GenerationConte
 
 
 def add_zone_anti_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Require one pod per zone."""
     del variant, ctx
     _add_required_term(app, POD_ANTI_AFFINITY, _pod_term(names.ZONE, {APP: app.name}))
 
@@ -485,11 +468,9 @@ def add_term_namespace_selector(app: GeneratedApp, variant: int, ctx: Generation
 def add_term_label_keys(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
     """Select only the pod's own revision."""
     del ctx
-    affinity_type, key = ((POD_ANTI_AFFINITY, names.HOSTNAME), (POD_AFFINITY, names.ZONE))[
-        variant % 2
-    ]
+    kind, key = ((POD_ANTI_AFFINITY, names.HOSTNAME), (POD_AFFINITY, names.ZONE))[variant % 2]
     _add_required_term(
-        app, affinity_type, {**_pod_term(key, {APP: app.name}), "matchLabelKeys": [TEMPLATE_HASH]}
+        app, kind, {**_pod_term(key, {APP: app.name}), "matchLabelKeys": [TEMPLATE_HASH]}
     )
 
 

@@ -18,7 +18,6 @@ NAMESPACE = "kube-system"
 
 
 def build_daemon_sets(profile: ClusterProfile) -> list[Manifest]:
-    """Build the profile's DaemonSets."""
     return [_build_daemon_set(index) for index in range(profile.daemon_sets)]
 
 
@@ -42,7 +41,6 @@ def _build_daemon_set(index: int) -> Manifest:
 
 
 def pod_spec_for_node(daemon_set: JSON, node: str) -> JSON:
-    """Return the spec of the DaemonSet's pod for one node."""
     spec = daemon_set["spec"]["template"]["spec"]
     term = {"matchFields": [objects.expression(FIELD_NAME, "In", node)]}
     spec = {
@@ -54,7 +52,6 @@ def pod_spec_for_node(daemon_set: JSON, node: str) -> JSON:
 
 
 def build_pod(daemon_set: JSON, node: str) -> Manifest:
-    """Build the DaemonSet's pod on a node."""
     name = f"{daemon_set['metadata']['name']}-{node}"
     labels = daemon_set["spec"]["template"]["metadata"]["labels"]
     return objects.pod(

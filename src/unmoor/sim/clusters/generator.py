@@ -59,11 +59,9 @@ def generate(profile: ClusterProfile, types: Iterable[InstanceType]) -> tuple[Ma
     daemon_sets = daemonsets.build_daemon_sets(profile)
     daemon_nodes = {
         ref.name: [
-            capacity.node.name
-            for capacity in placer.capacities
-            if placer.place_daemon_pod(
-                capacity, daemonsets.pod_spec_for_node(body, capacity.node.name)
-            )
+            c.node.name
+            for c in placer.capacities
+            if placer.place_daemon_pod(c, daemonsets.pod_spec_for_node(body, c.node.name))
         ]
         for ref, body in daemon_sets
     }
@@ -89,28 +87,21 @@ def generate(profile: ClusterProfile, types: Iterable[InstanceType]) -> tuple[Ma
 
 
 def _size_cluster(
-    profile: ClusterProfile, node_generator: nodes.NodeGenerator
+    profile: ClusterProfile, generator: nodes.NodeGenerator
 ) -> tuple[list[nodes.GeneratedNode], list[GeneratedApp]]:
     """Draw nodes and apps, deriving whichever count the profile leaves open."""
     sampler = sizes.WorkloadSampler(
-        profile, sizes.max_pod_size(node_generator.instance_types, profile.largest)
+        profile, sizes.max_pod_size(generator.instance_types, profile.largest)
     )
     count = profile.nodes or (0 if profile.pods else DEFAULT_NODE_COUNT)
-    cluster_nodes = [node_generator.next_node() for _ in range(count)]
-    app_sizes = _draw_sizes(profile, sampler, _total_allocatable(cluster_nodes))
+    drawn = [generator.next_node() for _ in range(count)]
+    app_sizes = _draw_sizes(profile, sampler, _total_allocatable(drawn))
     if not count:
-        while (
-            not cluster_nodes
-            or _utilisation(app_sizes, _total_allocatable(cluster_nodes)) > profile.utilisation
-        ):
-            cluster_nodes.append(node_generator.next_node())
+        while not drawn or _utilisation(app_sizes, _total_allocatable(drawn)) > profile.utilisation:
+            drawn.append(generator.next_node())
     elif (
         profile.pods
-        and (
-            factor := profile.utilisation
-            / _utilisation(app_sizes, _total_allocatable(cluster_nodes))
-        )
-        < 1
+        and (factor := profile.utilisation / _utilisation(app_sizes, _total_allocatable(drawn))) < 1
     ):
         app_sizes = [(size.scaled(factor), pods) for size, pods in app_sizes]
     namespaces = workloads.namespace_names(profile, len(app_sizes))
@@ -119,12 +110,12 @@ def _size_cluster(
         for index, (size, pods) in enumerate(app_sizes)
     ]
     peak_factor = min(
-        max(PEAK_UTILISATION / _utilisation(app_sizes, _total_allocatable(cluster_nodes)), 1.0),
+        max(PEAK_UTILISATION / _utilisation(app_sizes, _total_allocatable(drawn)), 1.0),
         MAX_PEAK_FACTOR,
     )
     for app in all_apps:
         app.peak_pods = int(app.pods * peak_factor)
-    return cluster_nodes, all_apps
+    return drawn, all_apps
 
 
 def _draw_sizes(
@@ -178,19 +169,17 @@ def _build_app_objects(
 ) -> Iterator[Manifest]:
     """Yield an app's claims, volumes, pods and owner."""
     owner_manifest = (
-        _build_owner(app, sum(bool(placement.node) for placement in placements))
-        if app.owner_kind
-        else None
+        _build_owner(app, sum(bool(p.node) for p in placements)) if app.owner_kind else None
     )
     owner = owner_manifest[1] if owner_manifest is not None else None
     zones = {node.name: node.zone for node in ctx.nodes} if app.volumes else {}
     rng = ctx.profile.rng(f"pod names/{app.index}")
-    for placement in placements:
+    for p in placements:
         random_suffix = "".join(rng.choices(workloads.HASH_ALPHABET, k=SUFFIX_CHARS))
-        ref, pod = _build_pod(app, placement, owner, random_suffix)
+        ref, pod = _build_pod(app, p, owner, random_suffix)
         if app.volumes:
-            home_zone = volumes.bound_volume_zone(app, placement.ordinal, ctx.zones)
-            yield from volumes.build_claims(app, pod, zones.get(placement.node, ""), home_zone)
+            home_zone = volumes.bound_volume_zone(app, p.ordinal, ctx.zones)
+            yield from volumes.build_claims(app, pod, zones.get(p.node, ""), home_zone)
         yield ref, pod
     if owner_manifest is not None:
         yield owner_manifest
@@ -256,7 +245,5 @@ def _build_owner(app: GeneratedApp, running: int) -> Manifest:
 def _template_spec(app: GeneratedApp) -> JSON:
     """Strip the fields that admission adds to a pod."""
     return {
-        key: value
-        for key, value in app.spec.items()
-        if key not in {"priority", "preemptionPolicy", "overhead"}
+        k: v for k, v in app.spec.items() if k not in {"priority", "preemptionPolicy", "overhead"}
     }

@@ -66,9 +66,7 @@ def _instance_type(cpus: int) -> InstanceType:
         name=name,
         arch="amd64",
         capacity=capacity,
-        allocatable={
-            resource: amount - reserved.get(resource, 0) for resource, amount in capacity.items()
-        },
+        allocatable={key: amount - reserved.get(key, 0) for key, amount in capacity.items()},
         offerings=tuple(
             Offering(zone=zone, capacity_type=capacity_type, price_usd_per_h=price)
             for capacity_type, zones in OFFERING_ZONES

@@ -79,7 +79,6 @@ class NodeGenerator:
     """Generates the nodes of a cluster one at a time."""
 
     def __init__(self, profile: ClusterProfile, types: Iterable[InstanceType]) -> None:
-        """Pick the cluster's instance types."""
         self._profile = profile
         self.instance_types = sizes.pick_instance_types(profile, types)
         self.zones = sizes.common_zones(self.instance_types)
@@ -309,14 +308,12 @@ def _provider_id(node: GeneratedNode) -> str:
 def _build_machine(
     node: GeneratedNode,
     profile: ClusterProfile,
-    instance_types: Sequence[InstanceType],
+    types: Sequence[InstanceType],
     *,
     has_node: bool = True,
 ) -> Manifest:
     requirements = [
-        objects.expression(
-            names.INSTANCE_TYPE, "In", *(instance_type.name for instance_type in instance_types)
-        ),
+        objects.expression(names.INSTANCE_TYPE, "In", *(it.name for it in types)),
         objects.expression(names.CAPACITY_TYPE, "In", node.capacity_type),
     ]
     spec: JSON = {

@@ -59,12 +59,10 @@ def stored_object(
 
 
 def stable_uid(resource: Resource[Any], name: str, namespace: str = "") -> str:
-    """Return the deterministic UID of an object."""
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{resource.path(namespace, name)}"))
 
 
 def owner_reference(body: JSON, *, is_controller: bool = True) -> JSON:
-    """Build an owner reference to ``body``."""
     meta = body["metadata"]
     reference = {
         "apiVersion": body["apiVersion"],
@@ -82,7 +80,7 @@ def pod(name: str, namespace: str, spec: JSON, *, node: str = "", **meta: Any) -
     Server defaults are applied; the pod's own tolerations come first.
     """
     tolerations = [*spec.get("tolerations", ()), *DEFAULT_TOLERATIONS]
-    full_spec: JSON = {
+    full: JSON = {
         "restartPolicy": "Always",
         "terminationGracePeriodSeconds": 30,
         "dnsPolicy": "ClusterFirst",
@@ -93,12 +91,9 @@ def pod(name: str, namespace: str, spec: JSON, *, node: str = "", **meta: Any) -
         "tolerations": tolerations,
     }
     if node:
-        full_spec["nodeName"] = node
-    ref, body = stored_object(kinds.PODS, name, full_spec, namespace, **meta)
-    return ref, {
-        **body,
-        "status": _running_status(full_spec) if node else _pending_status(full_spec),
-    }
+        full["nodeName"] = node
+    ref, body = stored_object(kinds.PODS, name, full, namespace, **meta)
+    return ref, {**body, "status": _running_status(full) if node else _pending_status(full)}
 
 
 def _running_status(spec: JSON) -> JSON:
@@ -158,13 +153,11 @@ def resource_list(cpu_milli: int, memory_mib: int) -> dict[str, str]:
 
 
 def expression(key: str, operator: str, *values: str) -> JSON:
-    """Build a label or node selector requirement."""
     body: JSON = {"key": key, "operator": operator}
     return {**body, "values": list(values)} if values else body
 
 
 def selector(labels: dict[str, str] | None = None, *expressions: JSON) -> JSON:
-    """Build a label selector."""
     body: JSON = {}
     if labels:
         body["matchLabels"] = labels
@@ -174,5 +167,4 @@ def selector(labels: dict[str, str] | None = None, *expressions: JSON) -> JSON:
 
 
 def as_list(items: Sequence[Manifest]) -> JSON:
-    """Wrap manifests in a v1 ``List``."""
     return {"apiVersion": "v1", "kind": "List", "items": [body for _, body in items]}

@@ -52,7 +52,6 @@ class FreeCapacity(msgspec.Struct):
     def fits(
         self, requests: dict[str, int], ports: Sequence[HostPortKey], volume_count: int
     ) -> bool:
-        """Return whether the requests, ports and volumes fit."""
         return (
             volume_count <= self.volumes
             and resources.fits(requests, self.free)
@@ -62,7 +61,6 @@ class FreeCapacity(msgspec.Struct):
     def allocate(
         self, requests: dict[str, int], ports: Sequence[HostPortKey], volume_count: int
     ) -> None:
-        """Account for a pod that is added."""
         self.free = resources.subtract(self.free, requests)
         self.ports = [*self.ports, *ports]
         self.volumes -= volume_count
@@ -70,7 +68,6 @@ class FreeCapacity(msgspec.Struct):
     def release(
         self, requests: dict[str, int], ports: Sequence[HostPortKey], volume_count: int
     ) -> None:
-        """Account for a pod that is removed."""
         self.free = resources.add(self.free, requests)
         for port in ports:
             self.ports.remove(port)
@@ -90,7 +87,6 @@ def _ports_conflict(port: HostPortKey, other: HostPortKey) -> bool:
 
 
 def host_ports(spec: JSON) -> list[HostPortKey]:
-    """Return the host ports of a pod spec."""
     return [
         (port.get("hostIP", ""), port.get("protocol", "TCP"), port["hostPort"])
         for container in spec["containers"]
@@ -118,7 +114,6 @@ class PodPlacer:
         zones: tuple[str, ...],
         rng: Random,
     ) -> None:
-        """Start with empty nodes."""
         self.apps, self._zones, self._rng = apps, zones, rng
         self.capacities = [
             FreeCapacity(node, dict(node.allocatable), node.volume_limit) for node in nodes
@@ -140,36 +135,33 @@ class PodPlacer:
         capacity.allocate(requests, ports, 0)
         return True
 
-    def place(self, app_index: int, ordinal: int) -> str:
+    def place(self, index: int, ordinal: int) -> str:
         """Place one pod of an app; return its node, or "" if none fits."""
-        requirements = self._app_requirements(app_index)
-        allowed = volumes.allowed_zones(self.apps[app_index], ordinal, self._zones)
+        reqs = self._app_requirements(index)
+        allowed = volumes.allowed_zones(self.apps[index], ordinal, self._zones)
         zone_order = [
             zone
             for offset in range(len(self._zones))
-            if (zone := self._zones[(app_index + ordinal + offset) % len(self._zones)]) in allowed
+            if (zone := self._zones[(index + ordinal + offset) % len(self._zones)]) in allowed
         ]
         for zone in zone_order:
-            capacity = self._select_node(
-                app_index, requirements, requirements.nodes_by_zone.get(zone, [])
-            )
+            capacity = self._select_node(index, reqs, reqs.nodes_by_zone.get(zone, []))
             if capacity is not None:
-                capacity.allocate(requirements.resources, requirements.ports, requirements.volumes)
-                self._topology.update(app_index, capacity.node)
+                capacity.allocate(reqs.resources, reqs.ports, reqs.volumes)
+                self._topology.update(index, capacity.node)
                 return capacity.node.name
         return ""
 
-    def remove(self, app_index: int, node: str) -> None:
-        """Remove one pod of an app from a node."""
-        requirements, capacity = self._app_requirements(app_index), self._by_name[node]
-        capacity.release(requirements.resources, requirements.ports, requirements.volumes)
-        self._topology.update(app_index, capacity.node, -1)
+    def remove(self, index: int, node: str) -> None:
+        reqs, capacity = self._app_requirements(index), self._by_name[node]
+        capacity.release(reqs.resources, reqs.ports, reqs.volumes)
+        self._topology.update(index, capacity.node, -1)
 
     def _select_node(
-        self, app_index: int, requirements: AppRequirements, capacities: list[FreeCapacity]
+        self, index: int, reqs: AppRequirements, capacities: list[FreeCapacity]
     ) -> FreeCapacity | None:
         """Pick the least used feasible node of a sample; scan the zone only if there is none."""
-        if not capacities or self._topology.excludes_zone(app_index, capacities[0].node):
+        if not capacities or self._topology.excludes_zone(index, capacities[0].node):
             return None
         sample = (
             self._rng.choices(capacities, k=NODE_SAMPLE_SIZE)
@@ -177,35 +169,29 @@ class PodPlacer:
             else capacities
         )
         for candidates in (sample, capacities) if sample is not capacities else (capacities,):
-            feasible = self._feasible_nodes(app_index, requirements, candidates)
-            best = min(
-                feasible,
-                key=lambda capacity: (capacity.utilisation, capacity.node.name),
-                default=None,
-            )
+            feasible = self._feasible_nodes(index, reqs, candidates)
+            best = min(feasible, key=lambda c: (c.utilisation, c.node.name), default=None)
             if best is not None:
                 return best
         return None
 
     def _feasible_nodes(
-        self, app_index: int, requirements: AppRequirements, capacities: Iterable[FreeCapacity]
+        self, index: int, reqs: AppRequirements, capacities: Iterable[FreeCapacity]
     ) -> Iterator[FreeCapacity]:
         for capacity in capacities:
-            fits = capacity.fits(requirements.resources, requirements.ports, requirements.volumes)
-            if fits and self._topology.admits(app_index, capacity.node):
+            fits = capacity.fits(reqs.resources, reqs.ports, reqs.volumes)
+            if fits and self._topology.admits(index, capacity.node):
                 yield capacity
 
-    def _app_requirements(self, app_index: int) -> AppRequirements:
-        requirements = self._requirements.get(app_index)
-        if requirements is None:
-            app, pod = self.apps[app_index], self._pods[app_index]
+    def _app_requirements(self, index: int) -> AppRequirements:
+        reqs = self._requirements.get(index)
+        if reqs is None:
+            app, pod = self.apps[index], self._pods[index]
             requests = {**constraints.max_requests(app.spec), resources.PODS: 1}
             capacities = self._eligible_nodes(pod)
-            requirements = AppRequirements(
-                requests, host_ports(app.spec), len(app.volumes), capacities
-            )
-            self._requirements[app_index] = requirements
-        return requirements
+            reqs = AppRequirements(requests, host_ports(app.spec), len(app.volumes), capacities)
+            self._requirements[index] = reqs
+        return reqs
 
     def _eligible_nodes(self, pod: Pod) -> dict[str, list[FreeCapacity]]:
         """Return the nodes that match the pod's selectors and tolerations, by zone."""
@@ -244,21 +230,21 @@ def place_pods(profile: ClusterProfile, placer: PodPlacer) -> list[list[Generate
     pending = _pick_pending(profile, placer.apps)
     assignments = _place_at_peak(profile, placer, pending)
     rng = profile.rng("scaling down")
-    for app_index, app in enumerate(placer.apps):
-        kept = app.pods - len(pending[app_index])
-        surplus = list(assignments[app_index])
+    for index, app in enumerate(placer.apps):
+        kept = app.pods - len(pending[index])
+        surplus = list(assignments[index])
         if _is_ordered(app):
             surplus = [ordinal for ordinal in surplus if ordinal >= app.pods]
         else:
             surplus = rng.sample(surplus, max(len(surplus) - kept, 0))
         for ordinal in surplus:
-            placer.remove(app_index, assignments[app_index].pop(ordinal))
+            placer.remove(index, assignments[index].pop(ordinal))
     return [
         [
-            GeneratedPlacement(ordinal, node_by_ordinal.get(ordinal, ""))
-            for ordinal in _final_ordinals(app, node_by_ordinal)
+            GeneratedPlacement(ordinal, placed.get(ordinal, ""))
+            for ordinal in _final_ordinals(app, placed)
         ]
-        for app, node_by_ordinal in zip(placer.apps, assignments, strict=True)
+        for app, placed in zip(placer.apps, assignments, strict=True)
     ]
 
 
@@ -270,8 +256,8 @@ def _is_ordered(app: GeneratedApp) -> bool:
 def _pick_pending(profile: ClusterProfile, apps: Sequence[GeneratedApp]) -> list[set[int]]:
     """Return the ordinals of each app that are deliberately left pending."""
     runnable = [
-        (app_index, ordinal)
-        for app_index, app in enumerate(apps)
+        (index, ordinal)
+        for index, app in enumerate(apps)
         for ordinal in range(app.pods)
         if not app.is_always_pending
     ]
@@ -279,11 +265,11 @@ def _pick_pending(profile: ClusterProfile, apps: Sequence[GeneratedApp]) -> list
         set(range(app.pods)) if app.is_always_pending else set() for app in apps
     ]
     count = ceil(round(profile.pending * len(runnable), 6))
-    for app_index, ordinal in profile.rng("held").sample(runnable, count):
-        pending[app_index].add(ordinal)
-    for app_index, app in enumerate(apps):
+    for index, ordinal in profile.rng("held").sample(runnable, count):
+        pending[index].add(ordinal)
+    for index, app in enumerate(apps):
         if ClusterFeature.VOLUME_WAITING in app.features:
-            pending[app_index].add(app.pods - 1)
+            pending[index].add(app.pods - 1)
     return pending
 
 
@@ -292,10 +278,10 @@ def _place_at_peak(
 ) -> list[dict[int, str]]:
     """Return, for each app, the node of every ordinal that could be placed."""
     queue = [
-        (app_index, ordinal)
-        for app_index, app in enumerate(placer.apps)
+        (index, ordinal)
+        for index, app in enumerate(placer.apps)
         for ordinal in range(app.peak_pods)
-        if ordinal not in pending[app_index] and not app.is_always_pending
+        if ordinal not in pending[index] and not app.is_always_pending
     ]
     profile.rng("order").shuffle(queue)
     # Largest first, since a cluster that grew with its pods has room for each; surplus last.
@@ -306,29 +292,27 @@ def _place_at_peak(
     for _ in range(PLACEMENT_ROUNDS):
         unschedulable_apps: set[int] = set()
         unplaced = []
-        for app_index, ordinal in queue:
-            node = "" if app_index in unschedulable_apps else placer.place(app_index, ordinal)
+        for index, ordinal in queue:
+            node = "" if index in unschedulable_apps else placer.place(index, ordinal)
             if node:
-                assignments[app_index][ordinal] = node
+                assignments[index][ordinal] = node
                 continue
-            unplaced.append((app_index, ordinal))
-            if not placer.apps[app_index].volumes:
-                unschedulable_apps.add(app_index)  # its pods are identical and no capacity is freed
+            unplaced.append((index, ordinal))
+            if not placer.apps[index].volumes:
+                unschedulable_apps.add(index)  # its pods are identical and no capacity is freed
         queue = unplaced
     return assignments
 
 
-def _largest_first(placer: PodPlacer, app_index: int) -> tuple[int, int]:
-    size = placer.apps[app_index].size
+def _largest_first(placer: PodPlacer, index: int) -> tuple[int, int]:
+    size = placer.apps[index].size
     return -size.memory_mib, -size.cpu_milli
 
 
-def _final_ordinals(app: GeneratedApp, node_by_ordinal: dict[int, str]) -> list[int]:
+def _final_ordinals(app: GeneratedApp, placed: dict[int, str]) -> list[int]:
     """Return ``app.pods`` ordinals: the placed ones, then the lowest unplaced ones."""
     if _is_ordered(app):
         return list(range(app.pods))
-    unplaced = (
-        ordinal for ordinal in range(max(app.peak_pods, app.pods)) if ordinal not in node_by_ordinal
-    )
-    missing = app.pods - len(node_by_ordinal)
-    return sorted([*node_by_ordinal, *(next(unplaced) for _ in range(missing))])
+    unplaced = (ordinal for ordinal in range(max(app.peak_pods, app.pods)) if ordinal not in placed)
+    missing = app.pods - len(placed)
+    return sorted([*placed, *(next(unplaced) for _ in range(missing))])

@@ -211,7 +211,6 @@ class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
     """CPU counts of the smallest and largest instance type."""
 
     def rng(self, concern: str) -> Random:
-        """Return a new random generator for one concern."""
         return Random(f"cluster/{self.seed}/{concern}")
 
     def feature_count(self, feature: ClusterFeature, total: int) -> int:

@@ -67,14 +67,12 @@ class WorkloadSampler:
         self._replicas = histograms.replicas
 
     def next_size(self) -> PodSize:
-        """Draw the pod size of the next workload."""
         is_batch = self._rng.random() < self._batch
         sizes, weights = zip(*self._tables[is_batch], strict=True)
         (size,) = self._rng.choices(sizes, weights)
         return PodSize(*size)
 
     def next_replicas(self) -> int:
-        """Draw the replica count of the next workload."""
         counts, weights = zip(*self._replicas, strict=True)
         (count,) = self._replicas_rng.choices(counts, weights)
         return min(int(count), self._max_replicas) if self._max_replicas else int(count)
@@ -103,25 +101,23 @@ def pick_instance_types(
     min_cpu, max_cpu = (1000 * cpus for cpus in profile.cpus)
     weights = dict(_histograms().categories)
     eligible = [
-        instance_type
-        for instance_type in types
-        if min_cpu <= instance_type.capacity[CPU] <= max_cpu
-        and instance_type.labels.get(names.INSTANCE_CATEGORY) in weights
-        and _is_offered_everywhere(instance_type)
+        it
+        for it in types
+        if min_cpu <= it.capacity[CPU] <= max_cpu
+        and it.labels.get(names.INSTANCE_CATEGORY) in weights
+        and _is_offered_everywhere(it)
     ]
     if not eligible:
         raise ValueError(
             f"no instance type with {profile.cpus[0]} to {profile.cpus[1]} CPUs is offered in "
             "every zone"
         )
-    type_weights = [
-        weights[instance_type.labels[names.INSTANCE_CATEGORY]] for instance_type in eligible
-    ]
+    type_weights = [weights[it.labels[names.INSTANCE_CATEGORY]] for it in eligible]
     picked: dict[str, InstanceType] = {}
     while len(picked) < min(INSTANCE_TYPES_PER_CLUSTER, len(eligible)):
-        (instance_type,) = rng.choices(eligible, type_weights)
-        picked.setdefault(instance_type.name, instance_type)
-    return tuple(sorted(picked.values(), key=lambda instance_type: instance_type.name))
+        (it,) = rng.choices(eligible, type_weights)
+        picked.setdefault(it.name, it)
+    return tuple(sorted(picked.values(), key=lambda it: it.name))
 
 
 def common_zones(types: tuple[InstanceType, ...]) -> tuple[str, ...]:
@@ -132,9 +128,7 @@ def common_zones(types: tuple[InstanceType, ...]) -> tuple[str, ...]:
 
 def _is_offered_everywhere(instance_type: InstanceType) -> bool:
     offered = {
-        (offering.zone, offering.capacity_type)
-        for offering in instance_type.offerings
-        if offering.price_usd_per_h is not None
+        (o.zone, o.capacity_type) for o in instance_type.offerings if o.price_usd_per_h is not None
     }
     zones = {zone for zone, _ in offered}
     return len(zones) > 1 and len(offered) == len(zones) * 2

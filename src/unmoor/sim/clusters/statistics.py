@@ -14,7 +14,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.core import label_selector as core_label_selector
+from unmoor.model.core import label_selector as selectors
 from unmoor.model.core.label_selector import LabelSelector
 from unmoor.model.core.meta import JSON
 from unmoor.sim.clusters.constraints import PREFERRED, REQUIRED
@@ -50,9 +50,7 @@ def count_features(manifests: Iterable[Manifest]) -> Counter[ClusterFeature]:
         counts.update(feature for feature, detect in _NODE_DETECTORS.items() if detect(node, index))
     machines = by_kind.get("Machine", ())
     counts[ClusterFeature.CSI_LIMIT] = sum(map(_has_low_volume_limit, by_kind.get("CSINode", ())))
-    counts[ClusterFeature.IN_FLIGHT] = sum(
-        "nodeName" not in machine["status"] for machine in machines
-    )
+    counts[ClusterFeature.IN_FLIGHT] = sum("nodeName" not in m["status"] for m in machines)
     return +counts
 
 
@@ -97,14 +95,12 @@ def _affinity(pod: JSON, affinity_type: str, when: str) -> Any:
 
 def _required_pod_terms(pod: JSON, *affinity_types: str) -> list[JSON]:
     selected_types = affinity_types or ("podAffinity", "podAntiAffinity")
-    return [
-        term for affinity_type in selected_types for term in _affinity(pod, affinity_type, REQUIRED)
-    ]
+    return [term for kind in selected_types for term in _affinity(pod, kind, REQUIRED)]
 
 
 def _selects_self(pod: JSON, term: JSON) -> bool:
     label_selector = msgspec.convert(term["labelSelector"], LabelSelector)
-    return core_label_selector.matches(label_selector, pod["metadata"]["labels"])
+    return selectors.matches(label_selector, pod["metadata"]["labels"])
 
 
 def _has_pod_term(
@@ -276,10 +272,7 @@ def _is_unmanaged(node: JSON, index: ObjectIndex) -> bool:
 
 
 def _has_low_volume_limit(csi_node: JSON) -> bool:
-    return any(
-        driver["allocatable"]["count"] in LOW_VOLUME_LIMITS
-        for driver in csi_node["spec"]["drivers"]
-    )
+    return any(d["allocatable"]["count"] in LOW_VOLUME_LIMITS for d in csi_node["spec"]["drivers"])
 
 
 _NODE_DETECTORS: dict[ClusterFeature, Detector] = {

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.core import label_selector as core_label_selector
+from unmoor.model.core import label_selector as selectors
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector, LabelSelectorRequirement
 from unmoor.model.core.pod import Pod
@@ -42,7 +42,6 @@ class DomainCounter(msgspec.Struct):
     counts: Counter[str] = msgspec.field(default_factory=Counter)
 
     def update(self, node: GeneratedNode, delta: int) -> None:
-        """Add ``delta`` to the count of the node's domain."""
         domain = node.labels.get(self.key)
         if domain is None or (self.scope is not None and node.name not in self.scope.nodes):
             return
@@ -51,7 +50,6 @@ class DomainCounter(msgspec.Struct):
             del self.counts[domain]
 
     def count_at(self, node: GeneratedNode) -> int:
-        """Return the count of the node's domain."""
         return self.counts[node.labels.get(self.key, "")]
 
     def is_within_skew(self, node: GeneratedNode) -> bool:
@@ -98,30 +96,22 @@ class AppTopologyTracker:
     def admits(self, app_index: int, node: GeneratedNode) -> bool:
         """Return whether another pod of the app can go on the node."""
         constraints = self._constraints[app_index]
-        if any(counter.count_at(node) for counter in constraints.anti_affinity):
+        if any(c.count_at(node) for c in constraints.anti_affinity):
             return False
-        if not all(counter.is_within_skew(node) for counter in constraints.spreads):
+        if not all(c.is_within_skew(node) for c in constraints.spreads):
             return False
-        if not constraints.affinity or all(
-            counter.count_at(node) for counter in constraints.affinity
-        ):
+        if not constraints.affinity or all(c.count_at(node) for c in constraints.affinity):
             return True
-        is_first = not any(counter.counts.total() for counter in constraints.affinity)
-        has_keys = all(counter.key in node.labels for counter in constraints.affinity)
+        is_first = not any(c.counts.total() for c in constraints.affinity)
+        has_keys = all(c.key in node.labels for c in constraints.affinity)
         return constraints.has_self_affinity and is_first and has_keys
 
     def excludes_zone(self, app_index: int, node: GeneratedNode) -> bool:
         """Return whether the app's constraints rule out the node's whole zone."""
         constraints = self._constraints[app_index]
         return any(
-            counter.count_at(node)
-            for counter in constraints.anti_affinity
-            if counter.key == names.ZONE
-        ) or not all(
-            counter.is_within_skew(node)
-            for counter in constraints.spreads
-            if counter.key == names.ZONE
-        )
+            c.count_at(node) for c in constraints.anti_affinity if c.key == names.ZONE
+        ) or not all(c.is_within_skew(node) for c in constraints.spreads if c.key == names.ZONE)
 
     def update(self, app_index: int, node: GeneratedNode, delta: int = 1) -> None:
         """Record that a pod of the app was added to or removed from the node."""
@@ -129,7 +119,7 @@ class AppTopologyTracker:
             counter.update(node, delta)
 
     def _register_app(self, app_index: int) -> None:
-        pod, constraints = self._pods[app_index], self._constraints[app_index]
+        pod, topology = self._pods[app_index], self._constraints[app_index]
         for spread in pod.spec.topology_spread_constraints:
             if spread.when_unsatisfiable == DO_NOT_SCHEDULE:
                 self._register_spread(app_index, spread)
@@ -141,7 +131,7 @@ class AppTopologyTracker:
         if affinity.pod_anti_affinity is not None:
             for term in affinity.pod_anti_affinity.required:
                 selected = self._selected_apps(app_index, term)
-                constraints.anti_affinity.append(
+                topology.anti_affinity.append(
                     self._subscribe(DomainCounter(term.topology_key), selected)
                 )
                 # Anti-affinity is symmetric: the selected apps must avoid this one too.
@@ -162,13 +152,13 @@ class AppTopologyTracker:
 
     def _register_spread(self, app_index: int, spread: Spread) -> None:
         pod = self._pods[app_index]
-        label_selector = _merge_label_keys(spread.label_selector, pod, spread.match_label_keys)
+        selector = _merge_label_keys(spread.label_selector, pod, spread.match_label_keys)
         namespace = self._apps[app_index].namespace
         selected = [
             other
-            for other in self._candidate_apps(label_selector)
+            for other in self._candidate_apps(selector)
             if self._apps[other].namespace == namespace
-            and core_label_selector.matches(label_selector, self._apps[other].labels)
+            and selectors.matches(selector, self._apps[other].labels)
         ]
         counter = DomainCounter(
             spread.topology_key,
@@ -204,18 +194,18 @@ class AppTopologyTracker:
             self._counters_by_app[app_index].append(counter)
         return counter
 
-    def _candidate_apps(self, label_selector: LabelSelector | None) -> Iterable[int]:
+    def _candidate_apps(self, selector: LabelSelector | None) -> Iterable[int]:
         """Narrow the search to the apps with the selector's rarest label."""
-        if label_selector is None:
+        if selector is None:
             return ()
         single_values = [
-            (expression.key, expression.values[0])
-            for expression in label_selector.match_expressions
-            if expression.operator == core_label_selector.IN and len(expression.values) == 1
+            (req.key, req.values[0])
+            for req in selector.match_expressions
+            if req.operator == selectors.IN and len(req.values) == 1
         ]
         matches = [
             self._by_label.get(pair, [])
-            for pair in (*label_selector.match_labels.items(), *single_values)
+            for pair in (*selector.match_labels.items(), *single_values)
         ]
         if not matches:
             return range(len(self._apps))
@@ -223,46 +213,40 @@ class AppTopologyTracker:
 
     def _selected_apps(self, app_index: int, term: PodAffinityTerm) -> list[int]:
         pod = self._pods[app_index]
-        label_selector = _merge_label_keys(
+        selector = _merge_label_keys(
             term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys
         )
         namespaces = {*term.namespaces}
         if not term.namespaces and term.namespace_selector is None:
             namespaces = {pod.namespace}
         selected = []
-        for other in self._candidate_apps(label_selector):
+        for other in self._candidate_apps(selector):
             namespace = self._apps[other].namespace
-            in_namespace = namespace in namespaces or core_label_selector.matches(
+            in_namespace = namespace in namespaces or selectors.matches(
                 term.namespace_selector, namespace_labels(namespace)
             )
-            if in_namespace and core_label_selector.matches(
-                label_selector, self._apps[other].labels
-            ):
+            if in_namespace and selectors.matches(selector, self._apps[other].labels):
                 selected.append(other)
         return selected
 
 
 def _merge_label_keys(
-    label_selector: LabelSelector | None,
+    selector: LabelSelector | None,
     pod: Pod,
     match_keys: Iterable[str],
     mismatch_keys: Iterable[str] = (),
 ) -> LabelSelector | None:
-    """Merge matchLabelKeys and mismatchLabelKeys into the selector."""
-    if label_selector is None:
+    if selector is None:
         return None
     labels = pod.metadata.labels
     extra = [
         LabelSelectorRequirement(key=key, operator=operator, values=(labels[key],))
-        for keys, operator in (
-            (match_keys, core_label_selector.IN),
-            (mismatch_keys, core_label_selector.NOT_IN),
-        )
+        for keys, operator in ((match_keys, selectors.IN), (mismatch_keys, selectors.NOT_IN))
         for key in keys
         if key in labels
     ]
     return msgspec.structs.replace(
-        label_selector, match_expressions=(*label_selector.match_expressions, *extra)
+        selector, match_expressions=(*selector.match_expressions, *extra)
     )
 
 
@@ -284,6 +268,5 @@ def node_constraint_signature(pod: Pod) -> bytes:
 
 
 def tolerates_node(pod: Pod, node: GeneratedNode) -> bool:
-    """Return whether the pod tolerates the node's taints."""
     taints = msgspec.convert(node.taints, tuple[Taint, ...])
     return taint.tolerates_all(pod.spec.tolerations, taints)

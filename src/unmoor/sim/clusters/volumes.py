@@ -34,7 +34,6 @@ def _add_volume(app: GeneratedApp, feature: ClusterFeature, storage_class: str) 
 
 
 def add_bound_volume(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Add a volume that is already bound in some zone."""
     del variant, ctx
     _add_volume(app, ClusterFeature.VOLUME_BOUND, STANDARD)
 
@@ -116,7 +115,6 @@ def claim_name(volume: AppVolume, pod: str) -> str:
 
 
 def pod_volumes(app: GeneratedApp, pod: str) -> list[JSON]:
-    """Return the volumes for a pod's spec."""
     claim_volumes = [
         {"name": volume.name, "persistentVolumeClaim": {"claimName": claim_name(volume, pod)}}
         for volume in app.volumes
@@ -126,7 +124,6 @@ def pod_volumes(app: GeneratedApp, pod: str) -> list[JSON]:
 
 
 def claim_templates(app: GeneratedApp) -> list[JSON]:
-    """Return the volumeClaimTemplates of the app's StatefulSet."""
     return [
         {"metadata": {"name": volume.name}, "spec": _claim_spec(volume)}
         for volume in app.volumes

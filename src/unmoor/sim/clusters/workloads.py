@@ -58,7 +58,6 @@ class GeneratedApp(msgspec.Struct, kw_only=True):
 
     @property
     def main_container(self) -> JSON:
-        """The first container."""
         container: JSON = self.spec["containers"][0]
         return container
 
@@ -67,9 +66,7 @@ class GeneratedApp(msgspec.Struct, kw_only=True):
         """The kind of the pods' controller, or "" for bare pods."""
         if ClusterFeature.BARE_POD in self.features:
             return ""
-        has_claims = any(
-            volume.feature is not ClusterFeature.VOLUME_EPHEMERAL for volume in self.volumes
-        )
+        has_claims = any(v.feature is not ClusterFeature.VOLUME_EPHEMERAL for v in self.volumes)
         return "StatefulSet" if has_claims else "ReplicaSet"
 
     @property
@@ -94,9 +91,9 @@ class GenerationContext(msgspec.Struct, frozen=True, kw_only=True):
     ) -> GeneratedApp:
         """Return another app, preferably in the same namespace; ``app`` if there is none."""
         others = [
-            candidate
-            for candidate in self.apps
-            if candidate is not app and (not same_namespace or candidate.namespace == app.namespace)
+            other
+            for other in self.apps
+            if other is not app and (not same_namespace or other.namespace == app.namespace)
         ]
         if not others and same_namespace:
             return self.other_app(app, variant, same_namespace=False)
@@ -132,7 +129,6 @@ def generate_app(
 
 
 def namespace_names(profile: ClusterProfile, app_count: int) -> tuple[str, ...]:
-    """Return the namespace names for this many apps."""
     count = profile.namespaces or min(max(app_count // APPS_PER_NAMESPACE, 1), MAX_NAMESPACES)
     return tuple(f"team-{index:02d}" for index in range(count))
 
@@ -155,11 +151,7 @@ def assign_features(ctx: GenerationContext, mutators: Mapping[ClusterFeature, Mu
         start = rng.randrange(1000)
         order = rng.sample(ctx.apps, len(ctx.apps))
         if not ctx.profile.allows_conflicts:
-            order.sort(
-                key=lambda app: any(
-                    conflict in app.features for conflict in CONFLICTS.get(feature, ())
-                )
-            )
+            order.sort(key=lambda app: any(c in app.features for c in CONFLICTS.get(feature, ())))
         for variant, app in enumerate(order[:count], start=start):
             app.features = (*app.features, feature)
             mutators[feature](app, variant, ctx)

@@ -40,7 +40,6 @@ class AttachDetachController(SimController):
     kinds: ClassVar[tuple[str, ...]] = (NODES.kind, ATTACHMENTS.kind, *pod_volumes.KINDS)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with no attachments."""
         super().__init__(ctx)
         self.attached: dict[str, dict[str, AttachmentState]] = {}
         """By node name, then by the volume's unique name."""
@@ -54,15 +53,11 @@ class AttachDetachController(SimController):
         self._warned.clear()
         for name, volumes in self.attached.items():
             volumes.update(
-                {
-                    volume_key: replace(state, detach_requested_at=None)
-                    for volume_key, state in volumes.items()
-                }
+                {key: replace(s, detach_requested_at=None) for key, s in volumes.items()}
             )
             self.enqueue((name,))
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue the nodes whose volumes are affected."""
         if kind == NODES.kind:
             is_new = old is None or not attach_detach.is_controller_attach_enabled(old)
             self._on_node_event(new_or_old(old, new), is_new=is_new)
@@ -81,12 +76,7 @@ class AttachDetachController(SimController):
                     self._add(node.name, AttachmentState(volume, is_reported=True))
             self.enqueue((node.name,))
         if volumes := self.attached.get(node.name):
-            volumes.update(
-                {
-                    unique_name: state.with_node_status(node)
-                    for unique_name, state in volumes.items()
-                }
-            )
+            volumes.update({key: state.with_node_status(node) for key, state in volumes.items()})
             self.enqueue((node.name,))
 
     def _adopt(self, attachment: VolumeAttachment) -> None:
@@ -197,9 +187,7 @@ class AttachDetachController(SimController):
             listed = node.status.volumes_attached
             desired = [entry for entry in listed if not attach_detach.from_unique_name(entry.name)]
             reported = sorted(
-                volume_key
-                for volume_key, state in volumes.items()
-                if state.is_reported and volume_key not in detaching
+                key for key, state in volumes.items() if state.is_reported and key not in detaching
             )
             desired += [AttachedVolume(name=unique_name) for unique_name in reported]
             if set(desired) != set(listed):
@@ -213,9 +201,7 @@ class AttachDetachController(SimController):
         state = self.attached[name][unique_name]
         if mode is DetachDecision.VERIFY and state.is_mounted:
             return
-        if (
-            self._get_attachment(name, state.volume) is None
-        ):  # The create response may have been lost.
+        if self._get_attachment(name, state.volume) is None:  # The create response may be lost.
             await self.ctx.read(ATTACHMENTS.ref(state.volume.get_attachment_name(name)))
         if attachment := self._get_attachment(name, state.volume):
             await self.ctx.delete(attachment)

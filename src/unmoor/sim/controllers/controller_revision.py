@@ -30,7 +30,6 @@ class RevisionStatus(msgspec.Struct, frozen=True):
     has_older: bool
 
     def is_outdated(self, pod: Pod) -> bool:
-        """Return whether the pod was created from an earlier template."""
         return (
             self.has_older
             and pod.metadata.labels.get(REVISION_HASH_LABEL, "") != self.update_revision
@@ -94,9 +93,7 @@ class RevisionHistory:
 
     def _build_revision(self, owner: Object, name: str, template: JSON, number: int) -> JSON:
         labels = (template.get("metadata") or {}).get("labels") or {}
-        copied_annotations = {
-            k: v for k, v in owner.metadata.annotations.items() if k != names.LAST_APPLIED
-        }
+        copied = {k: v for k, v in owner.metadata.annotations.items() if k != names.LAST_APPLIED}
         return {
             "apiVersion": REVISIONS.api_version,
             "kind": REVISIONS.kind,
@@ -104,7 +101,7 @@ class RevisionHistory:
                 "name": name,
                 "namespace": owner.namespace,
                 "labels": {**labels, REVISION_HASH_LABEL: self._label_value(owner, name)},
-                "annotations": copied_annotations,
+                "annotations": copied,
                 "ownerReferences": [controller_reference(self._resource, owner)],
             },
             "data": _revision_data(template),

@@ -59,7 +59,6 @@ class CsiAttacher(SimController):
             self.enqueue((new.name,))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Advance one attachment by one step."""
         attachment = self.store.get(ATTACHMENTS, key[0])
         if attachment is None or attachment.uid not in self._started_at:
             return None

@@ -36,15 +36,9 @@ class DaemonSetController(WorkloadController):
     """Manages the pods of each DaemonSet."""
 
     owner = DAEMON_SETS
-    kinds: ClassVar[tuple[str, ...]] = (
-        DAEMON_SETS.kind,
-        NODES.kind,
-        PODS.kind,
-        REVISIONS.kind,
-    )
+    kinds: ClassVar[tuple[str, ...]] = (DAEMON_SETS.kind, NODES.kind, PODS.kind, REVISIONS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with empty caches."""
         super().__init__(ctx)
         self._revisions = RevisionHistory(ctx, DAEMON_SETS)
         self._last_status: dict[str, JSON] = {}
@@ -52,7 +46,6 @@ class DaemonSetController(WorkloadController):
         """Whether a pod should run, by node and pod spec; invalidated when the node changes."""
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue every DaemonSet when a node is added, changed or deleted."""
         if kind != NODES.kind:
             super().on_event(kind, old, new)
             return
@@ -62,7 +55,6 @@ class DaemonSetController(WorkloadController):
                 self.enqueue(key)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Create missing pods, delete misplaced ones and update the status."""
         del moment
         owner = self.store.get(DAEMON_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
@@ -107,15 +99,14 @@ class DaemonSetController(WorkloadController):
             return
         pods = self.active_pods(owner)
         max_unavailable = max(scale_int_or_percent(rolling.get("maxUnavailable", 1), desired), 1)
-        unavailable = desired - sum(pod.is_ready for pod in pods)
+        unavailable = desired - sum(p.is_ready for p in pods)
         outdated = sorted(
-            (pod for pod in pods if revision.is_outdated(pod)),
-            key=lambda pod: (pod.is_ready, pod.name),
+            (p for p in pods if revision.is_outdated(p)), key=lambda p: (p.is_ready, p.name)
         )
-        for pod in outdated:
-            if not pod.is_ready or unavailable < max_unavailable:
-                unavailable += pod.is_ready
-                await self.ctx.delete(pod)
+        for p in outdated:
+            if not p.is_ready or unavailable < max_unavailable:
+                unavailable += p.is_ready
+                await self.ctx.delete(p)
 
     async def _sync_node(
         self, owner: DaemonSet, node: Node, pods: list[Pod], template: JSON | None

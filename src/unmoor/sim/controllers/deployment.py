@@ -49,7 +49,6 @@ class ReplicaSetState(NamedTuple):
 
 
 def resolve_bounds(strategy: JSON, desired: int) -> RolloutBounds:
-    """Resolve a Deployment's ``spec.strategy`` for a replica count."""
     if strategy.get("type") == "Recreate":
         return RolloutBounds(0, desired, is_recreate=True)
     rolling = strategy.get("rollingUpdate") or {}
@@ -125,13 +124,11 @@ class ReplicaSetController(WorkloadController):
     kinds: ClassVar[tuple[str, ...]] = (REPLICA_SETS.kind, PODS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with empty caches."""
         super().__init__(ctx)
         self._next_suffix: dict[str, int] = {}
         self._last_status: dict[str, JSON] = {}
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Scale one ReplicaSet and update its status."""
         del moment
         owner = self.store.get(REPLICA_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
@@ -177,13 +174,11 @@ class DeploymentController(WorkloadController):
     kinds: ClassVar[tuple[str, ...]] = (DEPLOYMENTS.kind, REPLICA_SETS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with empty caches."""
         super().__init__(ctx)
         self._last_status: dict[str, JSON] = {}
         self._condition_times: dict[tuple[str, str], tuple[str, str]] = {}
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Scale one Deployment's ReplicaSets and update its status."""
         owner = self.store.get(DEPLOYMENTS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
@@ -313,7 +308,6 @@ class DeploymentController(WorkloadController):
     def _conditions(
         self, owner: Deployment, spec: JSON, name: str, sets: list[ReplicaSet], moment: Moment
     ) -> list[JSON]:
-        """Build the Available and Progressing conditions."""
         desired = owner.spec.desired
         ready = sum(rs.status.ready_replicas for rs in sets)
         available = ("Available", "True", "MinimumReplicasAvailable")
@@ -370,7 +364,6 @@ def _replica_set_state(rs: ReplicaSet) -> ReplicaSetState:
 def _replica_set_annotations(
     owner: Deployment, limits: RolloutBounds, revision: int
 ) -> dict[str, str]:
-    """Return the owner's annotations plus the revision and replica counts."""
     desired = owner.spec.desired
     copied = {k: v for k, v in owner.metadata.annotations.items() if k not in _NOT_COPIED}
     sizes = {DESIRED_REPLICAS: str(desired), MAX_REPLICAS: str(desired + limits.surge)}
@@ -397,8 +390,5 @@ def _build_replica_set(owner: Deployment, name: str, template_hash: str, spec: J
             "labels": template["metadata"]["labels"],
             "ownerReferences": [controller_reference(DEPLOYMENTS, owner)],
         },
-        "spec": {
-            "selector": {**selector, "matchLabels": match_labels},
-            "template": template,
-        },
+        "spec": {"selector": {**selector, "matchLabels": match_labels}, "template": template},
     }

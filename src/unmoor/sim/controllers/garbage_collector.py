@@ -39,18 +39,15 @@ class _GraphNode:
         self.finalizers: list[str] = meta.get("finalizers") or []
         self.is_deleting = "deletionTimestamp" in meta
         self.owners = {
-            str(reference["uid"]): bool(reference.get("blockOwnerDeletion"))
-            for reference in self.references
+            str(owner["uid"]): bool(owner.get("blockOwnerDeletion")) for owner in self.references
         }
 
     @property
     def is_deleting_dependents(self) -> bool:
-        """True during foreground deletion."""
         return self.is_deleting and FOREGROUND in self.finalizers
 
     @property
     def is_orphaning(self) -> bool:
-        """True during orphan deletion."""
         return self.is_deleting and ORPHAN in self.finalizers
 
 
@@ -72,7 +69,6 @@ class GarbageCollector:
         self._informer = Informer(api, self, clock, jitter=lambda: 1.0)
 
     async def run(self) -> None:
-        """Collect until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._informer.run(self._resources))
             tasks.create_task(self._run_worker())
@@ -103,7 +99,6 @@ class GarbageCollector:
         yield from ()
 
     def put(self, resource: Resource[Any], obj: Any) -> None:
-        """Handle an added or updated object."""
         meta = obj["metadata"]
         uid = meta["uid"]
         old = self._items.get(uid)
@@ -120,7 +115,6 @@ class GarbageCollector:
         self._enqueue_affected(old, new)
 
     def drop(self, resource: Resource[Any], obj: Any) -> None:  # noqa: ARG002
-        """Handle a deleted object."""
         self._remove(obj["metadata"]["uid"])
 
     def mark_undecodable(self, resource: Resource[Any], undecodable: Undecodable) -> None:

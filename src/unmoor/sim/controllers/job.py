@@ -40,7 +40,6 @@ class JobController(WorkloadController):
     kinds: ClassVar[tuple[str, ...]] = (JOBS.kind, PODS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with empty counts."""
         super().__init__(ctx)
         self._next_suffix: dict[str, int] = {}
         self._succeeded: dict[str, set[str]] = {}
@@ -61,7 +60,6 @@ class JobController(WorkloadController):
         super().on_event(kind, old, new)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Create the next pods, or finish the Job."""
         owner = self.store.get(JOBS, key[1], key[0])
         if owner is None or owner.is_deleting or owner.is_finished:
             return None

@@ -40,12 +40,10 @@ class NamespaceController(SimController):
         self._served = served
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:  # noqa: ARG002
-        """Enqueue a terminating namespace."""
         if new is not None and new.metadata.deletion_timestamp is not None:
             self.enqueue(new.key)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Delete the namespace's content, and finalize it once it is empty."""
         namespace = self.store.get(NAMESPACES, key[1])
         if namespace is None or namespace.metadata.deletion_timestamp is None:
             return None
@@ -82,11 +80,7 @@ class NamespaceController(SimController):
             spec = latest.get("spec") or {}
             if KUBERNETES_FINALIZER not in (spec.get("finalizers") or ()):
                 return
-            finalizers = [
-                finalizer
-                for finalizer in spec.get("finalizers") or ()
-                if finalizer != KUBERNETES_FINALIZER
-            ]
+            finalizers = [f for f in spec.get("finalizers") or () if f != KUBERNETES_FINALIZER]
             body = {**latest, "spec": {**spec, "finalizers": finalizers}}
             await self.api.replace(ref, body, subresource="finalize")
         except ApiError as error:

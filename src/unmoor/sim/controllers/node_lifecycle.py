@@ -78,7 +78,6 @@ class NodeLifecycleController(SimController):
             self.enqueue(("pod", *new.key))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Sync a node or a pod."""
         match key:
             case ("node", name):
                 node = self.store.node(name)
@@ -168,11 +167,9 @@ class NodeLifecycleController(SimController):
         self.ctx.record_event(
             Publish(regarding=object_ref(pod), reason="TaintManagerEviction", message=event_message)
         )
-        condition_message = "Taint manager: deleting due to NoExecute taint"
+        message = "Taint manager: deleting due to NoExecute taint"
         status = {
-            "conditions": [
-                build_disruption_target("DeletionByTaintManager", condition_message, moment.wall)
-            ]
+            "conditions": [build_disruption_target("DeletionByTaintManager", message, moment.wall)]
         }
         await self.ctx.patch(pod, {"status": status}, how="strategic", subresource="status")
         await self.ctx.delete(pod)
@@ -192,9 +189,7 @@ def _desired_taints(node: Node, moment: Moment) -> tuple[Taint, ...]:
         if ready is not None:
             desired.append((key, NO_EXECUTE))
     kept = tuple(
-        node_taint
-        for node_taint in node.spec.taints
-        if node_taint.identity not in _MANAGED_TAINTS or node_taint.identity in desired
+        t for t in node.spec.taints if t.identity not in _MANAGED_TAINTS or t.identity in desired
     )
     now = moment.wall.replace(microsecond=0)
     added = tuple(
@@ -221,14 +216,7 @@ def _eviction_time(pod: Pod, node: Node, moment: Moment) -> float | None:
     for node_taint in node.spec.taints:
         if node_taint.effect != NO_EXECUTE:
             continue
-        toleration = next(
-            (
-                candidate
-                for candidate in pod.spec.tolerations
-                if taint.tolerates(candidate, node_taint)
-            ),
-            None,
-        )
+        toleration = next((t for t in pod.spec.tolerations if taint.tolerates(t, node_taint)), None)
         if toleration is None:
             return moment.mono
         if toleration.toleration_seconds is not None:

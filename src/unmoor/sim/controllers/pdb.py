@@ -31,7 +31,6 @@ class PdbController(SimController):
     kinds: ClassVar[tuple[str, ...]] = (PDBS.kind, PODS.kind, *_SCALABLE_KINDS, JOBS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with an empty pod index."""
         super().__init__(ctx)
         self._pods: dict[str, dict[str, Pod]] = {}
         """By namespace and name."""
@@ -68,7 +67,6 @@ class PdbController(SimController):
                     self.enqueue(pdb.key)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Recompute one PDB's status and write it if it changed."""
         pdb = self.store.get(PDBS, key[1], key[0])
         if pdb is None:
             return None

@@ -26,12 +26,10 @@ class WorkloadController(SimController):
     kinds: ClassVar[tuple[str, ...]] = ()
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with an empty spec cache."""
         super().__init__(ctx)
         self._specs: dict[str, tuple[int, JSON]] = {}
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue a changed owner, or the owner of a changed dependent."""
         if kind == self.owner.kind:
             if new is not None:
                 self.enqueue(new.key)
@@ -55,13 +53,12 @@ class WorkloadController(SimController):
     def active_pods(self, owner: Object) -> list[Pod]:
         """Return the owner's pods that are neither terminal nor terminating."""
         return [
-            pod
-            for pod in self.store.pods_owned_by(owner.uid)
-            if not pod.is_terminal and not pod.is_deleting
+            p
+            for p in self.store.pods_owned_by(owner.uid)
+            if not p.is_terminal and not p.is_deleting
         ]
 
     def count_terminating(self, owner: Object) -> int:
-        """Count the owner's terminating pods."""
         pods = self.store.pods_owned_by(owner.uid)
         return sum(pod.is_deleting and not pod.is_terminal for pod in pods)
 
@@ -79,18 +76,15 @@ class WorkloadController(SimController):
     async def create_pod(
         self, owner: Object, name: str, template: JSON, overrides: JSON | None = None
     ) -> None:
-        """Create a pod from a template; ``overrides`` replaces fields of its spec."""
         await self.ctx.create(
             PODS.ref(name, owner.namespace), build_pod(self.owner, owner, name, template, overrides)
         )
 
     async def patch_status(self, owner: Object, status: JSON) -> None:
-        """Patch the owner's status."""
         await self.ctx.patch(owner, {"status": status}, subresource="status")
 
 
 def controller_reference(resource: Resource[Any], owner: Object) -> JSON:
-    """Build a controller owner reference to ``owner``."""
     return {
         "apiVersion": resource.api_version,
         "kind": resource.kind,
@@ -119,7 +113,6 @@ def build_pod(
 
 
 def with_labels(template: JSON, labels: dict[str, str]) -> JSON:
-    """Return the template with additional labels."""
     metadata = template.get("metadata", {})
     return {
         **template,

@@ -29,7 +29,6 @@ class PodGCController(SimController):
     kinds: ClassVar[tuple[str, ...]] = (NODES.kind, PODS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with no pods scheduled for deletion."""
         super().__init__(ctx)
         self._terminated: dict[Key, Pod] = {}
         self._due: dict[Key, float] = {}
@@ -81,7 +80,6 @@ class PodGCController(SimController):
         self.enqueue(("pod", *pod.key))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Sync the terminated pod threshold, a quarantined node or a pod."""
         due = self._due.get(key)
         if due is None or moment.mono < due:
             return due

@@ -71,7 +71,6 @@ class PodReplacer(SimController):
         super().start()
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue each deleted pod once."""
         del kind
         if old is None or old.key not in self._bodies or old.uid in self._handled:
             return
@@ -81,7 +80,6 @@ class PodReplacer(SimController):
             self.enqueue((old.uid,))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Create one replacement pod."""
         del moment
         pod = self._to_replace[key[0]]
         await self._create_copy(pod, self.origin[pod.key])
@@ -149,14 +147,10 @@ class StartingNodeController(SimController):
     kinds: ClassVar[tuple[str, ...]] = ("Node", "Machine")
 
     def start(self) -> None:
-        """Schedule each starting node."""
         super().start()
-        for machine in self.store.sorted(kinds.MACHINES):
-            if (
-                machine.node_name
-                and (at := get_ready_at(machine, self.ctx.clock.now())) is not None
-            ):
-                self.enqueue_at((machine.node_name,), at)
+        for m in self.store.sorted(kinds.MACHINES):
+            if m.node_name and (at := get_ready_at(m, self.ctx.clock.now())) is not None:
+                self.enqueue_at((m.node_name,), at)
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Ignore events: later nodes are started by their kubelets."""
@@ -164,9 +158,7 @@ class StartingNodeController(SimController):
     async def sync(self, key: Key, moment: Moment) -> float | None:
         """Finish the startup work of the kubelet and the cloud controller."""
         if node := self.store.node(key[0]):
-            kept = [
-                taint for taint in node.spec.taints if taint.identity not in names.EPHEMERAL_TAINTS
-            ]
+            kept = [t for t in node.spec.taints if t.identity not in names.EPHEMERAL_TAINTS]
             await self.ctx.patch(node, {"spec": {"taints": msgspec.to_builtins(kept)}})
             body = {"status": {"conditions": [ready_condition(moment.wall, is_ready=True)]}}
             await self.ctx.patch(node, body, how="strategic", subresource="status")
@@ -186,7 +178,6 @@ class NodeAgentController(SimController):
             self.enqueue((old.node_name,))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Detach a node's unused volumes and remove its startup taints."""
         del moment
         await self._detach(key[0])
         node = self.store.node(key[0])

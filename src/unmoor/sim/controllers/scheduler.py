@@ -73,7 +73,6 @@ class SimScheduler(SimController):
     )
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with empty queues."""
         super().__init__(ctx)
         self._active: set[tuple[str, str]] = set()
         self._unschedulable: set[tuple[str, str]] = set()
@@ -84,7 +83,6 @@ class SimScheduler(SimController):
         self._cache = Cache(self.store)
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Queue a pending pod, or retry unschedulable pods after a relevant change."""
         if kind == PODS.kind:
             self._on_pod_event(old, new)
         elif kind in {NODES.kind, CSI_NODES.kind}:
@@ -137,7 +135,6 @@ class SimScheduler(SimController):
             self._topology_dependent.add(pod.key)
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Try to schedule every pod in this queue."""
         keys = self._active if key == ACTIVE_QUEUE else self._unschedulable | self._active
         queued = (self.store.get(PODS, name, namespace) for namespace, name in sorted(keys))
         pods = [pod for pod in queued if pod is not None and pod.uid not in self._assumed]
@@ -149,14 +146,7 @@ class SimScheduler(SimController):
                 continue
             owner = pod.metadata.controller
             failures = failures_by_owner.setdefault(owner.uid, []) if owner is not None else []
-            failure = next(
-                (
-                    cached_failure
-                    for failed_pod, cached_failure in failures
-                    if _is_equivalent(pod, failed_pod)
-                ),
-                None,
-            )
+            failure = next((error for other, error in failures if _is_equivalent(pod, other)), None)
             if failure is None:
                 failure = await self._schedule_pod(pod)
                 if failure is None:
@@ -241,11 +231,9 @@ class SimScheduler(SimController):
                 raise
             return
         if reason == UNSCHEDULABLE:
-            pod_ref = object_ref(pod)
+            ref = object_ref(pod)
             self.ctx.record_event(
-                Publish(
-                    regarding=pod_ref, reason="FailedScheduling", message=message, is_warning=True
-                )
+                Publish(regarding=ref, reason="FailedScheduling", message=message, is_warning=True)
             )
 
 

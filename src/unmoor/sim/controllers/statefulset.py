@@ -36,13 +36,11 @@ class StatefulSetController(WorkloadController):
     kinds: ClassVar[tuple[str, ...]] = (STATEFUL_SETS.kind, PODS.kind, REVISIONS.kind)
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with empty caches."""
         super().__init__(ctx)
         self._revisions = RevisionHistory(ctx, STATEFUL_SETS)
         self._last_status: dict[str, JSON] = {}
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Create or delete the next pod in order, then update the status."""
         del moment
         owner = self.store.get(STATEFUL_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
@@ -61,9 +59,7 @@ class StatefulSetController(WorkloadController):
         is_complete = await self._ensure_pods(owner, labelled_spec, desired, is_ordered=is_ordered)
         if is_complete and not await self._scale_down(owner, pods_by_name, desired):
             await self._rolling_update(
-                spec,
-                [pods_by_name[f"{owner.name}-{ordinal}"] for ordinal in range(desired)],
-                revision,
+                spec, [pods_by_name[f"{owner.name}-{i}"] for i in range(desired)], revision
             )
         await self._update_status(owner, desired, revision)
         return None
@@ -96,22 +92,13 @@ class StatefulSetController(WorkloadController):
         if spec.get("serviceName"):
             overrides["subdomain"] = spec["serviceName"]
         if claims := spec.get("volumeClaimTemplates"):
-            claims_by_name = {
-                claim_template["metadata"]["name"]: claim_template for claim_template in claims
-            }
+            claims_by_name = {c["metadata"]["name"]: c for c in claims}
             for volume, claim in claims_by_name.items():
                 await self._create_claim(owner, f"{volume}-{name}", claim, spec)
             template_volumes = template.get("spec", {}).get("volumes") or ()
             overrides["volumes"] = [
-                *(
-                    {"name": volume_name, **_claim_source(f"{volume_name}-{name}")}
-                    for volume_name in claims_by_name
-                ),
-                *(
-                    template_volume
-                    for template_volume in template_volumes
-                    if template_volume["name"] not in claims_by_name
-                ),
+                *({"name": key, **_claim_source(f"{key}-{name}")} for key in claims_by_name),
+                *(v for v in template_volumes if v["name"] not in claims_by_name),
             ]
         await self.create_pod(owner, name, template, overrides)
 

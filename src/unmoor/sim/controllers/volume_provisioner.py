@@ -49,18 +49,13 @@ class VolumeProvisioner(SimController):
     )
 
     def __init__(self, ctx: ControllerContext) -> None:
-        """Start with no claims."""
         super().__init__(ctx)
         self._unprovisioned: set[Key] = set()
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Enqueue claims, pods with ephemeral volumes, and claims that a change unblocks."""
         if kind == PODS.kind:
-            if (
-                old is None
-                and new is not None
-                and any(volume.ephemeral for volume in new.spec.volumes)
-            ):
+            if old is None and new is not None and any(v.ephemeral for v in new.spec.volumes):
                 self.enqueue((_POD, *new.key))
         elif kind == CLAIMS.kind:
             self._unprovisioned.discard(new_or_old(old, new).key)
@@ -81,7 +76,7 @@ class VolumeProvisioner(SimController):
         """Enqueue pods whose ephemeral volume was waiting for the deleted claim's name."""
         for key, pod in sorted(self.store.all(PODS).items()):
             has_ephemeral = pod.namespace == claim.namespace and any(
-                volume.ephemeral for volume in pod.spec.volumes
+                v.ephemeral for v in pod.spec.volumes
             )
             if has_ephemeral and claim.name in get_claim_names(pod):
                 self.enqueue((_POD, *key))
@@ -91,7 +86,6 @@ class VolumeProvisioner(SimController):
             self.enqueue((_CLAIM, *key))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Sync one claim or volume, or create one pod's ephemeral claims."""
         del moment
         kind, namespace, name = key
         if kind == _POD:
@@ -165,9 +159,7 @@ class VolumeProvisioner(SimController):
         if not spec.get("claimRef"):
             await self.ctx.patch(volume, {"spec": {"claimRef": _claim_reference(claim)}})
         await self._patch_status(volume, phase="Bound")
-        bound_fields = {
-            field: spec[field] for field in ("accessModes", "capacity") if field in spec
-        }
+        bound_fields = {key: spec[key] for key in ("accessModes", "capacity") if key in spec}
         await self._patch_status(claim, phase="Bound", **bound_fields)
         metadata = {"annotations": {names.BIND_COMPLETED: "yes"}}
         await self.ctx.patch(claim, {"metadata": metadata, "spec": {"volumeName": name}})

@@ -19,8 +19,7 @@ from unmoor.runtime.ports import ALL, Api, PortError, Query, Unreachable, WatchE
 T = TypeVar("T")
 
 
-def _ignore_call(_call: ApiCall) -> None:
-    """Do nothing."""
+def _ignore_call(_call: ApiCall) -> None: ...
 
 
 class ApiGate(ApiMiddleware):
@@ -34,7 +33,7 @@ class ApiGate(ApiMiddleware):
         after: Callable[[ApiCall], None] = _ignore_call,
         on_error: Callable[[ApiCall], None] = _ignore_call,
     ) -> None:
-        """Wrap ``api``. Each call triggers either ``after`` or ``on_error``."""
+        """Each call triggers either ``after`` or ``on_error``."""
         super().__init__(api)
         self._before = before
         self._after = after
@@ -48,7 +47,6 @@ class ApiGate(ApiMiddleware):
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Watch until the gate is closed."""
         self._admit(collection_call("watch", resource, query))
         async for event in self._api.watch(resource, query, since=since):
             if self.is_closed:
@@ -104,7 +102,6 @@ class CrashPoint:
         self.is_triggered = False
 
     def before(self, call: ApiCall) -> None:
-        """Run before a request is sent."""
         self._raise_if_triggered()
         if call.is_write:
             self.writes += 1
@@ -131,5 +128,4 @@ class CrashPoint:
         raise Unreachable("the process has crashed (injected)")
 
 
-def _noop() -> None:
-    """Do nothing."""
+def _noop() -> None: ...

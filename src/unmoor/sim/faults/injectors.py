@@ -138,7 +138,6 @@ class FaultyApi(ApiMiddleware):
     """An API port that injects faults in front of another."""
 
     def __init__(self, api: Api, rng: Random, clock: Clock, faults: ApiFaults) -> None:
-        """Wrap ``api``."""
         super().__init__(api)
         self.faults = faults
         self._hung_watches = 0
@@ -148,15 +147,12 @@ class FaultyApi(ApiMiddleware):
 
     @property
     def counts(self) -> Counter[str]:
-        """How often each fault has been injected."""
         return self._sampler.counts
 
     def disable_faults(self) -> None:
-        """Stop injecting faults."""
         self._sampler.is_disabled = True
 
     def enable_faults(self) -> None:
-        """Resume injecting faults."""
         self._sampler.is_disabled = False
 
     async def watch(
@@ -221,7 +217,6 @@ class FaultyCloud:
     """A cloud port that injects faults in front of another."""
 
     def __init__(self, cloud: Cloud, rng: Random, clock: Clock, faults: CloudFaults) -> None:
-        """Wrap ``cloud``."""
         self.scheme = cloud.scheme
         self._cloud = cloud
         self.faults = faults
@@ -233,16 +228,14 @@ class FaultyCloud:
 
     @property
     def counts(self) -> Counter[str]:
-        """How often each fault has been injected."""
         return self._sampler.counts
 
     def disable_faults(self) -> None:
-        """Stop injecting faults and make lists consistent."""
+        """Stop injecting faults; lists become consistent at once."""
         self._sampler.is_disabled = True
         self._stale_entries.clear()
 
     def enable_faults(self) -> None:
-        """Resume injecting faults."""
         self._sampler.is_disabled = False
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
@@ -272,7 +265,6 @@ class FaultyCloud:
         return await self._through(launch)
 
     async def _requested_offerings(self, request: LaunchRequest) -> tuple[OfferingName, ...]:
-        """Return every offering of the requested instance types."""
         type_names = {
             name
             for key, operator, values in request.requirements
@@ -280,10 +272,10 @@ class FaultyCloud:
             for name in values
         }
         return tuple(
-            OfferingName(instance_type.name, offering.zone, offering.capacity_type)
-            for instance_type in await self._cloud.instance_types()
-            if instance_type.name in type_names
-            for offering in instance_type.offerings
+            OfferingName(it.name, offering.zone, offering.capacity_type)
+            for it in await self._cloud.instance_types()
+            if it.name in type_names
+            for offering in it.offerings
         )
 
     async def _find_launched(self, request: LaunchRequest) -> CloudInstance | None:
@@ -341,11 +333,9 @@ class FaultyCloud:
         await self._through(terminate_instance)
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
-        """List the instance types."""
         return await self._through(self._cloud.instance_types)
 
     async def discover(self, terms: SelectorTerms) -> Selection:
-        """Resolve selector terms."""
         return await self._through(lambda: self._cloud.discover(terms))
 
     def _delay_listing(self, provider_id: str, stale: CloudInstance | None) -> None:

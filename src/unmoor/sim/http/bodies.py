@@ -65,12 +65,10 @@ def _too_large_error() -> ApiError:
 
 
 def media_type(request: web.Request, default: str = "application/json") -> str:
-    """Return the body's content type without parameters."""
     return (request.headers.get("Content-Type") or default).split(";", 1)[0].strip().lower()
 
 
 def patch_type(request: web.Request) -> PatchType:
-    """Return the patch type for the Content-Type. Raises 415 if it is unknown."""
     matched_type = PATCH_TYPES.get(media_type(request, ""))
     if matched_type is None:
         raise _unsupported_media_error(PATCH_TYPES)
@@ -87,7 +85,6 @@ class BodyDecodeError(ValueError):
 
 
 def decode(body: bytes, media: str) -> Any:
-    """Decode a body. Raises 400."""
     try:
         return _decode(body, media)
     except BodyDecodeError as error:
@@ -95,7 +92,6 @@ def decode(body: bytes, media: str) -> Any:
 
 
 def decode_patch(body: bytes, media: str) -> Any:
-    """Decode the body of a PATCH. Raises 400."""
     try:
         return _decode(body, media)
     except BodyDecodeError as error:
@@ -128,12 +124,9 @@ def _check_type_meta(value: Any) -> None:
             f"json parse error: json: cannot unmarshal {_json_type_name(value)} into an object"
         )
     for name in ("kind", "apiVersion"):
-        field_value = value.get(name)
-        if not isinstance(field_value or "", str):
-            text = (
-                f"json: cannot unmarshal {_json_type_name(field_value)} into Go struct field "
-                f".{name}"
-            )
+        field = value.get(name)
+        if not isinstance(field or "", str):
+            text = f"json: cannot unmarshal {_json_type_name(field)} into Go struct field .{name}"
             raise BodyDecodeError(f"json parse error: {text} of type string")
 
 
@@ -223,7 +216,7 @@ def _convert_big_ints(value: Any) -> Any:
     return value
 
 
-# ---------------------------------------------------------------------------------------- YAML
+# YAML
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
@@ -263,9 +256,7 @@ class _JsonCopier:
             raise BodyDecodeError(f"json parse error: {_TOO_DEEP}")
         match value:
             case dict():
-                return {
-                    _to_json_key(name): self.copy(child, depth + 1) for name, child in value.items()
-                }
+                return {_to_json_key(k): self.copy(v, depth + 1) for k, v in value.items()}
             case list():
                 return [self.copy(child, depth + 1) for child in value]
             case float() if value != value or value in {float("inf"), float("-inf")}:  # noqa: PLR0124

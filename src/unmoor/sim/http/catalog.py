@@ -40,8 +40,7 @@ _SHORT_NAMES: dict[str, tuple[str, ...]] = {
 }
 _CATEGORIES: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(
-        ("Pod", "Service", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job"),
-        ("all",),
+        ("Pod", "Service", "ReplicaSet", "Deployment", "StatefulSet", "DaemonSet", "Job"), ("all",)
     ),
     "CustomResourceDefinition": ("api-extensions",),
 }
@@ -64,17 +63,14 @@ class ServedResource(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> str:
-        """The name of the kind."""
         return self.resource.kind
 
     @property
     def plural(self) -> str:
-        """The resource name used in paths."""
         return self.resource.plural
 
     @property
     def api_version(self) -> str:
-        """The apiVersion of objects served here."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     @property
@@ -84,7 +80,6 @@ class ServedResource(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def verbs(self) -> tuple[str, ...]:
-        """The supported verbs, sorted."""
         verbs = {*_OBJECT_VERBS, *_COLLECTION_VERBS}
         if self.kind == "Namespace":
             verbs.discard("deletecollection")
@@ -108,13 +103,11 @@ class ResourceCatalog:
     """All resources that a server serves."""
 
     def __init__(self, server: ApiServer) -> None:
-        """Build the catalog lazily, and again whenever the served kinds change."""
         self._server = server
         self._discovery_version = -1
         self._served: dict[tuple[str, str, str], ServedResource] = {}
 
     def find_resource(self, group: str, version: str, plural: str) -> ServedResource | None:
-        """Return the resource for a path, or None."""
         return self._refresh().get((group, version, plural))
 
     def all(self) -> tuple[ServedResource, ...]:
@@ -130,9 +123,7 @@ class ResourceCatalog:
 
     def list_resources(self, group: str, version: str) -> tuple[ServedResource, ...]:
         """Return the resources of one group and version, sorted by name."""
-        matching = [
-            served for served in self.all() if (served.group, served.version) == (group, version)
-        ]
+        matching = [r for r in self.all() if (r.group, r.version) == (group, version)]
         return tuple(sorted(matching, key=lambda served: served.plural))
 
     def _refresh(self) -> dict[tuple[str, str, str], ServedResource]:

@@ -54,7 +54,6 @@ class Certificates(msgspec.Struct, frozen=True):
 
 
 def generate(hosts: tuple[str, ...], now: datetime) -> Certificates:
-    """Generate a CA, a serving certificate for ``hosts`` and an admin certificate."""
     from cryptography import x509  # noqa: PLC0415 - heavy
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
     from cryptography.x509.oid import NameOID  # noqa: PLC0415
@@ -91,8 +90,6 @@ def generate(hosts: tuple[str, ...], now: datetime) -> Certificates:
 
 
 class _Signer:
-    """Signs certificates with the CA key."""
-
     def __init__(self, name: x509.Name, key: ec.EllipticCurvePrivateKey, now: datetime) -> None:
         self._name, self._key = name, key
         self._not_before = now.astimezone(UTC) - timedelta(hours=1)
@@ -100,7 +97,6 @@ class _Signer:
     def issue_key_pair(
         self, subject: x509.Name, extensions: tuple[tuple[x509.ExtensionType, bool], ...]
     ) -> KeyPair:
-        """Generate a key and sign a certificate for it."""
         from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
         from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
 
@@ -118,7 +114,6 @@ class _Signer:
         key: ec.EllipticCurvePublicKey,
         extensions: tuple[tuple[x509.ExtensionType, bool], ...],
     ) -> x509.Certificate:
-        """Sign a certificate for this public key."""
         from cryptography import x509  # noqa: PLC0415
         from cryptography.hazmat.primitives import hashes  # noqa: PLC0415
 

@@ -36,7 +36,6 @@ class DiscoveryHandler:
     """Serves the discovery documents under ``/api`` and ``/apis``."""
 
     def __init__(self, catalog: ResourceCatalog) -> None:
-        """Serve the resources of this catalog."""
         self._catalog = catalog
 
     def handle(self, parts: list[str], accept: str) -> tuple[JSON, str] | None:
@@ -60,7 +59,6 @@ class DiscoveryHandler:
                 return None
 
     def group_versions(self) -> dict[str, tuple[str, ...]]:
-        """Return the versions of every group."""
         versions = self._catalog.groups()
         for group, version in reviews.GROUP_VERSIONS:
             versions.setdefault(group, (version,))
@@ -69,9 +67,7 @@ class DiscoveryHandler:
     # Legacy discovery
 
     def _build_group_list(self) -> JSON:
-        groups = [
-            _group_entry(name, versions) for name, versions in self.group_versions().items() if name
-        ]
+        groups = [_group_entry(g, versions) for g, versions in self.group_versions().items() if g]
         return {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}
 
     def _build_group(self, name: str) -> JSON:
@@ -101,12 +97,8 @@ class DiscoveryHandler:
         for group, versions in self.group_versions().items():
             if (group == "") != is_core:
                 continue
-            version_entries = [
-                self._build_aggregated_version(group, group_version) for group_version in versions
-            ]
-            items.append(
-                {"metadata": {"name": group} if group else {}, "versions": version_entries}
-            )
+            entries = [self._build_aggregated_version(group, v) for v in versions]
+            items.append({"metadata": {"name": group} if group else {}, "versions": entries})
         return {
             "kind": "APIGroupDiscoveryList",
             "apiVersion": f"apidiscovery.k8s.io/{version}",
@@ -115,12 +107,8 @@ class DiscoveryHandler:
         }
 
     def _build_aggregated_version(self, group: str, version: str) -> JSON:
-        entries = [
-            _aggregated_entry(served) for served in self._catalog.list_resources(group, version)
-        ]
-        entries += [
-            _aggregated_review_entry(review) for review in reviews.list_reviews(group, version)
-        ]
+        entries = [_aggregated_entry(r) for r in self._catalog.list_resources(group, version)]
+        entries += [_aggregated_review_entry(r) for r in reviews.list_reviews(group, version)]
         return {"version": version, "resources": entries, "freshness": "Current"}
 
 
@@ -177,11 +165,7 @@ def _aggregated_entry(served: ServedResource) -> JSON:
     if served.categories:
         entry["categories"] = list(served.categories)
     subresources = [
-        {
-            "subresource": name,
-            "responseKind": _to_gvk(kind, api_version),
-            "verbs": list(verbs),
-        }
+        {"subresource": name, "responseKind": _to_gvk(kind, api_version), "verbs": list(verbs)}
         for name, kind, api_version, verbs in sorted(served.subresources())
     ]
     return {**entry, "subresources": subresources} if subresources else entry

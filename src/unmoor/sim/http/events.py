@@ -43,7 +43,6 @@ def from_storage(obj: JSON, *, is_alias: bool) -> JSON:
 
 
 def to_storage(body: JSON) -> JSON:
-    """Convert an ``events.k8s.io/v1`` event to core ``v1``."""
     event = _rename_keys(body.items(), _TO_CORE_FIELDS)
     if event.get("apiVersion") == API_VERSION:
         event["apiVersion"] = "v1"
@@ -55,7 +54,6 @@ def _rename_keys(items: Iterable[tuple[str, object]], names: dict[str, str]) -> 
 
 
 def convert_field_selector(selector: str) -> str:
-    """Translate an ``events.k8s.io/v1`` field selector to core ``v1`` field names."""
     if not selector:
         return ""
     parts = []

@@ -25,7 +25,7 @@ class ResourceHandler:
     """Handles all HTTP methods on objects and collections."""
 
     def __init__(self, server: ApiServer, *, pace: float = 1.0) -> None:
-        """Serve ``server``. ``pace`` is event-loop seconds per client second."""
+        """``pace`` is event-loop seconds per client second."""
         self._server, self._wall, self._pace = server, server.store.wall, pace
 
     async def handle(
@@ -114,7 +114,7 @@ class ResourceHandler:
         self, request: web.Request, target: RequestTarget, output: ResponseFormat
     ) -> tuple[web.Response, str]:
         self._check_method(request.method, target)
-        options = parameters.parse_write_options(request.query, _OPTIONS_KINDS[request.method])
+        params = parameters.parse_write_options(request.query, _OPTIONS_KINDS[request.method])
         patch_type = bodies.patch_type(request) if request.method == "PATCH" else None
         raw = await bodies.read(request)
         media = bodies.media_type(request)
@@ -127,18 +127,16 @@ class ResourceHandler:
             body = events.to_storage(body)
         warnings: list[str] = []
         is_apply = patch_type == "apply"
-        validates_fields = options.validation != "Ignore"
-        request_options = RequestOptions(
-            manager=options.manager or ("" if is_apply else _default_field_manager(request)),
-            force=options.force,
-            validation=options.validation,
+        validates_fields = params.validation != "Ignore"
+        opts = RequestOptions(
+            manager=params.manager or ("" if is_apply else _default_field_manager(request)),
+            force=params.force,
+            validation=params.validation,
             duplicate_fields=bodies.find_duplicate_fields(raw, media) if validates_fields else (),
             warn=warnings.append,
         )
         is_new = target.ref.key not in self._server.store.tables[target.served.kind].objects
-        obj = self._dispatch_write(
-            target, body, patch_type or request.method, options.dry_run, request_options
-        )
+        obj = self._dispatch_write(target, body, patch_type or request.method, params.dry_run, opts)
         response = responses.build_response(
             self._new_transformer(target, output).transform_object(obj),
             code=201 if is_new or request.method == "POST" else 200,
@@ -155,22 +153,18 @@ class ResourceHandler:
         dry_run: bool,  # noqa: FBT001
         options: RequestOptions,
     ) -> JSON:
-        server, ref, subresource = self._server, target.ref, target.subresource
+        server, ref, sub = self._server, target.ref, target.subresource
         match operation:
             case "POST":
-                return server.create(
-                    ref, body, subresource=subresource, dry_run=dry_run, options=options
-                )
+                return server.create(ref, body, subresource=sub, dry_run=dry_run, options=options)
             case "PUT":
-                return server.replace(
-                    ref, body, subresource=subresource, dry_run=dry_run, options=options
-                )
+                return server.replace(ref, body, subresource=sub, dry_run=dry_run, options=options)
             case "json" | "merge" | "strategic" | "apply":
                 return server.patch(
                     ref,
                     body,
                     patch_type=operation,
-                    subresource=subresource,
+                    subresource=sub,
                     dry_run=dry_run,
                     options=options,
                 )
@@ -178,7 +172,6 @@ class ResourceHandler:
                 raise errors.method_not_allowed()
 
     def _check_method(self, method: str, target: RequestTarget) -> None:
-        """Raise 405 if the path does not support the method."""
         expects_post = not target.name or target.subresource in _POST_ONLY_SUBRESOURCES
         lacks_namespace = target.served.resource.is_namespaced and not target.namespace
         if (method == "POST") != expects_post or lacks_namespace:
@@ -217,5 +210,4 @@ def _decode_object(target: RequestTarget, raw: bytes, media: str) -> JSON:
 
 
 def _default_field_manager(request: web.Request) -> str:
-    """Derive the field manager from the User-Agent."""
     return parse_user_agent(request)[: parameters.MAX_MANAGER_CHARS]

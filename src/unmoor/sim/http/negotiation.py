@@ -66,19 +66,15 @@ def _parse_quality(text: str) -> float:
 
 def negotiate(header: str, query: Any) -> ResponseFormat:
     """Return the first supported format. Raises 406 if there is none."""
-    for media_range in parse_accept(header or "*/*"):
-        if media_range.media in {"*/*", "application/*", "application/json", "application/yaml"}:
-            is_yaml = media_range.media == "application/yaml"
-            requested = media_range.parameters.get("as", "")
+    for entry in parse_accept(header or "*/*"):
+        if entry.media in {"*/*", "application/*", "application/json", "application/yaml"}:
+            is_yaml = entry.media == "application/yaml"
+            requested = entry.parameters.get("as", "")
             if not requested:
                 return ResponseFormat(is_yaml=is_yaml)
             conversion, versions = _CONVERSIONS.get(requested, ("", ()))
-            version = media_range.parameters.get("v", "")
-            if (
-                conversion
-                and media_range.parameters.get("g") == _META_GROUP
-                and version in versions
-            ):
+            version = entry.parameters.get("v", "")
+            if conversion and entry.parameters.get("g") == _META_GROUP and version in versions:
                 return ResponseFormat(
                     conversion=conversion,
                     version=version,
@@ -97,7 +93,6 @@ def _parse_include_object(query: Any) -> str:
 
 
 def not_acceptable() -> ApiError:
-    """406: none of the accepted media types is supported."""
     listed = ", ".join((*MEDIA_TYPES, "application/vnd.kubernetes.protobuf"))
     text = f"only the following media types are accepted: {listed}"
     return errors.new_error(406, "NotAcceptable", text)

@@ -51,7 +51,6 @@ class OpenApiDocuments:
     """The OpenAPI v3 documents, built on first use."""
 
     def __init__(self, catalog: ResourceCatalog) -> None:
-        """Describe the resources of this catalog."""
         self._catalog = catalog
         self._cache: dict[str, bytes] = {}
         self._cached_for: tuple[ServedResource, ...] = ()
@@ -92,9 +91,7 @@ def _group_version_path(group: str, version: str) -> str:
 def _build_document(kinds: tuple[ServedResource, ...]) -> JSON:
     schemas: JSON = {}
     paths: JSON = {}
-    roots = [
-        f"{_META_PREFIX}{name}" for name in ("DeleteOptions", "Status", "ObjectMeta", "ListMeta")
-    ]
+    roots = [f"{_META_PREFIX}{n}" for n in ("DeleteOptions", "Status", "ObjectMeta", "ListMeta")]
     for served in kinds:
         if served.crd_spec is not None:
             schemas |= _build_custom_schemas(served)
@@ -171,7 +168,6 @@ def _custom_schema_name(served: ServedResource) -> str:
 
 
 def _build_custom_schemas(served: ServedResource) -> JSON:
-    """Build the schemas of a custom kind and its list."""
     assert served.crd_spec is not None
     versions = served.crd_spec["versions"]
     version = next(candidate for candidate in versions if candidate["name"] == served.version)

@@ -28,7 +28,6 @@ def parse_bool(query: Mapping[str, str], name: str) -> bool:
 
 
 def parse_int(query: Mapping[str, str], name: str) -> int | None:
-    """Parse an integer, or return None if it is not set."""
     text = query.get(name, "")
     if not text:
         return None
@@ -56,7 +55,6 @@ class ListOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def parse_list_options(query: Mapping[str, str], namespace: str, name: str = "") -> ListOptions:
-    """Parse and validate the options of a list or watch."""
     fields = query.get("fieldSelector", "")
     if name:
         fields = f"metadata.name={name}"
@@ -78,32 +76,30 @@ def parse_list_options(query: Mapping[str, str], namespace: str, name: str = "")
     return options
 
 
-def _validate_list_options(options: ListOptions, *, has_initial: bool) -> list[StatusCause]:
+def _validate_list_options(opts: ListOptions, *, has_initial: bool) -> list[StatusCause]:
     causes = []
-    if options.match not in VERSION_MATCHES:
-        causes.append(
-            errors.unsupported_value("resourceVersionMatch", options.match, VERSION_MATCHES)
-        )
+    if opts.match not in VERSION_MATCHES:
+        causes.append(errors.unsupported_value("resourceVersionMatch", opts.match, VERSION_MATCHES))
     if has_initial:
-        if not options.is_watch:
+        if not opts.is_watch:
             text = "sendInitialEvents is forbidden for list"
             causes.append(errors.forbidden_field("sendInitialEvents", text))
-        elif options.match != "NotOlderThan":
+        elif opts.match != "NotOlderThan":
             text = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan"
             causes.append(errors.forbidden_field("resourceVersionMatch", text))
-    elif options.match:
-        if options.is_watch:
+    elif opts.match:
+        if opts.is_watch:
             text = (
                 "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
             )
             causes.append(errors.forbidden_field("resourceVersionMatch", text))
-        elif options.continue_token:
+        elif opts.continue_token:
             text = "resourceVersionMatch is forbidden when continue is provided"
             causes.append(errors.forbidden_field("resourceVersionMatch", text))
-        elif not options.version:
+        elif not opts.version:
             text = "resourceVersionMatch is forbidden unless resourceVersion is provided"
             causes.append(errors.forbidden_field("resourceVersionMatch", text))
-        elif options.match == "Exact" and options.version == "0":
+        elif opts.match == "Exact" and opts.version == "0":
             text = 'resourceVersionMatch "exact" is forbidden for resourceVersion "0"'
             causes.append(errors.forbidden_field("resourceVersionMatch", text))
     return causes
@@ -124,7 +120,6 @@ def check_resource_version(options: ListOptions, current: str) -> None:
 
 
 def too_large_version_error(version: str, current: str) -> ApiError:
-    """504: the resourceVersion is in the future."""
     cause = StatusCause("ResourceVersionTooLarge", "Too large resource version")
     text = f"Too large resource version: {version}, current: {current}"
     return errors.new_error(504, "Timeout", text, {"causes": [cause.to_json()]}, RETRY_AFTER_S)
@@ -142,11 +137,7 @@ class WriteOptions(msgspec.Struct, frozen=True, kw_only=True):
 def parse_write_options(query: Any, options_kind: str) -> WriteOptions:
     """Parse write options. ``options_kind``, such as CreateOptions, is used in errors."""
     dry_run = query.getall("dryRun", [])
-    causes = [
-        errors.unsupported_value("dryRun", dry_run, ("All",))
-        for directive in dry_run
-        if directive != "All"
-    ]
+    causes = [errors.unsupported_value("dryRun", dry_run, ("All",)) for d in dry_run if d != "All"]
     manager = query.get("fieldManager", "")
     if len(manager) > MAX_MANAGER_CHARS:
         text = f"may not be more than {MAX_MANAGER_CHARS} bytes"
@@ -218,11 +209,9 @@ _DELETE_OPTION_TYPES: dict[str, type] = {
 
 
 def _check_delete_option_types(body: JSON) -> None:
-    for name, expected_type in _DELETE_OPTION_TYPES.items():
+    for name, type_ in _DELETE_OPTION_TYPES.items():
         value = body.get(name)
-        is_valid = isinstance(value, expected_type) and (
-            expected_type is bool or not isinstance(value, bool)
-        )
+        is_valid = isinstance(value, type_) and (type_ is bool or not isinstance(value, bool))
         if value is not None and not is_valid:
             text = f"json: cannot unmarshal into Go struct field DeleteOptions.{name}"
             raise errors.bad_request(text)
@@ -232,14 +221,12 @@ def _check_delete_option_types(body: JSON) -> None:
             raise errors.bad_request(text)
 
 
-def _invalid_options_error(options_kind: str, causes: list[StatusCause]) -> ApiError:
+def _invalid_options_error(kind: str, causes: list[StatusCause]) -> ApiError:
     messages = [str(cause) for cause in causes]
     text = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
     details = {
         "group": "meta.k8s.io",
-        "kind": options_kind,
+        "kind": kind,
         "causes": [cause.to_json() for cause in causes],
     }
-    return errors.new_error(
-        422, "Invalid", f'{options_kind}.meta.k8s.io "" is invalid: {text}', details
-    )
+    return errors.new_error(422, "Invalid", f'{kind}.meta.k8s.io "" is invalid: {text}', details)

@@ -121,9 +121,7 @@ def _decode_value(kind: str, raw: WireValue, depth: int) -> Any:
     if read is not None:
         return read(raw)
     if kind.startswith("items "):
-        return [
-            _decode_value(kind[6:], item, depth + 1) for _, item in _iter_fields(_read_bytes(raw))
-        ]
+        return [_decode_value(kind[6:], v, depth + 1) for _, v in _iter_fields(_read_bytes(raw))]
     return _decode_message(kind, _read_bytes(raw), depth + 1)
 
 
@@ -211,7 +209,6 @@ _READERS: dict[str, Callable[[WireValue], Any]] = {
 
 
 def _iter_fields(data: bytes) -> Iterator[tuple[int, WireValue]]:
-    """Yield the number and value of each field."""
     position, end = 0, len(data)
     while position < end:
         tag, position = _read_varint(data, position)

@@ -88,7 +88,6 @@ def resolve_target(catalog: ResourceCatalog, parts: list[str]) -> RequestTarget:
 
 
 def build_request_info(target: RequestTarget, request: web.Request) -> RequestInfo:
-    """Derive the authorization attributes of a request."""
     served, query = target.served, request.query
     verb = _VERBS.get(request.method, "")
     if not verb:
@@ -111,6 +110,5 @@ def build_request_info(target: RequestTarget, request: web.Request) -> RequestIn
 
 
 def parse_user_agent(request: web.Request) -> str:
-    """Return the product name from the User-Agent header."""
     agent = request.headers.get("User-Agent", "").partition("/")[0]
     return agent if agent.isprintable() else ""

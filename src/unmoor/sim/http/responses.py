@@ -28,7 +28,6 @@ class ResponseTransformer:
     """Converts stored objects of one kind to the format that the client negotiated."""
 
     def __init__(self, served: ServedResource, output: ResponseFormat, now: datetime) -> None:
-        """Compute ages in tables relative to ``now``."""
         self._served, self._output, self._now = served, output, now
 
     def transform_object(self, obj: JSON) -> JSON:
@@ -48,7 +47,6 @@ class ResponseTransformer:
                 return obj
 
     def transform_list(self, result: ListResult) -> JSON:
-        """Convert one page of a list."""
         meta: JSON = {"resourceVersion": result.resource_version}
         if result.continue_token:
             meta["continue"] = result.continue_token
@@ -69,10 +67,7 @@ class ResponseTransformer:
             case _:
                 pass
         if not served.strategy.is_custom:
-            items = [
-                {name: value for name, value in obj.items() if name not in _TYPE_META_FIELDS}
-                for obj in items
-            ]
+            items = [{k: v for k, v in obj.items() if k not in _TYPE_META_FIELDS} for obj in items]
         return {
             "kind": f"{served.kind}List",
             "apiVersion": served.api_version,
@@ -89,7 +84,6 @@ class ResponseTransformer:
         return {"type": change, "object": payload}
 
     def build_bookmark(self, version: str, annotations: dict[str, str], *, is_first: bool) -> JSON:
-        """Build a BOOKMARK event."""
         meta: JSON = {"resourceVersion": version, "creationTimestamp": None}
         if annotations:
             meta["annotations"] = annotations
@@ -136,13 +130,11 @@ class ResponseTransformer:
 
 
 def _table_metadata(obj: JSON) -> JSON:
-    """Return the list metadata of a single-row table."""
     version = obj["metadata"].get("resourceVersion")
     return {"resourceVersion": version} if version else {}
 
 
 def to_partial_metadata(obj: JSON, version: str) -> JSON:
-    """Convert an object to PartialObjectMetadata."""
     return {
         "kind": "PartialObjectMetadata",
         "apiVersion": f"meta.k8s.io/{version}",
@@ -151,7 +143,6 @@ def to_partial_metadata(obj: JSON, version: str) -> JSON:
 
 
 def encode_json(value: Any) -> bytes:
-    """Encode a value as JSON."""
     return msgspec.json.encode(value)
 
 
@@ -162,7 +153,6 @@ def build_response(
     output: ResponseFormat = DEFAULT_FORMAT,
     warnings: tuple[str, ...] = (),
 ) -> web.Response:
-    """Build a JSON or YAML response, with Warning headers."""
     if output.is_yaml:
         body, media = yaml.safe_dump(value, sort_keys=False).encode(), YAML_TYPE
     else:
@@ -175,7 +165,6 @@ def build_response(
 
 
 def build_error_response(error: ApiError) -> web.Response:
-    """Build the Status response for an error, with Retry-After if it is set."""
     body = error.status or {
         "kind": "Status",
         "apiVersion": "v1",

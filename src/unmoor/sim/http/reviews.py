@@ -32,7 +32,6 @@ class ReviewResource(msgspec.Struct, frozen=True):
 
     @property
     def singular(self) -> str:
-        """The kind in lower case."""
         return self.kind.lower()
 
 
@@ -51,12 +50,10 @@ _ALLOW_ALL_RULES: JSON = {
 
 
 def list_reviews(group: str, version: str) -> list[ReviewResource]:
-    """Return the review resources of a group and version."""
     return [review for review in REVIEWS if (review.group, review.version) == (group, version)]
 
 
 def find_review(parts: list[str]) -> ReviewResource | None:
-    """Return the review resource for a path, or None."""
     for review in REVIEWS:
         if parts == ["apis", review.group, review.version, review.plural]:
             return review

@@ -28,12 +28,10 @@ WriteHook = Callable[[RequestInfo, ApiError | None], None]
 _OPENAPI = ["openapi", "v3"]
 
 
-async def allow_all(_: RequestInfo) -> None:
-    """Allow every request."""
+async def allow_all(_: RequestInfo) -> None: ...
 
 
-def ignore_write(_: RequestInfo, _error: ApiError | None) -> None:
-    """Do nothing."""
+def ignore_write(_: RequestInfo, _error: ApiError | None) -> None: ...
 
 
 class RequestRouter:
@@ -51,7 +49,7 @@ class RequestRouter:
         *,
         pace: float = 1.0,
     ) -> None:
-        """Serve ``server``. ``pace`` is event-loop seconds per client second."""
+        """``pace`` is event-loop seconds per client second."""
         self._server, self._before_request, self._after_write = server, before_request, after_write
         self._catalog = ResourceCatalog(server)
         self._discovery = DiscoveryHandler(self._catalog)
@@ -61,7 +59,6 @@ class RequestRouter:
     async def handle(
         self, request: web.Request, parts: list[str], user: UserInfo
     ) -> web.StreamResponse:
-        """Handle a request whose path has been split into ``parts``. Raises ApiError."""
         if parts == [""]:
             return self._serve_document(request, {"paths": self._list_paths()})
         if parts == ["openapi", "v2"]:
@@ -110,9 +107,7 @@ class RequestRouter:
         paths = ["/api", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version"]
         for group, versions in self._discovery.group_versions().items():
             paths += [f"/apis/{group}"] if group else []
-            paths += [
-                f"/apis/{group}/{version}" if group else f"/api/{version}" for version in versions
-            ]
+            paths += [f"/apis/{group}/{v}" if group else f"/api/{v}" for v in versions]
         return sorted(paths)
 
     def _serve_document(

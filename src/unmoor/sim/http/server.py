@@ -105,11 +105,9 @@ class HttpApiServer:
 
     @property
     def ca_pem(self) -> str:
-        """The CA certificate in PEM."""
         return self._certificates.ca_pem
 
     def kubeconfig(self) -> JSON:
-        """Return a self-contained kubeconfig for this server."""
         cluster = {"server": self.url, "certificate-authority-data": _base64(self.ca_pem)}
         client = self._certificates.client
         by_certificate = {
@@ -122,19 +120,15 @@ class HttpApiServer:
             "kind": "Config",
             "clusters": [{"name": CONTEXT, "cluster": cluster}],
             "users": [{"name": name, "user": user} for name, user in users.items()],
-            "contexts": [
-                {"name": name, "context": {"cluster": CONTEXT, "user": name}} for name in users
-            ],
+            "contexts": [{"name": n, "context": {"cluster": CONTEXT, "user": n}} for n in users],
             "current-context": CONTEXT,
         }
 
     async def __aenter__(self) -> Self:
-        """Start listening."""
         await self.start()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Stop listening."""
         await self.stop()
 
     async def start(self) -> None:
@@ -217,7 +211,6 @@ class HttpApiServer:
 
 
 def _get_user(request: web.Request) -> UserInfo:
-    """Return the admin, or the impersonated user."""
     name = request.headers.get("Impersonate-User", "")
     if not name:
         return UserInfo(certificates.ADMIN_USER)
@@ -226,13 +219,12 @@ def _get_user(request: web.Request) -> UserInfo:
 
 
 def _get_peer_certificate(request: web.Request) -> Any:
-    """Return the verified client certificate, or None if there is none."""
     transport = request.transport
     tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object") if transport else None
     return tls.getpeercert() if tls is not None else None
 
 
 def _base64(text: str) -> str:
-    import base64  # noqa: PLC0415 - one line, once
+    import base64  # noqa: PLC0415
 
     return base64.b64encode(text.encode()).decode()

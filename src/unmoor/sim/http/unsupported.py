@@ -36,7 +36,6 @@ _GROUP_MESSAGES = {
 
 
 def check_subresource(target: RequestTarget) -> ApiError | None:
-    """Return a 405 error for an unsupported subresource, or None."""
     text = _SUBRESOURCE_MESSAGES.get(target.subresource)
     if text is None or target.served.kind not in {"Pod", "Node", "Service", "ServiceAccount"}:
         return None

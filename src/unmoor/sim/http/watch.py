@@ -71,7 +71,6 @@ class WatchStream:
             self.close()
 
     def close(self) -> None:
-        """Close the watch."""
         if self._watch is not None:
             self._watch.is_open = False
 
@@ -106,7 +105,6 @@ class WatchStream:
             )
 
     def _next_batch(self, transformer: ResponseTransformer, now: datetime) -> list[bytes]:
-        """Return the pending events, up to about ``CHUNK_BYTES``."""
         watch = self._watch
         assert watch is not None
         lines: list[bytes] = []

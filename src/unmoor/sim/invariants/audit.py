@@ -34,7 +34,6 @@ class AuditLog:
     """Records unmoor's writes. ``current_write`` is the one being applied, if any."""
 
     def __init__(self, time_s: Callable[[], float]) -> None:
-        """``time_s`` reads the simulated clock."""
         self._time_s = time_s
         self._digest = hashlib.sha256()
         self._listeners: list[WriteListener] = []
@@ -50,7 +49,6 @@ class AuditLog:
         return self._digest.hexdigest()
 
     def add_listener(self, listener: WriteListener) -> None:
-        """Call ``listener`` after each applied write."""
         self._listeners.append(listener)
 
     def audited_api(self, writer: str, api: Api, crash_point: CrashPoint | None = None) -> ApiGate:

@@ -47,7 +47,6 @@ class ChangeLog:
     """The times of the last changes, in simulated seconds."""
 
     def __init__(self, truth: GroundTruth) -> None:
-        """Start with no changes."""
         self._truth = truth
         self._any_changed_at = -inf
         self._changed_at: dict[str, float] = {}
@@ -95,7 +94,6 @@ class ChangeLog:
 
     @property
     def daemon_sets_changed_at(self) -> float:
-        """When a DaemonSet was last created, changed or deleted."""
         return self._daemon_sets_changed_at
 
     def target_changed_at(self, target: str) -> float:
@@ -113,11 +111,7 @@ class ChangeLog:
             machine = self._truth.get("Machine", name) or {}
             provider_id = (machine.get("status") or {}).get("providerID", "")
             nodes = self._truth.all("Node") if provider_id else ()
-            counterparts = [
-                candidate
-                for candidate in nodes
-                if candidate["spec"].get("providerID") == provider_id
-            ]
+            counterparts = [n for n in nodes if n["spec"].get("providerID") == provider_id]
         else:
             node = self._truth.get("Node", name) or {"spec": {}}
             counterparts = self._truth.machines_for(node["spec"].get("providerID", ""))

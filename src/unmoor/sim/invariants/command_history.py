@@ -20,7 +20,6 @@ class CommandHistory:
     """``validated_at``: by command UID. ``deleted_for``: node UID to command UID."""
 
     def __init__(self, truth: GroundTruth, tolerances: InvariantTolerances) -> None:
-        """Start with an empty history."""
         self.truth = truth
         self.tolerances = tolerances
         self.validated_at: dict[str, float] = {}
@@ -42,9 +41,7 @@ class CommandHistory:
         provider_id = node["spec"].get("providerID", "")
         machines = truth.machines_for(provider_id)
         instance = truth.instance_for(provider_id)
-        has_live_machine = machines and not any(
-            ground_truth.is_deleting(machine) for machine in machines
-        )
+        has_live_machine = machines and not any(ground_truth.is_deleting(m) for m in machines)
         if has_live_machine and instance is not None and not ground_truth.is_terminating(instance):
             commands = self.commands_for_node(node)
             active = [command for command in commands if ground_truth.is_active(command)]
@@ -53,19 +50,16 @@ class CommandHistory:
                 "Disruption", ground_truth.get_annotations(node).get(names.DISRUPTION, "")
             )
             named = [
-                command
-                for command in active
-                if annotated is not None
-                and ground_truth.uid(command) == ground_truth.uid(annotated)
+                c
+                for c in active
+                if annotated is not None and ground_truth.uid(c) == ground_truth.uid(annotated)
             ]
             yield from ((node, command) for command in named or active or commands)
 
     def commands_for_node(self, node: JSON) -> list[JSON]:
         """Return the commands that include the node, including recently deleted ones."""
         commands = self.truth.commands_since(self.tolerances.staleness_s)
-        return [
-            command for command in commands if ground_truth.uid(node) in command_node_uids(command)
-        ]
+        return [c for c in commands if ground_truth.uid(node) in command_node_uids(c)]
 
     def recent_node(self, name: str) -> JSON | None:
         """Return a node, even if it was deleted too recently for a process to know."""
@@ -109,12 +103,10 @@ class CommandHistory:
 
 
 def command_node_uids(command: JSON) -> list[str]:
-    """Return the UIDs of a command's nodes."""
     return [str(node["uid"]) for node in command["spec"].get("nodes") or ()]
 
 
 def command_phase(command: JSON) -> str:
-    """Return a command's phase."""
     return str((command.get("status") or {}).get("phase", "Pending"))
 
 

@@ -30,7 +30,6 @@ class CostInvariant:
     name = "no-bill-rises"
 
     def __init__(self, history: CommandHistory) -> None:
-        """Index the offering prices."""
         self._truth = history.truth
         self._prices = {
             (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
@@ -40,7 +39,6 @@ class CostInvariant:
         self._node_prices: dict[str, float] = {}
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        """Yield a violation if a command proceeds although its replacements are not cheaper."""
         del writer
         command, old = entry.obj, entry.old
         if command.get("kind") != "Disruption" or not is_cost_driven(command):
@@ -54,25 +52,16 @@ class CostInvariant:
         if not is_validated or not launched:
             return
         left_out = (command.get("status") or {}).get("leftOut") or {}
-        candidates = [
-            candidate
-            for candidate in command["spec"].get("nodes") or ()
-            if candidate["name"] not in left_out
-        ]
-        nodes = (self._truth.get("Node", candidate["name"]) for candidate in candidates)
+        candidates = [c for c in command["spec"].get("nodes") or () if c["name"] not in left_out]
+        nodes = (self._truth.get("Node", c["name"]) for c in candidates)
         if all(node is None or ground_truth.is_deleting(node) for node in nodes):
             return  # A user deleted the nodes, so their pods need the replacements at any price.
-        old_prices = [self._node_prices.get(candidate["uid"]) for candidate in candidates]
+        old_prices = [self._node_prices.get(c["uid"]) for c in candidates]
         replacements = [
-            machine
-            for machine in self._truth.all("Machine")
-            if ground_truth.uid(machine) in launched.values()
+            m for m in self._truth.all("Machine") if ground_truth.uid(m) in launched.values()
         ]
-        new_prices = [self._price(machine) for machine in replacements]
-        before, after = (
-            sum(price or 0.0 for price in old_prices),
-            sum(price or 0.0 for price in new_prices),
-        )
+        new_prices = [self._price(m) for m in replacements]
+        before, after = (sum(p or 0.0 for p in old_prices), sum(p or 0.0 for p in new_prices))
         if None in old_prices or None in new_prices:
             yield "the price of a node or replacement is unknown"
         elif after >= before:
@@ -107,7 +96,6 @@ class ProtectionInvariant:
     name = "what-is-protected-stays"
 
     def __init__(self, history: CommandHistory) -> None:
-        """Start with no state."""
         self._history = history
         self._truth = history.truth
         self._ready_at: dict[str, float] = {}
@@ -120,7 +108,6 @@ class ProtectionInvariant:
         """By UID: since when a PDB has continuously allowed no disruptions."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        """Yield a violation for each protected object that a node deletion disrupts."""
         del writer
         for node, command in self._history.deletions_by_command(entry):
             cutoff_s = self._history.knowledge_cutoff_s(command)
@@ -147,7 +134,6 @@ class ProtectionInvariant:
                 yield f"PDB {ground_truth.name(pdb)} of pod {name} allows no disruptions"
 
     def record(self, entry: WriteRecord, writer: str) -> None:
-        """Update the protection timestamps."""
         del writer
         obj, exists = entry.obj, entry.type != "DELETED"
         match obj.get("kind"):
@@ -179,9 +165,7 @@ class ProtectionInvariant:
 
 def _is_pod_ready(pod: JSON) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
-    return any(
-        (condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions
-    )
+    return any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
 
 
 def _pdb_selects(pdb: JSON, pod: JSON) -> bool:
@@ -202,14 +186,12 @@ class CooldownInvariant:
     name = "a-workload-is-moved-once"
 
     def __init__(self, history: CommandHistory) -> None:
-        """Start with no state."""
         self._history = history
         self._truth = history.truth
         self._moved: dict[str, dict[str, float]] = {}
         """By owner UID, then command UID: when the command last evicted one of its pods."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        """Yield a violation for each pod whose workload is still cooling down."""
         del writer
         tolerances = self._history.tolerances
         for node, command in self._history.deletions_by_command(entry):
@@ -229,7 +211,6 @@ class CooldownInvariant:
                 )
 
     def record(self, entry: WriteRecord, writer: str) -> None:
-        """Record an eviction."""
         old, new = entry.old, entry.obj
         if new.get("kind") == "Disruption":
             if entry.type == "DELETED" and not writer:
@@ -279,7 +260,6 @@ class BudgetInvariant:
     name = "budgets-of-nodes-hold"
 
     def __init__(self, history: CommandHistory) -> None:
-        """Start with no state."""
         self._history = history
         self._truth = history.truth
         self._disrupting_since: dict[str, float] = {}
@@ -290,7 +270,6 @@ class BudgetInvariant:
         """By Provisioner name: each version of its budgets and when it was set."""
 
     def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
-        """Yield a violation for each budget that a new command exceeds."""
         command = entry.obj
         is_new = command.get("kind") == "Disruption" and entry.type == "ADDED"
         if not is_new or command["spec"].get("observed"):
@@ -324,9 +303,7 @@ class BudgetInvariant:
         for other in self._truth.all("Disruption"):
             if self._truth.is_unseen_command(other, writer, self._history.tolerances.staleness_s):
                 excluded |= {node["uid"] for node in other["spec"].get("nodes") or ()}
-        owned = [
-            node for node in self._truth.all("Node") if _budget_provisioner(node) == provisioner
-        ]
+        owned = [n for n in self._truth.all("Node") if _budget_provisioner(n) == provisioner]
         owned = [node for node in owned if self._truth.is_managed_node(node)]
         recently_deleted = [
             at
@@ -383,7 +360,6 @@ class BudgetInvariant:
         return since_s + early_s + skew_s <= 60.0 * int(length[1])
 
     def record(self, entry: WriteRecord, writer: str) -> None:
-        """Track budgets and disrupting nodes."""
         del writer
         obj, now_s = entry.obj, self._truth.time_s()
         match obj.get("kind"):
@@ -412,7 +388,7 @@ class BudgetInvariant:
     def _record_disrupting(self, node: JSON) -> None:
         machines = self._truth.machines_for(node["spec"].get("providerID", ""))
         is_deleting = ground_truth.is_deleting(node) or any(
-            ground_truth.is_deleting(machine) for machine in machines
+            ground_truth.is_deleting(m) for m in machines
         )
         if (
             is_deleting
@@ -433,9 +409,7 @@ def _budget_provisioner(node: JSON) -> str:
 
 def _is_node_ready(node: JSON) -> bool:
     conditions = (node.get("status") or {}).get("conditions") or ()
-    return any(
-        (condition["type"], condition["status"]) == ("Ready", "True") for condition in conditions
-    )
+    return any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
 
 
 def _resolve_node_count(nodes: Any, total: int) -> int:
@@ -456,7 +430,6 @@ class DisruptionInvariant(Protocol):
 
 
 def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant, ...]:
-    """Return all disruption invariants for one run."""
     return (
         ProtectionInvariant(history),
         BudgetInvariant(history),

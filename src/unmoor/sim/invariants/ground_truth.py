@@ -120,7 +120,6 @@ class GroundTruth(msgspec.Struct, eq=False):
         yield from self.server.store.tables[kind].objects.values()
 
     def get(self, kind: str, name: str, namespace: str = "") -> JSON | None:
-        """Return one object, or None."""
         return self.server.store.tables[kind].objects.get((namespace, name))
 
     def typed(self, body: JSON) -> Any:
@@ -137,26 +136,22 @@ class GroundTruth(msgspec.Struct, eq=False):
         return self.server.store.wall()
 
     def pods_on(self, node: str) -> list[JSON]:
-        """Return the pods bound to a node."""
         return [pod for pod in self.all("Pod") if pod["spec"].get("nodeName") == node]
 
     def machines_for(self, provider_id: str) -> list[JSON]:
-        """Return the Machines with this provider ID."""
         if not provider_id:
             return []
         return [
-            machine
-            for machine in self.all("Machine")
-            if (machine.get("status") or {}).get("providerID") == provider_id
+            m
+            for m in self.all("Machine")
+            if (m.get("status") or {}).get("providerID") == provider_id
         ]
 
     def provisioner_for(self, node: JSON) -> JSON | None:
-        """Return the Provisioner named in the node's label."""
         labels = node["metadata"].get("labels") or {}
         return self.get("Provisioner", labels.get(names.PROVISIONER_NAME, ""))
 
     def instance_for(self, provider_id: str) -> JSON | None:
-        """Return the Instance with this provider ID."""
         return self.get("Instance", provider_id.rpartition("/")[2]) if provider_id else None
 
     def is_managed_node(self, node: JSON) -> bool:
@@ -179,9 +174,7 @@ class GroundTruth(msgspec.Struct, eq=False):
         """Return the UIDs of pods that are unschedulable or on a deleted node, or recently were."""
         uids = [uid(pod) for pod in self.all("Pod") if self._needs_capacity(pod)]
         cutoff = self.time_s() - window_s
-        uids += [
-            pod_uid for pod_uid, until in self.needed_capacity_until.items() if until >= cutoff
-        ]
+        uids += [key for key, until in self.needed_capacity_until.items() if until >= cutoff]
         return sorted(set(uids))
 
     def pods_needing_capacity(self, window_s: float) -> list[JSON]:
@@ -204,11 +197,8 @@ class GroundTruth(msgspec.Struct, eq=False):
     def commands_since(self, window_s: float) -> list[JSON]:
         """Return the active commands and those that a user deleted within ``window_s``."""
         cutoff = self.time_s() - window_s
-        active = [command for command in self.all("Disruption") if is_active(command)]
-        return [
-            *active,
-            *(command for command, at in self.user_deleted_commands.values() if at >= cutoff),
-        ]
+        active = [c for c in self.all("Disruption") if is_active(c)]
+        return [*active, *(c for c, at in self.user_deleted_commands.values() if at >= cutoff)]
 
     def _needs_capacity(self, pod: JSON) -> bool:
         if not is_workload(pod) or is_deleting(pod):
@@ -275,9 +265,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.created_machines[uid(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}
         provider_id = status.get("providerID")
-        conditions = [
-            (condition["type"], condition["status"]) for condition in status.get("conditions") or ()
-        ]
+        conditions = [(c["type"], c["status"]) for c in status.get("conditions") or ()]
         if ("MachineInitialized", "True") in conditions:
             self.initialized_machines.add(uid(entry.obj))
         if provider_id and entry.type == "DELETED":
@@ -285,10 +273,8 @@ class GroundTruth(msgspec.Struct, eq=False):
         if provider_id:
             self.launched_at.setdefault(uid(entry.obj), self.time_s())
         if provider_id and is_deleting(entry.obj):
-            nodes = [
-                node for node in self.all("Node") if node["spec"].get("providerID") == provider_id
-            ]
-            self.deleted_nodes |= {name(node) for node in nodes if self.is_managed_node(node)}
+            nodes = [n for n in self.all("Node") if n["spec"].get("providerID") == provider_id]
+            self.deleted_nodes |= {name(n) for n in nodes if self.is_managed_node(n)}
 
     def _record_command(self, entry: WriteRecord, writer: str) -> None:
         old, new = entry.old, entry.obj
@@ -316,7 +302,6 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.deleted_nodes.add(name(node))
 
     def record_eviction(self, pod: JSON) -> None:
-        """Record that the server admitted a pod's eviction."""
         if uid(pod) in self.evicted:
             return
         self.evicted.add(uid(pod))
@@ -324,33 +309,27 @@ class GroundTruth(msgspec.Struct, eq=False):
 
 
 def typed(body: JSON) -> Any:
-    """Decode an object into its model type."""
     return msgspec.convert(body, KINDS[body["kind"]].type, strict=False)
 
 
 def name(obj: JSON) -> str:
-    """Return the object's name."""
     return str(obj["metadata"]["name"])
 
 
 def uid(obj: JSON) -> str:
-    """Return the object's UID."""
     return str(obj["metadata"]["uid"])
 
 
 def get_annotations(obj: JSON) -> dict[str, str]:
-    """Return the object's annotations."""
     values: dict[str, str] = obj["metadata"].get("annotations") or {}
     return values
 
 
 def finalizers(obj: JSON) -> list[str]:
-    """Return the object's finalizers."""
     return obj["metadata"].get("finalizers") or []
 
 
 def is_deleting(obj: JSON) -> bool:
-    """Return whether the object has a deletionTimestamp."""
     return "deletionTimestamp" in obj["metadata"]
 
 
@@ -360,7 +339,6 @@ def deleted_at(obj: JSON) -> datetime:
 
 
 def created_at(obj: JSON) -> datetime:
-    """Return the creationTimestamp."""
     return datetime.fromisoformat(obj["metadata"]["creationTimestamp"])
 
 
@@ -385,7 +363,6 @@ def is_workload(pod: JSON) -> bool:
 
 
 def is_unschedulable(pod: JSON) -> bool:
-    """Return whether the scheduler has marked the pod Unschedulable."""
     conditions = (pod.get("status") or {}).get("conditions") or ()
     return any(
         (condition["type"], condition["status"], condition.get("reason"))
@@ -397,11 +374,7 @@ def is_unschedulable(pod: JSON) -> bool:
 def node_scheduling_fields(node: JSON) -> list[Any]:
     """Return the node fields that affect scheduling."""
     status = node.get("status") or {}
-    ready = [
-        condition["status"]
-        for condition in status.get("conditions") or ()
-        if condition["type"] == "Ready"
-    ]
+    ready = [c["status"] for c in status.get("conditions") or () if c["type"] == "Ready"]
     labels = node["metadata"].get("labels")
     return [node["spec"], labels, status.get("allocatable"), ready, is_deleting(node)]
 
@@ -410,18 +383,15 @@ def user_owned_fields(provisioner: JSON) -> JSON:
     """Return a Provisioner without the fields that unmoor or the server writes."""
     meta = provisioner["metadata"]
     ignored = {"annotations", "managedFields", "resourceVersion"}
-    annotation_items = get_annotations(provisioner).items()
+    items = get_annotations(provisioner).items()
     return {
-        "metadata": {name: value for name, value in meta.items() if name not in ignored},
-        "annotations": {
-            name: value for name, value in annotation_items if name != names.PROVISIONER_HASH
-        },
+        "metadata": {k: v for k, v in meta.items() if k not in ignored},
+        "annotations": {k: v for k, v in items if k != names.PROVISIONER_HASH},
         "spec": provisioner.get("spec"),
     }
 
 
 def is_terminating(instance: JSON) -> bool:
-    """Return whether the instance is being terminated or is terminated."""
     phase = (instance.get("status") or {}).get("phase", "Pending")
     return bool(instance["spec"].get("terminate")) or phase in {"ShuttingDown", "Terminated"}
 

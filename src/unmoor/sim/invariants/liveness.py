@@ -30,11 +30,7 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
         phase = command_history.command_phase(command)
         status = command.get("status") or {}
         left_out = status.get("leftOut") or {}
-        candidates = [
-            candidate
-            for candidate in command["spec"].get("nodes") or ()
-            if candidate["name"] not in left_out
-        ]
+        candidates = [c for c in command["spec"].get("nodes") or () if c["name"] not in left_out]
         for candidate in candidates if phase == "Succeeded" else ():
             node = nodes.get(candidate["uid"])
             if node is not None and not ground_truth.is_deleting(node):
@@ -50,9 +46,7 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
 
 def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
     """Yield the command's Machines that were never initialized."""
-    replacement_names = {
-        replacement["name"] for replacement in command["spec"].get("replacements") or ()
-    }
+    replacement_names = {r["name"] for r in command["spec"].get("replacements") or ()}
     for machine in truth.all("Machine"):
         is_replacement = (
             ground_truth.name(machine) in replacement_names
@@ -117,9 +111,7 @@ def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
             continue
         provisioner = (spec.get("labels") or {}).get(names.PROVISIONER_NAME, "")
         claimed = [
-            node
-            for node in truth.all("Node")
-            if ground_truth.name(node) == ground_truth.name(instance)
+            n for n in truth.all("Node") if ground_truth.name(n) == ground_truth.name(instance)
         ]
         if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
             continue
@@ -145,9 +137,7 @@ def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A Machine that never registers is eventually deleted."""
     for machine in truth.all("Machine"):
         conditions = (machine.get("status") or {}).get("conditions") or ()
-        true_conditions = [
-            condition["type"] for condition in conditions if condition["status"] == "True"
-        ]
+        true_conditions = [c["type"] for c in conditions if c["status"] == "True"]
         if truth.is_managed_machine(machine) and "MachineRegistered" not in true_conditions:
             yield (
                 f"machine {ground_truth.name(machine)} never registered and was not deleted",
@@ -157,11 +147,7 @@ def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A node outside any active command keeps no annotation or cordon from unmoor."""
-    active = {
-        ground_truth.name(command)
-        for command in truth.all("Disruption")
-        if ground_truth.is_active(command)
-    }
+    active = {ground_truth.name(c) for c in truth.all("Disruption") if ground_truth.is_active(c)}
     for node in truth.all("Node"):
         node_annotations = ground_truth.get_annotations(node)
         if ground_truth.is_deleting(node) or node_annotations.get(names.DISRUPTION) in active:
@@ -179,9 +165,7 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
         return
     for node in truth.all("Node"):
         taints = node["spec"].get("taints") or ()
-        if any(
-            (taint["key"], taint.get("value")) == (names.SOFT_TAINT, names.TRUE) for taint in taints
-        ):
+        if any((t["key"], t.get("value")) == (names.SOFT_TAINT, names.TRUE) for t in taints):
             yield (
                 f"node {ground_truth.name(node)} still has the {names.SOFT_TAINT} taint",
                 _ref(node),
@@ -190,11 +174,7 @@ def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
     """After its command ends, a replacement is an ordinary Machine or is gone."""
-    active = {
-        ground_truth.name(command)
-        for command in truth.all("Disruption")
-        if ground_truth.is_active(command)
-    }
+    active = {ground_truth.name(c) for c in truth.all("Disruption") if ground_truth.is_active(c)}
     for machine in truth.all("Machine"):
         name = replacements.replacement_for(machine)
         if name and name not in active and truth.is_managed_machine(machine):
@@ -285,10 +265,8 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
         cores = {}
         for obj in owned:
             status = obj.get("status") or {}
-            instance_key = (
-                status.get("providerID") or obj["spec"].get("providerID") or ground_truth.uid(obj)
-            )
-            cores[instance_key] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
+            key = status.get("providerID") or obj["spec"].get("providerID") or ground_truth.uid(obj)
+            cores[key] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
         status = provisioner.get("status") or {}
         reported = quantity.parse((status.get("resources") or {}).get("cpu", 0))
         if reported != sum(cores.values()) or not status.get("conditions"):

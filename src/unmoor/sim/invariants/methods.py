@@ -40,18 +40,15 @@ class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def command_method(command: JSON) -> str:
-    """Return the method of a Disruption."""
     return str(command["spec"].get("method", ""))
 
 
 def may_evict_pods(command: JSON) -> bool:
-    """Return whether the command may delete nodes that have workload pods."""
     contract = METHODS.get(command_method(command))
     return contract is not None and contract.evicts_pods
 
 
 def is_cost_driven(command: JSON) -> bool:
-    """Return whether the command's method exists only to save money."""
     contract = METHODS.get(command_method(command))
     return contract is not None and contract.is_cost_driven
 

@@ -117,7 +117,6 @@ class NominationChecker:
             self._validated_at.setdefault(ground_truth.name(entry.obj), self._truth.time_s())
 
     def check(self, batch: NominationBatch, staleness_s: float) -> None:
-        """Check and record a batch of nominations."""
         truth = self._truth
         cutoff = batch.at_s - staleness_s - MAX_PASS_S
         for nomination in self._violations(batch, cutoff):
@@ -157,15 +156,13 @@ class NominationChecker:
         creations = self._truth.created_machines.values()
         is_alone = not any(creator != batch.writer and at >= cutoff for creator, at in creations)
         infeasible = self._cached_infeasible(batch)
-        known_constraints = [
-            self._known_constraints(nomination, cutoff) for nomination in infeasible
-        ]
+        known_constraints = [self._known_constraints(n, cutoff) for n in infeasible]
         is_certain = is_alone and None not in known_constraints
-        for nomination, constraints in zip(infeasible, known_constraints, strict=True):
+        for n, constraints in zip(infeasible, known_constraints, strict=True):
             if constraints is not None and (
                 is_certain or not constraints or constraints - TOPOLOGY_CONSTRAINTS
             ):
-                yield nomination
+                yield n
 
     def _known_constraints(
         self, nomination: InfeasibleNomination, cutoff: float
@@ -256,8 +253,7 @@ class NominationChecker:
         key = (pod["metadata"].get("namespace", ""), ground_truth.name(pod))
         together = {previous: [*(other for other in others if other != key), key]}
         return bool(others) and any(
-            nomination.name == ground_truth.name(pod)
-            for nomination in find_infeasible(truth, together)
+            n.name == ground_truth.name(pod) for n in find_infeasible(truth, together)
         )
 
     def _is_fit_known(self, machine: JSON, pod: JSON, cutoff: float) -> bool:
@@ -295,20 +291,17 @@ class NominationChecker:
             and (ground_truth.uid(other) in intended_uids or not is_intended)
         ]
         pod_keys += (
-            []
-            if is_intended
-            else [pod_key for pod_key in batch.targets.get(target, ()) if pod_key not in pod_keys]
+            [] if is_intended else [k for k in batch.targets.get(target, ()) if k not in pod_keys]
         )
         others = {
-            other_target: [key for key in pods if key not in pod_keys]
-            for other_target, pods in batch.targets.items()
-            if other_target != target
-            and other_target.removeprefix(MACHINE_PREFIX) not in batch.created
+            name: [key for key in pods if key not in pod_keys]
+            for name, pods in batch.targets.items()
+            if name != target and name.removeprefix(MACHINE_PREFIX) not in batch.created
         }
         rejected = [
-            nomination.name
-            for nomination in find_infeasible(truth, others | {target: pod_keys})
-            if nomination.target == target
+            n.name
+            for n in find_infeasible(truth, others | {target: pod_keys})
+            if n.target == target
         ]
         return ground_truth.name(pod) not in rejected if is_intended else not rejected
 
@@ -332,9 +325,7 @@ class NominationChecker:
             self._truth, {f"{MACHINE_PREFIX}{name}": pod_keys} if is_certain else {}
         ):
             shortfalls = [
-                str(failure)
-                for failure in nomination.failures
-                if failure.constraint is Constraint.RESOURCES
+                str(f) for f in nomination.failures if f.constraint is Constraint.RESOURCES
             ]
             if shortfalls:
                 message = (
@@ -381,7 +372,6 @@ class InfeasibleNomination(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """The pod's name."""
         return self.pod_info.pod.name
 
 
@@ -410,25 +400,17 @@ def find_infeasible(
         key=lambda info: reference.queue_key(info.pod, info),
     )
 
-    def target_node(pod_info: PodInfo) -> ExistingNode | PendingMachine | None:
-        return nodes.get(
-            spare_capacity.scheduling_node_name(truth, target_by_pod[pod_info.pod.key])
-        )
+    def target_node(info: PodInfo) -> ExistingNode | PendingMachine | None:
+        return nodes.get(spare_capacity.scheduling_node_name(truth, target_by_pod[info.pod.key]))
 
     has_progress = True
     while has_progress:
-        remaining = [
-            pod_info
-            for pod_info in queue
-            if _try_place(run, pod_info, target_node(pod_info)) is not None
-        ]
+        remaining = [info for info in queue if _try_place(run, info, target_node(info)) is not None]
         has_progress = len(remaining) < len(queue)
         queue = remaining
-    for pod_info in queue:
+    for info in queue:
         yield InfeasibleNomination(
-            pod_info,
-            target_by_pod[pod_info.pod.key],
-            _try_place(run, pod_info, target_node(pod_info)) or (),
+            info, target_by_pod[info.pod.key], _try_place(run, info, target_node(info)) or ()
         )
 
 

@@ -75,7 +75,6 @@ class LimitSnapshot(msgspec.Struct, frozen=True):
     nodes: frozenset[str]
 
     def violations(self, usage: Resources) -> Iterator[str]:
-        """Yield a message for each limit that ``usage`` exceeds."""
         for name in resources.exceeds(usage, resources.parse_resources(self.limits)):
             message = (
                 f"{resources.render(usage)[name]} of {name}, over its limit of {self.limits[name]}"
@@ -92,7 +91,6 @@ class LimitsInvariant:
     """
 
     def __init__(self, truth: GroundTruth) -> None:
-        """Start with no snapshots."""
         self._truth = truth
         self._types = {instance_type.name: instance_type for instance_type in truth.types}
         self._snapshots: dict[str, LimitSnapshot] = {}
@@ -136,19 +134,9 @@ class LimitsInvariant:
         if self._machine_capacity(old) == self._machine_capacity(machine):
             return
         existing = {ground_truth.uid(other) for other in self._truth.all("Machine")}
-        self._snapshots = {
-            uid: snapshot for uid, snapshot in self._snapshots.items() if uid in existing
-        }
-        affected = (
-            snapshot
-            for snapshot in self._snapshots.values()
-            if ground_truth.uid(machine) in snapshot.machines
-        )
-        messages = (
-            message
-            for snapshot in affected
-            for message in snapshot.violations(self._total_usage(snapshot))
-        )
+        self._snapshots = {uid: s for uid, s in self._snapshots.items() if uid in existing}
+        affected = (s for s in self._snapshots.values() if ground_truth.uid(machine) in s.machines)
+        messages = (message for s in affected for message in s.violations(self._total_usage(s)))
         yield from dict.fromkeys(messages)
 
     def _total_usage(self, snapshot: LimitSnapshot) -> Resources:
@@ -172,28 +160,20 @@ class LimitsInvariant:
         if provider_id:
             nodes = _nodes_for_instance(self._truth, provider_id)
             statuses = (status, *(node.get("status") or {} for node in nodes))
-            capacity: JSON = next(
-                (source["capacity"] for source in statuses if source.get("capacity")), {}
-            )
+            capacity: JSON = next((s["capacity"] for s in statuses if s.get("capacity")), {})
             return resources.parse_resources(capacity)
         labels = machine["metadata"].get("labels") or {}
         labelled_type = labels.get(names.INSTANCE_TYPE, "")
         type_names = [
             name
-            for requirement in machine["spec"].get("requirements") or ()
-            if (requirement["key"], requirement["operator"]) == (names.INSTANCE_TYPE, "In")
-            for name in requirement.get("values") or ()
+            for req in machine["spec"].get("requirements") or ()
+            if (req["key"], req["operator"]) == (names.INSTANCE_TYPE, "In")
+            for name in req.get("values") or ()
         ]
         instance_types = (
             self._types.get(name) for name in ([labelled_type] if labelled_type else type_names)
         )
-        return resources.max_resources(
-            *(
-                instance_type.capacity
-                for instance_type in instance_types
-                if instance_type is not None
-            )
-        )
+        return resources.max_resources(*(it.capacity for it in instance_types if it is not None))
 
 
 def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -> Iterator[JSON]:

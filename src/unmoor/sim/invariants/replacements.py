@@ -16,7 +16,6 @@ def replacement_for(machine: JSON) -> str:
 
 
 def is_replacement(machine: JSON) -> bool:
-    """Return whether the Machine was created for a command."""
     return bool(replacement_for(machine))
 
 
@@ -62,17 +61,13 @@ def workload_pods(truth: GroundTruth, machine: JSON) -> list[JSON]:
     """Return the non-terminating workload pods on a Machine's node."""
     provider_id = (machine.get("status") or {}).get("providerID", "")
     nodes = (node for node in truth.all("Node") if node["spec"].get("providerID") == provider_id)
-    pods = (pod for node in nodes for pod in truth.pods_on(ground_truth.name(node)) if provider_id)
-    return [
-        pod for pod in pods if ground_truth.is_workload(pod) and not ground_truth.is_deleting(pod)
-    ]
+    pods = (p for node in nodes for p in truth.pods_on(ground_truth.name(node)) if provider_id)
+    return [p for p in pods if ground_truth.is_workload(p) and not ground_truth.is_deleting(p)]
 
 
 def replaced_provider_ids(truth: GroundTruth, machine: JSON) -> frozenset[str]:
     """Return the provider IDs that a replacement replaces; limits exclude them (R41)."""
     command = truth.get("Disruption", replacement_for(machine)) if is_replacement(machine) else None
-    uids = (
-        {candidate["uid"] for candidate in command["spec"].get("nodes") or ()} if command else set()
-    )
+    uids = {c["uid"] for c in command["spec"].get("nodes") or ()} if command else set()
     nodes = [node for node in truth.all("Node") if ground_truth.uid(node) in uids]
     return frozenset(node["spec"].get("providerID", "") for node in nodes)

@@ -96,7 +96,6 @@ class InvariantViolation(msgspec.Struct, frozen=True):
     refs: tuple[Ref, ...] = ()
 
     def __str__(self) -> str:
-        """Format as ``t=14.9s no-machine-ended-under-a-pod: ...``."""
         return f"t={self.at_s:.1f}s {self.invariant}: {self.message}"
 
 
@@ -109,7 +108,6 @@ class InvariantChecker:
     def __init__(
         self, truth: GroundTruth, audit_log: AuditLog, tolerances: InvariantTolerances
     ) -> None:
-        """Start observing the server of ``truth``."""
         self.truth = truth
         self.tolerances = tolerances
         self.violations: list[InvariantViolation] = []
@@ -127,7 +125,7 @@ class InvariantChecker:
         audit_log.add_listener(self._on_applied_write)
 
     def report(self, invariant: str, message: str, *refs: Ref) -> None:
-        """Record a violation."""
+        """Record a violation; those beyond ``MAX_VIOLATIONS`` are dropped."""
         if len(self.violations) < MAX_VIOLATIONS:
             self.violations.append(
                 InvariantViolation(invariant, self.truth.time_s(), message, refs)
@@ -212,7 +210,7 @@ class InvariantChecker:
         return self.truth.time_s() - at < self.tolerances.watch_lag_s
 
     def may_seem_gone(self, instance: JSON) -> bool:
-        """True when the cloud may hide the instance, and wrong clocks may make it seem too old."""
+        """Return whether the cloud may hide the instance while clock skew makes it look too old."""
         tolerances, launch = self.tolerances, self.launches.get(instance["spec"].get("token", ""))
         if launch is None or not tolerances.skew_s or not tolerances.invisible_s:
             return False
@@ -389,10 +387,8 @@ def _machine_deletion_is_justified(
         return
     status = old.get("status") or {}
     provider_id = status.get("providerID", "")
-    nodes = [
-        node for node in checker.truth.all("Node") if node["spec"].get("providerID") == provider_id
-    ]
-    if not provider_id or any(ground_truth.is_deleting(node) for node in nodes):
+    nodes = [n for n in checker.truth.all("Node") if n["spec"].get("providerID") == provider_id]
+    if not provider_id or any(ground_truth.is_deleting(n) for n in nodes):
         return
     instance = checker.truth.instance_for(provider_id)
     if instance is None or ground_truth.is_terminating(instance):
@@ -407,11 +403,7 @@ def _machine_deletion_is_justified(
         ]
         yield from (f"pod {ground_truth.name(pod)} is on its node" for pod in pods)
         return
-    true_conditions = [
-        condition["type"]
-        for condition in status.get("conditions") or ()
-        if condition["status"] == "True"
-    ]
+    true_conditions = [c["type"] for c in status.get("conditions") or () if c["status"] == "True"]
     if (
         "MachineRegistered" in true_conditions
         and ground_truth.name(instance) not in checker.truth.deleted_nodes

@@ -62,26 +62,20 @@ def check_no_spare_capacity(
         return
     pods = [truth.typed(body) for body in bodies]
     late = [
-        ground_truth.name(node)
-        for node in truth.all("Node")
-        if _is_late(truth, node, staleness_s + skew_s)
+        ground_truth.name(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)
     ]
     true_state = build_true_state(truth, pods, without=[ground_truth.name(created)], late=late)
     in_flight: Iterable[InFlightMachine] = true_state.in_flight
     if not truth.has_unlimited_capacity:
-        typed = () if has_constrained else (machine for machine in in_flight if machine.types)
+        typed = () if has_constrained else (m for m in in_flight if m.types)
         in_flight = map(_assume_smallest_type, typed)
     state = msgspec.structs.replace(
         true_state,
-        nodes=tuple(
-            node for node in true_state.nodes if to_machine_name(node.name) not in uncertain
-        ),
-        in_flight=tuple(
-            machine for machine in in_flight if to_machine_name(machine.name) not in uncertain
-        ),
+        nodes=tuple(n for n in true_state.nodes if to_machine_name(n.name) not in uncertain),
+        in_flight=tuple(m for m in in_flight if to_machine_name(m.name) not in uncertain),
     )
-    starting = {machine.name for machine in state.in_flight}
-    starting |= {node.name for node in state.nodes if not node.is_initialized}
+    starting = {m.name for m in state.in_flight}
+    starting |= {n.name for n in state.nodes if not n.is_initialized}
     nominated = {(pod.namespace, pod.name): _nominated_node(truth, pod) for pod in pods}
     nominations = {key: node_name for key, node_name in nominated.items() if node_name in starting}
     result = reference.solve(msgspec.structs.replace(state, nominations=nominations), pods)
@@ -149,11 +143,7 @@ def scheduling_node_name(truth: GroundTruth, target: str) -> str:
     kind, _, name = target.partition("/")
     machine = truth.get("Machine", name) if kind == "machine" else None
     provider_id = ((machine or {}).get("status") or {}).get("providerID", "")
-    nodes = (
-        candidate
-        for candidate in truth.all("Node")
-        if candidate["spec"].get("providerID") == provider_id
-    )
+    nodes = (n for n in truth.all("Node") if n["spec"].get("providerID") == provider_id)
     node = next(nodes, None) if provider_id else None
     if node is not None:
         return ground_truth.name(node)
@@ -173,11 +163,7 @@ def has_placement_constraints(pod: JSON) -> bool:
 def _is_late(truth: GroundTruth, node: JSON, slack_s: float) -> bool:
     """Return whether the node may have been unready for longer than unmoor waits."""
     conditions = (node.get("status") or {}).get("conditions") or ()
-    stamps = [
-        condition.get("lastTransitionTime")
-        for condition in conditions
-        if condition["type"] == "Ready"
-    ]
+    stamps = [c.get("lastTransitionTime") for c in conditions if c["type"] == "Ready"]
     since = [datetime.fromisoformat(stamp) for stamp in stamps if stamp]
     age_s = (truth.now() - max([ground_truth.created_at(node), *since])).total_seconds()
     was_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE

@@ -59,25 +59,20 @@ class InMemoryRecords:
     """In-memory ``StateStore`` and ``Telemetry`` ports for a shutdown manager."""
 
     def __init__(self) -> None:
-        """Start empty."""
         self.stored = Record()
         self.gauges = (0, 0)
         self.lines: deque[Log] = deque(maxlen=MAX_LOG_LINES)
 
     async def load(self) -> Record:
-        """Read the state file."""
         return self.stored
 
     async def save(self, record: Record) -> None:
-        """Write the state file."""
         self.stored = record
 
     def set_gauges(self, start_s: int, end_s: int) -> None:
-        """Store the gauges."""
         self.gauges = (start_s, end_s)
 
     def log(self, line: Log) -> None:
-        """Append to the bounded log."""
         self.lines.append(line)
 
 
@@ -85,7 +80,7 @@ class SimHost:
     """One node's operating system. Requests that do not apply to its state are ignored."""
 
     def __init__(self, kubelets: KubeletOperations, name: str, boot_s: Seconds) -> None:
-        """Start up, with graceful shutdown disabled."""
+        """The host starts up with graceful shutdown disabled."""
         self.name = name
         self.config = Config()
         self.logind = SimulatedLogind()
@@ -142,7 +137,6 @@ class SimHost:
         self._request("poweroff")
 
     def power_on(self) -> None:
-        """Start a machine that is off."""
         if not self.is_up:
             self._desired_power = True
             self._enqueue()
@@ -291,7 +285,6 @@ class HostRegistry(dict[str, SimHost]):
     """Hosts by node name. Indexing creates one; ``get`` does not."""
 
     def __init__(self, kubelets: KubeletOperations, boot_s: Seconds) -> None:
-        """Start empty."""
         self.tasks = asyncio.TaskGroup()
         """The shutdown managers' tasks; the kubelets keep this group open while they run."""
         self._kubelets = kubelets

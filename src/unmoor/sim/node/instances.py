@@ -38,7 +38,6 @@ class InstanceController(SimController):
     kinds: ClassVar[tuple[str, ...]] = (INSTANCES.kind,)
 
     def __init__(self, ctx: ControllerContext, delays: InstanceDelays = InstanceDelays()) -> None:
-        """Use these latencies."""
         super().__init__(ctx)
         self.delays = delays
         self._phase_since: dict[str, tuple[str, float]] = {}
@@ -66,7 +65,6 @@ class InstanceController(SimController):
             await self.api.patch(INSTANCES.ref(name), {"metadata": {"labels": {label: now}}})
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue a changed Instance."""
         del kind
         if new is None:
             self._phase_since.pop(old.name if old else "", None)
@@ -75,17 +73,14 @@ class InstanceController(SimController):
             self.enqueue((new.name,))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Move an instance to its next phase when that is due."""
         instance = self.store.get(INSTANCES, key[0])
         if instance is None:
             return None
         phase = instance.status.phase or "Pending"
         since = self._in_phase_since(instance, phase, moment)
         if requested := _requested_phase(instance, phase):
-            extra_status = (
-                {"restarts": instance.status.restarts + 1} if requested == "Pending" else None
-            )
-            await self._set_phase(instance, requested, extra_status)
+            extra = {"restarts": instance.status.restarts + 1} if requested == "Pending" else None
+            await self._set_phase(instance, requested, extra)
             return None
         reclaim_at = None
         if SPOT_WARNING in instance.metadata.labels and phase != "Terminated":

@@ -66,7 +66,6 @@ class HollowKubelets(SimController):
         types: Mapping[str, InstanceType],
         delays: KubeletDelays = KubeletDelays(),
     ) -> None:
-        """Use these instance types and latencies."""
         super().__init__(ctx)
         self.types = types
         self.delays = delays
@@ -82,7 +81,6 @@ class HollowKubelets(SimController):
         self._stop_at: dict[str, float] = {}
 
     def is_running(self, node_name: str) -> bool:
-        """Return whether the node's kubelet is running."""
         down_until = self._down_until.get(node_name)
         if down_until is not None and self.ctx.clock.now().mono < down_until:
             return False
@@ -90,7 +88,6 @@ class HollowKubelets(SimController):
         return (host is None or host.is_up) and self.has_power(node_name)
 
     def has_power(self, node_name: str) -> bool:
-        """Return whether the node is simulated and powered on."""
         instance = self.store.get(INSTANCES, node_name)
         if instance is not None:
             return instance.status.phase == "Running"
@@ -109,12 +106,10 @@ class HollowKubelets(SimController):
             await super().run()
 
     def start(self) -> None:
-        """Start handling events and renewing leases."""
         super().start()
         self.enqueue(LEASES_KEY)
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Enqueue the node of a changed Instance or Node, or a changed bound pod."""
         if kind in pod_volumes.KINDS:
             self.mounts.on_event(kind, old, new)
             if kind == PODS.kind:
@@ -143,7 +138,6 @@ class HollowKubelets(SimController):
             self.enqueue(("pod", *new.key))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Sync the leases, a node, a node's volumes or a pod."""
         match key:
             case ("leases",):
                 return await self._renew_leases(moment)

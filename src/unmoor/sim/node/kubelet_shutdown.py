@@ -66,7 +66,6 @@ class KubeletShutdown:
     """The kubelet ports of one node's shutdown manager."""
 
     def __init__(self, kubelets: KubeletOperations, name: str) -> None:
-        """Start with no kills in progress."""
         self.on_kill: Callable[[str, str], None] = lambda _namespace, _name: None
         """Called when the kill of a pod starts."""
         self._kubelets = kubelets
@@ -101,7 +100,6 @@ class KubeletShutdown:
         self._kubelets.enqueue(("node", self._name))
 
     async def publish(self, notice: Notice) -> None:
-        """Record an event."""
         subject = notice.pod or self._ctx.store.node(self._name)
         if subject is not None:
             event = Publish(

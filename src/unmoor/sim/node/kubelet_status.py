@@ -62,7 +62,6 @@ def node_body(instance: Instance, instance_type: InstanceType | None) -> JSON:
 
 
 def csi_node_body(instance: Instance) -> JSON:
-    """Build the CSINode with the instance's volume limits."""
     body = msgspec.to_builtins(build_csi_node(instance.name, instance.spec.node.volume_limits))
     return {"apiVersion": CSI_NODES.api_version, "kind": CSI_NODES.kind, **body}
 
@@ -98,7 +97,6 @@ def initial_node_status(name: str, instance_type: InstanceType | None, now: date
 
 
 def ready_condition(now: datetime, *, is_ready: bool) -> JSON:
-    """Build the Ready condition for a transition at ``now``."""
     if not is_ready:
         condition = _condition("Ready", "False", "KubeletNotReady", now)
         return {**condition, "message": STARTING_MESSAGE}
@@ -112,12 +110,10 @@ def boot_id_patch(instance: Instance) -> JSON:
 
 
 def heartbeat_patch(now: datetime) -> JSON:
-    """Build a status patch that only updates the heartbeat time."""
     return {"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": rfc3339(now)}]}}
 
 
 def lease_body(owner: Node, now: datetime) -> JSON:
-    """Build a node's Lease, owned by the node."""
     return {
         "apiVersion": LEASES.api_version,
         "kind": LEASES.kind,
@@ -142,12 +138,10 @@ def lease_body(owner: Node, now: datetime) -> JSON:
 
 
 def lease_renewal_patch(now: datetime) -> JSON:
-    """Build the patch that renews a Lease."""
     return {"spec": {"renewTime": rfc3339_micro(now)}}
 
 
 def running_pod_status(pod: Pod, address: str, now: datetime, *, is_ready: bool) -> JSON:
-    """Build the status of a pod whose containers are running."""
     state = {"running": {"startedAt": rfc3339(now)}}
     ready_status = "True" if is_ready else "False"
     conditions = [
@@ -155,10 +149,7 @@ def running_pod_status(pod: Pod, address: str, now: datetime, *, is_ready: bool)
         _pod_condition("Ready", ready_status, now),
         _pod_condition("ContainersReady", ready_status, now),
     ]
-    statuses = [
-        _container_status(container.name, state, is_ready=is_ready)
-        for container in pod.spec.containers
-    ]
+    statuses = [_container_status(c.name, state, is_ready=is_ready) for c in pod.spec.containers]
     return {
         "status": {
             "phase": "Running",
@@ -172,12 +163,10 @@ def running_pod_status(pod: Pod, address: str, now: datetime, *, is_ready: bool)
 
 
 def pod_ready_patch(now: datetime) -> JSON:
-    """Build the patch that restores Ready on a running pod."""
     return {"status": {"conditions": [_pod_condition("Ready", "True", now)]}}
 
 
 def terminated_pod_status(pod: Pod, exit_code: int, now: datetime) -> JSON:
-    """Build the status of a pod whose containers have exited."""
     reason = "Completed" if exit_code == 0 else "Error"
     terminated = {
         "exitCode": exit_code,
@@ -186,10 +175,7 @@ def terminated_pod_status(pod: Pod, exit_code: int, now: datetime) -> JSON:
         "startedAt": rfc3339(pod.status.start_time or now),
     }
     state = {"terminated": terminated}
-    statuses = [
-        _container_status(container.name, state, is_ready=False)
-        for container in pod.spec.containers
-    ]
+    statuses = [_container_status(c.name, state, is_ready=False) for c in pod.spec.containers]
     condition_reason = {"reason": "PodCompleted"} if exit_code == 0 else {"reason": "PodFailed"}
     conditions = [
         {**_pod_condition(kind, "False", now), **condition_reason}

@@ -22,7 +22,7 @@ class SimulatedLogind:
     """logind and the system bus of one machine, for one boot."""
 
     def __init__(self, limit_s: float = DEFAULT_LIMIT_S) -> None:
-        """Start with this ``InhibitDelayMaxSec``."""
+        """``limit_s`` is ``InhibitDelayMaxSec``."""
         self.limit_s = limit_s
         self.drop_in_s: float | None = None
         """The value in the client's drop-in."""
@@ -104,11 +104,9 @@ class LogindClient:
     """The ``Logind`` port on a simulated logind."""
 
     def __init__(self, logind: SimulatedLogind) -> None:
-        """Start disconnected."""
         self._logind = logind
 
     async def connect(self) -> None:
-        """Open a connection, unless the bus is down."""
         self.disconnect()
         if asyncio.get_running_loop().time() < self._logind.bus_back_at:
             raise LogindError("the system bus refuses connections")
@@ -126,15 +124,12 @@ class LogindClient:
         return _signals(queue)
 
     async def delay_limit_s(self) -> float:
-        """Return the effective delay limit."""
         return self._connected().limit_s
 
     async def is_preparing(self) -> bool:
-        """Return whether a shutdown is in progress."""
         return self._connected().is_preparing
 
     async def override(self, limit_s: int) -> None:
-        """Write the drop-in."""
         self._logind.drop_in_s = limit_s
 
     async def reload(self) -> None:
@@ -143,11 +138,9 @@ class LogindClient:
         asyncio.get_running_loop().call_later(logind.reload_s, logind.read_configuration)
 
     async def inhibit(self) -> int:
-        """Take a delay lock."""
         return self._connected().lock()
 
     def release(self, lock: int) -> None:
-        """Close a lock."""
         self._logind.unlock(lock)
 
     def _connected(self) -> SimulatedLogind:

@@ -17,7 +17,6 @@ KINDS = (PODS.kind, CLAIMS.kind, VOLUMES.kind)
 
 
 def has_claims(pod: Pod) -> bool:
-    """True if one of the pod's volumes comes from a PersistentVolumeClaim."""
     return any(volume.persistent_volume_claim or volume.ephemeral for volume in pod.spec.volumes)
 
 
@@ -25,7 +24,6 @@ class PodVolumeCache:
     """One controller's cache. The controller must pass it every event for ``KINDS``."""
 
     def __init__(self, view: View) -> None:
-        """Resolve claims from the live ``view``."""
         self._view = view
         self._resolved: dict[str, tuple[AttachableVolume, ...]] = {}
         self._nodes_by_unbound_claim: dict[Key, set[str]] = {}
@@ -50,9 +48,7 @@ class PodVolumeCache:
         if kind == PODS.kind:
             if old is not None and (new is None or new.uid != old.uid):
                 self._resolved.pop(old.uid, None)
-            return [
-                pod.node_name for pod in (old, new) if pod and pod.node_name and has_claims(pod)
-            ]
+            return [p.node_name for p in (old, new) if p and p.node_name and has_claims(p)]
         if new is None:
             return []
         claims = (new,) if kind == CLAIMS.kind else self._view.claims_by_volume(new.name)

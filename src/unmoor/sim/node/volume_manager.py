@@ -32,7 +32,7 @@ class VolumeManager:
     def __init__(
         self, ctx: ControllerContext, enqueue: Callable[[Key], None], unmount_s: Seconds
     ) -> None:
-        """Start with nothing mounted; pods that are already running are adopted."""
+        """Pods that are already running are adopted."""
         self.is_enabled = True
         """Disable it in a cluster without an attach/detach controller."""
         self._ctx = ctx
@@ -61,7 +61,6 @@ class VolumeManager:
         )
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Handle a changed pod, claim or volume."""
         for name in self._volumes.on_event(kind, old, new):
             self._enqueue(("volumes", name))
 

@@ -100,7 +100,6 @@ class ChaosRunner:
         checker: InvariantChecker,
         interceptor: Interceptor,
     ) -> None:
-        """Nothing runs before ``start``."""
         self.env = env
         self.scenario = scenario
         self.cloud = cloud
@@ -136,9 +135,7 @@ class ChaosRunner:
     def _watch_stall_s(self, identity: str) -> float:
         """Return for how long a process's watches have been hanging, or 0."""
         now_s = self.env.clock.now().mono
-        stale_since = (
-            replica.api.stale_since for replica in self.replicas if replica.identity == identity
-        )
+        stale_since = (r.api.stale_since for r in self.replicas if r.identity == identity)
         return max((now_s - since for since in stale_since if since is not None), default=0.0)
 
     async def run(self, until_s: float) -> None:
@@ -172,13 +169,10 @@ class ChaosRunner:
                 self.checker.report("no-process-crashes", f"{replica.identity}: {error!r}")
 
     def fault_counts(self) -> Counter[str]:
-        """Return how often each fault has occurred."""
         counts = Counter(self.counts)
         for replica in self.replicas:
-            counts.update({f"api {fault}": total for fault, total in replica.api.counts.items()})
-            counts.update(
-                {f"cloud {fault}": total for fault, total in replica.cloud.counts.items()}
-            )
+            counts.update({f"api {fault}": n for fault, n in replica.api.counts.items()})
+            counts.update({f"cloud {fault}": n for fault, n in replica.cloud.counts.items()})
         return counts
 
     # Scheduling.
@@ -199,13 +193,11 @@ class ChaosRunner:
         self._schedule_at(self.env.clock.now().mono + self._rng.uniform(*seconds), handler)
 
     async def start(self) -> None:
-        """Start the primary, unless it is running."""
         await self.primary.start()
 
     # Chaos events.
 
     async def kill_instance(self) -> None:
-        """Terminate a random instance without notice."""
         running = [
             instance["metadata"]["name"]
             for instance in self.env.server.store.tables["Instance"].objects.values()
@@ -254,7 +246,6 @@ class ChaosRunner:
         self._schedule_after((0.0, 60.0), ChaosRunner.start)
 
     async def drop_memory(self) -> None:
-        """Drop all non-essential in-memory state."""
         for replica in self.replicas:
             if replica.process.is_running and replica.process.controller is not None:
                 replica.process.controller.loop.clear_memory()
@@ -265,7 +256,6 @@ class ChaosRunner:
         self._schedule_after((60.0, 900.0), ChaosRunner.stop_standby)
 
     async def stop_standby(self) -> None:
-        """Stop or kill the standby."""
         await (
             self.standby.process.kill() if self._rng.randrange(2) else self.standby.process.stop()
         )
@@ -276,11 +266,9 @@ class ChaosRunner:
         self._schedule_after((5.0, 120.0), ChaosRunner.kill_unelected)
 
     async def kill_unelected(self) -> None:
-        """Kill the process that ignores the lease."""
         await self.unelected.process.kill()
 
     async def skew_clock(self) -> None:
-        """Give a random process a random clock skew."""
         self._set_skew(self._rng.uniform(-120.0, 120.0))
 
     async def jump_clock(self) -> None:
@@ -293,7 +281,6 @@ class ChaosRunner:
         self._rng.choice(self.replicas).process.clock.skew_s = skew_s
 
     async def restart_server(self) -> None:
-        """Close all watches, and sometimes compact the event history."""
         if self._rng.randrange(2):
             self.env.server.compact()
         self.env.server.close_watches()

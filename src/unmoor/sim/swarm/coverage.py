@@ -35,7 +35,6 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
 
 
 def uncovered_points(hits: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:
-    """Return the expected points that were never reached."""
     return [point for point in expected_points(shutdowns=shutdowns) if not hits.get(point)]
 
 

@@ -25,7 +25,7 @@ COVERAGE_POINTS = (*EVENTS, "queue error", "duplicate message", "late message", 
 """What ``--coverage`` reports."""
 FAULT_RATE = 0.1
 LAST_CHECKS_S = 15
-"""A PDB that blocks a pod this close to the end excuses it: evictions back off for 10 s."""
+"""A PDB that blocks a pod this close to termination excuses it: evictions back off for 10 s."""
 _DELETING = frozenset(
     {InterruptionKind.SPOT_WARNING, InterruptionKind.SCHEDULED_CHANGE, InterruptionKind.TERMINATING}
 )
@@ -40,7 +40,6 @@ class InterruptionInjector:
     """Interrupts instances of any cluster, and acts as unmoor's unreliable queue."""
 
     def __init__(self, env: Environment, checker: InvariantChecker, seed: int) -> None:
-        """Nothing is interrupted before ``run``."""
         queue = get_interruptions(env.cloud, env.clock)
         assert queue is not None, "the cloud provider has no interruption queue"
         self._queue: Interruptions = queue
@@ -54,7 +53,6 @@ class InterruptionInjector:
         self.counts: Counter[str] = Counter()
 
     async def run(self, end_s: float) -> None:
-        """Send a few interruptions until ``end_s``."""
         clock, rng = self._env.clock, self._event_rng
         start_s = clock.now().mono
         for at_s in sorted(rng.uniform(start_s, end_s) for _ in range(rng.randint(2, 6))):
@@ -106,7 +104,6 @@ class InterruptionInjector:
         self._unacknowledged.discard(notice.id)
 
     async def scheduled(self) -> tuple[Interruption, ...]:
-        """Delegate to the real queue."""
         return await self._queue.scheduled()
 
     def _should_fail(self, fault: str) -> bool:
@@ -128,9 +125,7 @@ class InterruptionInjector:
     async def check_drain(self) -> None:
         """Send a spot warning to the busiest node; only a PDB may keep a pod there to the end."""
         truth, clock = self._truth, self._env.clock
-        nodes = [
-            ground_truth.name(node) for node in truth.all("Node") if truth.is_managed_node(node)
-        ]
+        nodes = [ground_truth.name(n) for n in truth.all("Node") if truth.is_managed_node(n)]
         node = max(nodes, key=lambda name: len(truth.pods_on(name)), default="")
         instance = truth.get("Instance", node)
         if instance is None:

@@ -67,11 +67,9 @@ class ProvisioningScenario(msgspec.Struct, frozen=True, kw_only=True):
         return (*constrained, *self.daemons)
 
     def describe(self) -> Iterator[str]:
-        """Yield a readable summary."""
         if self.constraints:
             parts = (
-                f"{app} {' and '.join(constraints)}"
-                for app, constraints in sorted(self.constraints.items())
+                f"{app} {' and '.join(items)}" for app, items in sorted(self.constraints.items())
             )
             yield f"  pods: {', '.join(parts)}"
         if self.boot_s is not None:
@@ -94,9 +92,7 @@ def generate_provisioning_scenario(
     long_lived = [ref.name for ref, _ in apps if ref.kind in {"Deployment", "StatefulSet"}]
     constraints = {app: tuple(_draw_constraints(rng)) for app in long_lived}
     return ProvisioningScenario(
-        constraints={
-            app: app_constraints for app, app_constraints in constraints.items() if app_constraints
-        },
+        constraints={app: drawn for app, drawn in constraints.items() if drawn},
         provisioners=tuple(_draw_provisioners(rng)),
         daemons=tuple(_draw_daemon_sets(rng, namespace)),
         boot_s=rng.choice(BOOT_TIMES_S),
@@ -111,11 +107,7 @@ def _draw_constraints(rng: Random) -> Iterator[str]:
         for mutators in (TOPOLOGY_MUTATORS, SIZE_MUTATORS, PORT_MUTATORS)
     )
     enabled = (rng.randrange(3) > 0, rng.randrange(2) > 0, rng.randrange(4) == 0)
-    yield from (
-        constraint
-        for constraint, is_on in zip((topology, size, port), enabled, strict=True)
-        if is_on
-    )
+    yield from (name for name, is_on in zip((topology, size, port), enabled, strict=True) if is_on)
 
 
 def _draw_provisioners(rng: Random) -> Iterator[Manifest]:
@@ -166,14 +158,9 @@ PodSpecMutator = Callable[[JSON, str], None]
 
 def _spread(key: str, when: str) -> PodSpecMutator:
     def mutate(spec: JSON, app: str) -> None:
-        label_selector = {"matchLabels": {"app": app}}
+        selector = {"matchLabels": {"app": app}}
         spec["topologySpreadConstraints"] = [
-            {
-                "maxSkew": 1,
-                "topologyKey": key,
-                "whenUnsatisfiable": when,
-                "labelSelector": label_selector,
-            }
+            {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": when, "labelSelector": selector}
         ]
 
     return mutate
@@ -234,7 +221,6 @@ class ShortageInjector:
     """Makes offerings unavailable on a schedule; overlapping shortages all apply."""
 
     def __init__(self, api: Api, clock: Clock, shortages: Sequence[CapacityShortage]) -> None:
-        """Nothing is unavailable before ``run``."""
         self._api = api
         self._clock = clock
         self._shortages = shortages
@@ -242,19 +228,12 @@ class ShortageInjector:
     async def run(self) -> None:
         """Begin and end each shortage, relative to now."""
         start_s = self._clock.now().mono
-        for at_s in sorted(
-            {at_s for shortage in self._shortages for at_s in (shortage.begins_s, shortage.ends_s)}
-        ):
+        for at_s in sorted({at_s for s in self._shortages for at_s in (s.begins_s, s.ends_s)}):
             await self._clock.sleep(start_s + at_s - self._clock.now().mono)
-            patterns = [
-                shortage.pattern
-                for shortage in self._shortages
-                if shortage.begins_s <= at_s < shortage.ends_s
-            ]
+            patterns = [s.pattern for s in self._shortages if s.begins_s <= at_s < s.ends_s]
             await self._write(patterns)
 
     async def end(self) -> None:
-        """Make all offerings available again."""
         if self._shortages:
             await self._write(())
 

@@ -161,7 +161,6 @@ class SwarmRun:
         return asyncio.get_running_loop().time()
 
     async def run(self) -> SeedResult:
-        """Set up, inject faults, converge and return the result."""
         async with self._env:
             try:
                 await self._set_up()
@@ -299,9 +298,7 @@ class SwarmRun:
         await self._env.cloud.create(request)
 
     async def _create_foreign_machine(self) -> None:
-        """Give the first foreign node a Karpenter Machine, with the finalizer that unmoor
-        shares.
-        """
+        """Give the first foreign node a Karpenter Machine and the shared finalizer."""
         api = self._env.api
         for instance in list(self._truth.all("Instance")):
             name = ground_truth.name(instance)
@@ -322,17 +319,12 @@ class SwarmRun:
     # The result.
 
     def result(self, violation: InvariantViolation | None) -> SeedResult:
-        """Summarize the run."""
         faults = self._fault_counts()
-        fault_summary = (
-            ", ".join(f"{key} {count}" for key, count in sorted(faults.items())) or "none"
-        )
+        fault_summary = ", ".join(f"{key} {n}" for key, n in sorted(faults.items())) or "none"
         writes = self._audit_log.writes
         command_counts = sorted(self._truth.command_counts.items())
         commands = (
-            ", ".join(
-                f"{pluralize(count, 'command')} by {method}" for method, count in command_counts
-            )
+            ", ".join(f"{pluralize(n, 'command')} by {method}" for method, n in command_counts)
             or "no commands"
         )
         activity = (
@@ -340,9 +332,7 @@ class SwarmRun:
             f"{pluralize(writes['delete Node'], 'node')} deleted, {commands}, "
             f"{pluralize(writes['create Instance'], 'instance')} launched"
         )
-        total = sum(
-            count for key, count in writes.items() if not key.endswith((" Lease", " Event"))
-        )
+        total = sum(n for key, n in writes.items() if not key.endswith((" Lease", " Event")))
         verdict = "ok" if violation is None else f"FAILED {violation}"
         summary = (
             f"seed={self._scenario.seed} {verdict}; "

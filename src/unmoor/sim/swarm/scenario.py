@@ -75,9 +75,7 @@ NODE_BUDGETS: tuple[list[JSON], ...] = (
     [{"nodes": "0", "schedule": "10 * * * *", "duration": "30m"}],
     [{"nodes": "1", "reasons": ["Empty"], "schedule": "0 * * * *", "duration": "20m"}],
 )
-"""The disruption budgets that can be drawn."""
 COOLDOWNS_S = {"5m": 300.0, "1h": 3600.0}
-"""The workload cooldown values that can be drawn, in seconds."""
 
 
 def _with_budgets(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
@@ -205,7 +203,6 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     """Already applied to ``provisioners`` and ``apps``."""
 
     def describe(self) -> Iterator[str]:
-        """Yield a readable summary."""
         provisioners = ", ".join(
             f"{ref.name} ({_describe_provisioner(body)})" for ref, body in self.provisioners
         )
@@ -232,7 +229,7 @@ def _describe_provisioner(body: JSON) -> str:
 
 
 def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
-    """Draw a seed's scenario, using those ``types`` in SWARM_INSTANCE_TYPES if any are."""
+    """Draw a seed's scenario from the ``types`` in SWARM_INSTANCE_TYPES, or from all if none is."""
     rng = Random(f"swarm/{seed}")
     choices = sorted(SWARM_INSTANCE_TYPES.intersection(types)) or sorted(types)
     default_types = tuple(sorted(rng.sample(choices, min(2, len(choices)))))

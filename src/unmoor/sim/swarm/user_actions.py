@@ -57,12 +57,11 @@ class UserClient:
         self.allow_deadline(scenario.settings.get("unmoor.drainDeadline"))
 
     def next_name(self, prefix: str) -> str:
-        """Return an unused name."""
         self._name_count += 1
         return f"{prefix}{self._name_count - 1}"
 
     def allow_deadline(self, value: str | None) -> None:
-        """Tell the invariants that drains may be forced after this deadline."""
+        """Let the invariants accept forced drains after this deadline."""
         deadline_s = DEADLINES_S.get(value or "")
         if deadline_s is not None:
             current = self.tolerances.deadline_s
@@ -77,17 +76,11 @@ class UserClient:
     # Reads.
 
     async def all(self, resource: Resource[Any]) -> list[JSON]:
-        """List every object of a kind."""
         return list((await self.api.list(resource.raw())).items)
 
     async def managed_machines(self) -> list[JSON]:
-        """Return this cluster's Machines."""
         machines = await self.all(kinds.MACHINES)
-        return [
-            machine
-            for machine in machines
-            if get_annotations(machine).get(names.MANAGED_BY) == CLUSTER
-        ]
+        return [m for m in machines if get_annotations(m).get(names.MANAGED_BY) == CLUSTER]
 
     async def nodes_with_machine(self) -> list[JSON]:
         """Return the nodes that a Machine owns."""
@@ -105,11 +98,9 @@ class UserClient:
                     raise
 
     async def patch(self, obj: JSON, body: JSON) -> None:
-        """Apply a merge patch."""
         await self.api.patch(name_ref(obj), body)
 
     async def delete(self, obj: JSON, options: DeleteOptions = DeleteOptions()) -> None:
-        """Delete an object."""
         await self.api.delete(name_ref(obj), options)
 
     async def delete_random(self, candidates: list[JSON]) -> None:
@@ -118,12 +109,10 @@ class UserClient:
             await self.delete(self.rng.choice(candidates))
 
     async def cordon(self, node: JSON) -> None:
-        """Cordon a node."""
         await self.patch(node, {"spec": {"unschedulable": True}})
         self.cordons.add(node["metadata"]["uid"])
 
     async def uncordon(self, node: JSON) -> None:
-        """Uncordon a node."""
         await self.patch(node, {"spec": {"unschedulable": None}})
         self.cordons.discard(node["metadata"]["uid"])
 
@@ -158,15 +147,12 @@ async def delete_node(user: UserClient) -> None:
 
 
 async def delete_machine(user: UserClient) -> None:
-    """Delete a managed Machine."""
     await user.delete_random(await user.managed_machines())
 
 
 async def delete_foreign_node(user: UserClient) -> None:
     """Delete an unmanaged node, which unmoor must leave alone."""
-    await user.delete_random(
-        [node for node in await user.all(kinds.NODES) if not machine_name(node)]
-    )
+    await user.delete_random([n for n in await user.all(kinds.NODES) if not machine_name(n)])
 
 
 async def create_machine(user: UserClient) -> None:
@@ -196,7 +182,6 @@ def _machine_manifest(user: UserClient, name: str, provisioner: str) -> fixtures
 
 
 async def cordon(user: UserClient) -> None:
-    """Cordon a schedulable node."""
     nodes = [node for node in await user.all(kinds.NODES) if not node["spec"].get("unschedulable")]
     if nodes:
         used = {pod["spec"].get("nodeName") for pod in await user.all(kinds.PODS)}
@@ -206,7 +191,7 @@ async def cordon(user: UserClient) -> None:
 
 
 async def uncordon(user: UserClient) -> None:
-    """Uncordon a node, regardless of who cordoned it."""
+    """Uncordon any cordoned node, including one that unmoor cordoned."""
     nodes = [node for node in await user.all(kinds.NODES) if node["spec"].get("unschedulable")]
     if nodes:
         await user.uncordon(user.rng.choice(nodes))
@@ -275,7 +260,6 @@ async def edit_settings(user: UserClient) -> None:
 
 
 async def set_invalid_settings(user: UserClient) -> None:
-    """Set a setting to an invalid value."""
     await _patch_settings(user, dict(user.rng.choice(INVALID_SETTINGS)))
 
 
@@ -284,7 +268,6 @@ async def _patch_settings(user: UserClient, change: JSON) -> None:
 
 
 async def delete_command(user: UserClient) -> None:
-    """Delete a Disruption."""
     await user.delete_random(await user.all(kinds.DISRUPTIONS))
 
 
@@ -298,9 +281,7 @@ async def interfere(user: UserClient) -> None:
     should_cordon = user.rng.randrange(3) > 0
     for _ in range(MAX_INTERFERENCE_POLLS):
         await user.clock.sleep(INTERFERENCE_POLL_S)
-        node = next(
-            (node for node in await user.nodes_with_machine() if machine_name(node) == name), None
-        )
+        node = next((n for n in await user.nodes_with_machine() if machine_name(n) == name), None)
         if node is None:
             continue
         if is_deleting(node):
@@ -333,7 +314,6 @@ async def _interfere_with(user: UserClient, node: JSON) -> None:
 
 
 async def scale(user: UserClient) -> None:
-    """Scale a workload up or down."""
     await _scale_to(user, user.rng.randint(1, 6))
 
 
@@ -349,7 +329,6 @@ async def _scale_to(user: UserClient, replicas: int) -> None:
 
 
 async def delete_pdb(user: UserClient) -> None:
-    """Delete a PDB."""
     await user.delete_random(await user.all(kinds.PDBS))
 
 
@@ -361,12 +340,10 @@ async def create_pdb(user: UserClient) -> None:
 
 
 async def create_pod(user: UserClient) -> None:
-    """Create a bare pod."""
     await user.apply(draw_bare_pod(user.rng, user.next_name("bare")))
 
 
 async def delete_pod(user: UserClient) -> None:
-    """Delete a pod."""
     await user.delete_random(await user.all(kinds.PODS))
 
 
@@ -410,7 +387,6 @@ ACTION_HANDLERS: dict[str, Callable[[UserClient], Awaitable[None]]] = {
     "annotate a deadline": annotate_deadline,
     "edit a provisioner": edit_provisioner,
 }
-"""Every action that can be drawn."""
 
 
 EXPIRATION_TTL = "ttlSecondsUntilExpired"

@@ -93,9 +93,7 @@ def adopt_node(store: Store, node: Node, provisioner: Provisioner) -> None:
         node = replace(node, spec=replace(node.spec, provider_id=f"{scheme}:///{node.name}"))
     overwrite(store, node)
     created_at = meta.creation_timestamp
-    condition_types = (
-        (*LIFECYCLE_CONDITIONS, READY) if node.is_initialized else LIFECYCLE_CONDITIONS[:-1]
-    )
+    types = (*LIFECYCLE_CONDITIONS, READY) if node.is_initialized else LIFECYCLE_CONDITIONS[:-1]
     inherited = {
         names.CONVERTED_FROM: provisioner.converted_from,
         names.DRAIN_DEADLINE: provisioner.spec.annotations.get(names.DRAIN_DEADLINE, ""),
@@ -114,8 +112,7 @@ def adopt_node(store: Store, node: Node, provisioner: Provisioner) -> None:
             capacity=node.status.capacity,
             allocatable=node.status.allocatable,
             conditions=tuple(
-                Condition(condition_type, "True", last_transition_time=created_at)
-                for condition_type in condition_types
+                Condition(kind, "True", last_transition_time=created_at) for kind in types
             ),
         ),
     )

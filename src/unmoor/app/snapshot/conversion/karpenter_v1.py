@@ -239,12 +239,12 @@ def _types_known_to_satisfy(
     }
     may_lack = parsed.may_be_absent and not names.is_instance_type_label(parsed.key)
     return tuple(
-        instance_type.name
-        for instance_type in types
+        t.name
+        for t in types
         if (
-            parsed.allows(instance_type.labels[parsed.key])
-            if parsed.key in instance_type.labels
-            else may_lack or instance_type.name in matching_types
+            parsed.allows(t.labels[parsed.key])
+            if parsed.key in t.labels
+            else may_lack or t.name in matching_types
         )
     )
 
@@ -295,9 +295,7 @@ def _convert_node_claim(
     pool = store.provisioner(owner)
     if spec.expire_after and pool is not None and ttl_s != pool.spec.ttl_seconds_until_expired:
         annotations[names.EXPIRE_AFTER] = NEVER if ttl_s is None else spec.expire_after
-    conditions = (
-        condition for condition in status.conditions if condition.type in _CONDITION_TYPES
-    )
+    conditions = (c for c in status.conditions if c.type in _CONDITION_TYPES)
     allowed = (req for req in spec.requirements if not _is_restricted(req))
     converted = Machine(
         metadata=claim.metadata,
@@ -314,10 +312,7 @@ def _convert_node_claim(
             provider_id=status.provider_id,
             capacity=status.capacity,
             allocatable=status.allocatable,
-            conditions=tuple(
-                replace(condition, type=_CONDITION_TYPES[condition.type])
-                for condition in conditions
-            ),
+            conditions=tuple(replace(c, type=_CONDITION_TYPES[c.type]) for c in conditions),
         ),
     )
     labels = {**claim.metadata.labels, names.PROVISIONER_NAME: owner}
@@ -329,9 +324,7 @@ def _convert_node_class(node_class: karpenter_v1.EC2NodeClass) -> AWSNodeTemplat
     # Windows2025 differs from Windows2022 only in its build label, which is imported separately.
     alias, family = spec.alias, spec.family.replace("windows2025", "windows2022")
     fields = {name: getattr(spec, name) for name in AWSNodeTemplateSpec.__struct_fields__}
-    fields["ami_family"] = next(
-        (known_family for known_family in AMI_FAMILIES if known_family.lower() == family), None
-    )
+    fields["ami_family"] = next((f for f in AMI_FAMILIES if f.lower() == family), None)
     for name, terms, resolved in (
         ("subnet_selector", spec.subnet_selector_terms, status.subnets),
         ("security_group_selector", spec.security_group_selector_terms, status.security_groups),
@@ -339,8 +332,7 @@ def _convert_node_class(node_class: karpenter_v1.EC2NodeClass) -> AWSNodeTemplat
     ):
         fields[name] = _convert_selector(terms, (item.id for item in resolved or ()))
     fields["block_device_mappings"] = tuple(
-        BlockDeviceMapping(mapping.device_name, mapping.ebs)
-        for mapping in spec.block_device_mappings
+        BlockDeviceMapping(m.device_name, m.ebs) for m in spec.block_device_mappings
     )
     return AWSNodeTemplate(
         metadata=replace(node_class.metadata, finalizers=()),

@@ -46,9 +46,7 @@ def annotate(
 ) -> Provisioner:
     """Annotate the Provisioner with its node class data. ``view`` has the adopted nodes."""
     machines = view.machines_launched_by(provisioner.name)
-    nodes = [
-        node for machine in machines for node in view.nodes_by_provider_id(machine.provider_id)
-    ]
+    nodes = [node for m in machines for node in view.nodes_by_provider_id(m.provider_id)]
     imported = _from_class(inventory, view, provisioner, nodes)
     template = node_classes.find_template(view, provisioner)
     converted = node_class.from_provisioner(_with_imported(provisioner, imported), template)
@@ -135,15 +133,13 @@ def _from_ec2(inventory: Inventory, name: str) -> ImportedNodeClass:
             if listed == ()
         ),
         *(
-            _size_problem(
-                f"spec.blockDeviceMappings[{index}].ebs.volumeSize", mapping.ebs.volume_size
-            )
-            for index, mapping in enumerate(spec.block_device_mappings)
-            if mapping.ebs is not None
+            _size_problem(f"spec.blockDeviceMappings[{index}].ebs.volumeSize", m.ebs.volume_size)
+            for index, m in enumerate(spec.block_device_mappings)
+            if m.ebs is not None
         ),
     ]
     problem = next(filter(None, problems), "")
-    roots = (mapping.device_name for mapping in spec.block_device_mappings if mapping.root_volume)
+    roots = (m.device_name for m in spec.block_device_mappings if m.root_volume)
     return ImportedNodeClass(
         is_trusted=True,
         problem=problem and f"ec2nodeclass/{name}: {problem}",
@@ -173,9 +169,7 @@ def _from_auto_mode(inventory: Inventory, name: str) -> ImportedNodeClass:
 
 def _missing_problem(inventory: Inventory, kind: str, name: str) -> str:
     """A class that cannot be decoded is reported as skipped, and planned with defaults."""
-    is_broken = any(
-        (broken.ref.kind, broken.ref.name) == (kind, name) for broken in inventory.broken
-    )
+    is_broken = any((b.ref.kind, b.ref.name) == (kind, name) for b in inventory.broken)
     is_missing = _was_read(inventory, kind) and not is_broken
     return f"{kind.lower()}/{name} does not exist" if is_missing else ""
 
@@ -222,12 +216,8 @@ def _smallest_disk(nodes: Sequence[Node], types: Mapping[str, InstanceType]) -> 
     """Ignore nodes with an instance store, whose storage may not be the root volume's size."""
     sizes = []
     for node in nodes:
-        instance_type = types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
-        if (
-            instance_type
-            and instance_type.data_sheet
-            and not instance_type.data_sheet.instance_store_bytes
-        ):
+        itype = types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
+        if itype and itype.data_sheet and not itype.data_sheet.instance_store_bytes:
             sizes.append(effective_capacity(node, None).get(EPHEMERAL_STORAGE, 0))
     return min(filter(None, sizes), default=0)
 
@@ -244,12 +234,10 @@ def _measure_allocatable(
         if not reported:
             continue
         undrifted = [node for node in by_type[instance_type.name] if not _is_drifted(view, node)]
-        undrifted_allocatable = (
-            instance_types.min_allocatable(instance_type, undrifted) if configured else {}
-        )
+        observed = instance_types.min_allocatable(instance_type, undrifted) if configured else {}
         for name in configured & instance_type.allocatable.keys():
             modelled = instance_type.allocatable[name]
-            reported[name] = min(modelled, undrifted_allocatable.get(name, modelled))
+            reported[name] = min(modelled, observed.get(name, modelled))
         measured[instance_type.name] = reported
     return measured
 

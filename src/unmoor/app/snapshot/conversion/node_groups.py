@@ -93,10 +93,10 @@ def minimum_sizes(inventory: Inventory) -> dict[str, str]:
     minimums: dict[str, str] = {}
     for group, nodes in _group_nodes(inventory.sorted(kinds.NODES)).items():
         pairs = zip(cloud_names, sizes, strict=True)
-        if group_sizes := [
+        if matched := [
             int(size) for name, size in pairs if _matches_cloud_group(name, group, nodes)
         ]:
-            minimums |= {node.name: str(sum(group_sizes)) for node in nodes}
+            minimums |= {node.name: str(sum(matched)) for node in nodes}
     return minimums
 
 
@@ -124,9 +124,9 @@ def convert(inventory: Inventory, store: Store) -> str:
             unknown.append(name)
         adoption.overwrite(store, provisioner)
         for node in nodes:
-            ready_labels = dict.fromkeys((names.REGISTERED, names.INITIALIZED), names.TRUE)
+            ready = dict.fromkeys((names.REGISTERED, names.INITIALIZED), names.TRUE)
             adoption.adopt_node(
-                store, with_meta(node, labels=node.metadata.labels | ready_labels), provisioner
+                store, with_meta(node, labels=node.metadata.labels | ready), provisioner
             )
     note = f"{pluralize(len(groups), 'node group')} inferred from labels, with consolidation on"
     if unknown:

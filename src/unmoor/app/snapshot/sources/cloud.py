@@ -71,24 +71,22 @@ class CloudCatalogReader:
             except BaseException as error:  # noqa: BLE001 - raised again by result()
                 result.set_exception(error)
 
-        description = f"instance types and prices of {region or 'the default region'}"
+        subject = f"instance types and prices of {region or 'the default region'}"
         started_s = monotonic_s()
         with capture_logs() as lines:
             # A thread, because `unmoor apply` already runs an event loop; a daemon, for Ctrl-C.
             threading.Thread(target=run, daemon=True).start()
             while not wait([result], PROGRESS_INTERVAL_S).done:
-                progress(
-                    f"reading {description} from {self._name}: {monotonic_s() - started_s:.0f}s"
-                )
+                progress(f"reading {subject} from {self._name}: {monotonic_s() - started_s:.0f}s")
         try:
             types = result.result()
         except PortError as error:
             raise Failure(
-                f"--cloud {self._name}: cannot read the {description}: {error}. This command uses "
+                f"--cloud {self._name}: cannot read the {subject}: {error}. This command uses "
                 "the credentials of your shell; without --cloud it needs none"
             ) from None
         if not types:
-            raise Failure(f"--cloud {self._name}: there are no {description}; check the region")
+            raise Failure(f"--cloud {self._name}: there are no {subject}; check the region")
         warnings = (line["event"] for line in lines if line["log_level"] in {"warning", "error"})
         return RegionCatalog(types, tuple(warnings))
 

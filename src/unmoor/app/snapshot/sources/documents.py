@@ -70,9 +70,7 @@ def read_documents(data: bytes, file: str, inventory: Inventory) -> None:
     except DECODE_ERRORS:
         data = _strip_logs(data)
     else:
-        _add_document(
-            document, memoryview(data), InputLocation(file), inventory
-        )  # the usual case, in one pass
+        _add_document(document, memoryview(data), InputLocation(file), inventory)
         return
     offset = _skip(_KUBECTL_NOISE, data, 0)
     if offset == len(data):

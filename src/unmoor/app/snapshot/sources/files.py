@@ -41,16 +41,14 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
 
     Raises Failure when a path does not exist, or none holds a usable object.
     """
-    unique_paths = list(dict.fromkeys(map(str, paths)))
-    inventory.source = ", ".join(
-        "standard input" if path == STDIN else path for path in unique_paths
-    )
-    for path in unique_paths:
+    unique = list(dict.fromkeys(map(str, paths)))
+    inventory.source = ", ".join("standard input" if path == STDIN else path for path in unique)
+    for path in unique:
         if path != STDIN and not os.path.exists(path):  # noqa: PTH110 - never raises
             raise Failure(
                 f"--from: {path} does not exist: specify a file, a directory, or - for stdin"
             )
-    for path in unique_paths:
+    for path in unique:
         if path == STDIN:
             _read_stream(sys.stdin.buffer, "standard input", inventory)
             continue

@@ -87,9 +87,7 @@ async def _list_all(
             page = await api.list(undecoded, query, limit=limit, continue_token=continue_token)
         except Unreachable:
             failures += 1
-            if failures > MAX_RETRIES or not (
-                inventory.listed or items
-            ):  # never reached: fail fast
+            if failures > MAX_RETRIES or not (inventory.listed or items):  # never connected
                 raise
             await clock.sleep(1.0)
             continue

@@ -39,13 +39,7 @@ class _OpenCollection(msgspec.Struct):
             return b"[" + b",".join(self.parts) + b"]"
         pairs = list(zip(self.parts[::2], self.parts[1::2], strict=False))
         # The last duplicate key wins, so merged members come first.
-        members = [
-            member
-            for key, value in pairs
-            if key == _MERGE
-            for member in _merge_members(value)
-            if member
-        ]
+        members = [m for key, value in pairs if key == _MERGE for m in _merge_members(value) if m]
         members += [key + b":" + value for key, value in pairs if key != _MERGE]
         return b"{" + b",".join(members) + b"}"
 
@@ -132,14 +126,14 @@ def yaml_to_json(
                     inventory.progress(f"reading {file}: line {line + event.start_mark.line:,}")
         except (yaml.YAMLError, ValueError, msgspec.DecodeError) as error:
             mark = getattr(error, "problem_mark", None)
-            error_location = (
+            where = (
                 InputLocation(file, f"line {line + mark.line}, column {mark.column + 1}")
                 if mark
                 else location
             )
             problem = getattr(error, "problem", None) or str(error).partition("\n")[0]
             inventory.report_unusable(
-                error_location, f"neither JSON nor valid YAML: {problem}; correct it, or dump again"
+                where, f"neither JSON nor valid YAML: {problem}; correct it, or dump again"
             )
             writer.salvage()
         yield from ((location, document) for document in writer.documents if document != b"null")

@@ -38,7 +38,6 @@ class JoinConfig(msgspec.Struct, frozen=True, kw_only=True):
     uses_raid0: bool
 
     def require(self, *fields: str) -> None:
-        """Raise unless these fields of the cluster are known."""
         for field in fields:
             if not getattr(self.cluster, field):
                 title, remedy = _CLUSTER_FIELDS[field]
@@ -70,7 +69,6 @@ def build_config(
 
 
 def as_strings(values: Mapping[str, object]) -> dict[str, str]:
-    """Return a map of the kubelet's configuration, sorted and with numbers as text."""
     return {key: str(values[key]) for key in sorted(values)}
 
 

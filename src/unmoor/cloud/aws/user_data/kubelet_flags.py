@@ -43,12 +43,10 @@ def format_all(config: JoinConfig) -> str:
 
 
 def format_labels(labels: Mapping[str, str]) -> str:
-    """Return the value of ``--node-labels``."""
     return _format_map("labels", labels)
 
 
 def format_dns(config: JoinConfig) -> str:
-    """Return the DNS addresses, separated by commas."""
     addresses = config.kubelet.cluster_dns
     for address in addresses:
         _check_plain(f"{_KUBELET}.clusterDNS", *address.split(":"))

@@ -48,7 +48,6 @@ def split(user_data: str, *, allow_node_config: bool) -> list[str]:
 
 
 def make_part(content_type: str, body: str) -> str:
-    """Return one part with its headers."""
     if body.isascii() or content_type == NODE_CONFIG:
         return f"Content-Type: {content_type}\n\n{body}"
     # cloud-init corrupts other characters unless the part is encoded.
@@ -59,7 +58,6 @@ def make_part(content_type: str, body: str) -> str:
 
 
 def join(parts: Sequence[str]) -> str:
-    """Return a multipart document, with the first numbered boundary that no part contains."""
     candidates = (f"unmoor-boundary-{number}" for number in itertools.count())
     boundary = next(name for name in candidates if not any(name in part for part in parts))
     header = f'MIME-Version: 1.0\nContent-Type: multipart/mixed; boundary="{boundary}"\n\n'

@@ -40,12 +40,7 @@ BLOCKING_REASONS = frozenset(
     )
 )
 """After an error with one of these reasons, CEL rules are skipped."""
-REASONS = (
-    "FieldValueDuplicate",
-    "FieldValueForbidden",
-    "FieldValueInvalid",
-    "FieldValueRequired",
-)
+REASONS = ("FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired")
 MAX_CACHED_PROGRAMS = 4096
 
 _TYPES = frozenset(
@@ -130,9 +125,7 @@ def compile_expression(expression: str) -> CelProgram:
     functions = [name for name in references["functions"] if name[0].isalpha()]
     unknown = [name for name in references["variables"] if name not in bound]
     unknown += [
-        name
-        for name in functions
-        if name not in _KUBERNETES_FUNCTIONS and name not in _STANDARD_FUNCTIONS
+        f for f in functions if f not in _KUBERNETES_FUNCTIONS and f not in _STANDARD_FUNCTIONS
     ]
     if unknown:
         text = f"ERROR: undeclared reference to '{unknown[0]}'"
@@ -140,9 +133,7 @@ def compile_expression(expression: str) -> CelProgram:
             f"{text} (the simulated API server supports only standard CEL and Kubernetes "
             "quantities)"
         )
-    extensions = {
-        name: _KUBERNETES_FUNCTIONS[name] for name in functions if name in _KUBERNETES_FUNCTIONS
-    }
+    extensions = {f: _KUBERNETES_FUNCTIONS[f] for f in functions if f in _KUBERNETES_FUNCTIONS}
     return CelProgram(parsed.execute, extensions, "oldSelf" in references["variables"])
 
 
@@ -168,7 +159,6 @@ class CelRule:
     __slots__ = ("_message", "_message_program", "_program", "is_transition", "path", "reason")
 
     def __init__(self, rule: JSON) -> None:
-        """Compile a rule from the schema. Raises CelError."""
         self._program = compile_expression(rule["rule"])
         self._message_program = (
             compile_expression(rule["messageExpression"]) if rule.get("messageExpression") else None
@@ -181,7 +171,6 @@ class CelRule:
     def validate(
         self, value: Any, old: Any, field_path: str, schema_type: str
     ) -> Iterator[StatusCause]:
-        """Yield a cause if the value fails the rule."""
         try:
             result = self._program(value, old)
         except CelError as error:
@@ -205,7 +194,6 @@ class CelRule:
                 return f"Invalid value:{formatted and formatted + ':'} {message}"
 
     def _evaluate_message(self, value: Any, old: Any) -> str:
-        """Evaluate ``messageExpression``, falling back to ``message``."""
         if self._message_program is None:
             return self._message
         try:
@@ -227,10 +215,7 @@ def compile_rules(schema: JSON) -> tuple[CelRule, ...]:
 def validate_rule_definitions(
     schema: JSON, field_path: str, uncorrelatable_path: str
 ) -> Iterator[StatusCause]:
-    """Validate the rules of one schema node.
-
-    ``uncorrelatable_path`` is the enclosing list without map keys, or "" if there is none.
-    """
+    """``uncorrelatable_path`` is the enclosing list without map keys, or "" if there is none."""
     for index, rule in enumerate(schema.get(VALIDATIONS_KEY) or ()):
         rule_path = f"{field_path}.{VALIDATIONS_KEY}[{index}]"
         if not (rule.get("rule") or "").strip():

@@ -47,7 +47,6 @@ class CrdController:
         *,
         evaluates_cel: bool = False,
     ) -> None:
-        """Register the CRD table and subscribe to its writes."""
         self._store = store
         self._evaluates_cel = evaluates_cel
         self._close_watches = close_watches
@@ -56,15 +55,11 @@ class CrdController:
         self._table.on_write = self.sync
 
     def create(self, crds: Iterable[JSON]) -> None:
-        """Create these CRDs with kube-apiserver as their field manager."""
-        track_fields = partial(
-            field_tracking.track_create, self._store, self._table, _APISERVER_OPTIONS
-        )
+        track = partial(field_tracking.track_create, self._store, self._table, _APISERVER_OPTIONS)
         for crd in crds:
-            create.create(self._store, self._table, "", crd, track_fields=track_fields)
+            create.create(self._store, self._table, "", crd, track_fields=track)
 
     def sync(self, key: Key) -> None:
-        """Reconcile one CRD after a write."""
         obj = self._table.objects.get(key)
         if obj is None:
             kind = self._find_served_kind(key[1])
@@ -188,11 +183,9 @@ class CrdController:
             return
         table.on_empty = lambda: self._remove_finalizer(key)
         text = "CustomResource deletion is in progress"
-        condition = _new_condition(
-            "Terminating", "InstanceDeletionInProgress", text, self._store.now()
-        )
+        cond = _new_condition("Terminating", "InstanceDeletionInProgress", text, self._store.now())
         crd_status = obj["status"]
-        conditions = _set_condition(crd_status.get("conditions") or [], condition)
+        conditions = _set_condition(crd_status.get("conditions") or [], cond)
         self._update_status(key, {**obj, "status": {**crd_status, "conditions": conditions}})
         for instance_key in tuple(table.objects):
             delete.delete(self._store, table, instance_key, DeleteOptions())
@@ -202,11 +195,7 @@ class CrdController:
     def _remove_finalizer(self, key: Key) -> None:
         obj = self._table.objects[key]
         meta = obj["metadata"]
-        finalizers = [
-            finalizer
-            for finalizer in meta.get("finalizers") or ()
-            if finalizer != CRD_CLEANUP_FINALIZER
-        ]
+        finalizers = [f for f in meta.get("finalizers") or () if f != CRD_CLEANUP_FINALIZER]
         update = UpdateRequest(self._store, self._table, key)
         update.options = _APISERVER_OPTIONS
         update.apply({**obj, "metadata": {**meta, "finalizers": finalizers}})
@@ -222,7 +211,6 @@ class CrdController:
 
 
 def default_crd(obj: JSON, is_new: bool) -> JSON:  # noqa: FBT001
-    """Apply a CRD's defaults, and its initial status if it is new."""
     spec = obj.get("spec")
     if not isinstance(spec, dict):
         return obj
@@ -259,7 +247,6 @@ def resource_from_crd(spec: JSON) -> Resource[Any]:
 
 
 def configure_table(table: ResourceTable, spec: JSON, *, evaluates_cel: bool = False) -> None:
-    """Configure a table's schema and strategy from a CRD spec."""
     table.crd_spec = spec
     table.crd_schema = StructuralSchema(get_storage_version(spec)[1], evaluates_cel=evaluates_cel)
     table.type_schema = None
@@ -301,10 +288,7 @@ def _new_condition(condition_type: str, reason: str, message: str, now: str) -> 
 
 def _is_condition_true(crd_status: JSON, condition_type: str) -> bool:
     conditions = crd_status.get("conditions") or ()
-    return any(
-        condition["type"] == condition_type and condition["status"] == "True"
-        for condition in conditions
-    )
+    return any(c["type"] == condition_type and c["status"] == "True" for c in conditions)
 
 
 def _set_condition(conditions: list[JSON], new: JSON) -> list[JSON]:

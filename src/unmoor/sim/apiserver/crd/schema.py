@@ -32,7 +32,6 @@ _JSON_TYPES = ("array", "boolean", "integer", "null", "number", "object", "strin
 
 
 def get_json_type(value: Any) -> str:
-    """Return the JSON Schema type of a value."""
     match value:
         case str():
             return "string"
@@ -51,7 +50,6 @@ def get_json_type(value: Any) -> str:
 
 
 def compile_checks(schema: JSON) -> dict[str, tuple[ValueCheck, ...]]:
-    """Compile the checks of one schema node, keyed by JSON type."""
     checks_by_type: dict[str, list[ValueCheck]] = {}
     if "enum" in schema:
         for name in _JSON_TYPES:
@@ -81,9 +79,9 @@ def compile_checks(schema: JSON) -> dict[str, tuple[ValueCheck, ...]]:
 def _new_enum_check(choices: list[Any]) -> ValueCheck:
     listed = tuple(str(choice) for choice in choices)
 
-    def check(value: Any, field_path: str) -> Iterator[StatusCause]:
+    def check(value: Any, path: str) -> Iterator[StatusCause]:
         if value not in choices:
-            yield errors.unsupported_value(field_path, value, listed)
+            yield errors.unsupported_value(path, value, listed)
 
     return check
 
@@ -92,16 +90,16 @@ def _new_string_check(schema: JSON) -> ValueCheck:
     min_length, max_length = schema.get("minLength", 0), schema.get("maxLength")
     pattern = _compile_pattern(schema.get("pattern", ""))
 
-    def check(value: str, field_path: str) -> Iterator[StatusCause]:
+    def check(value: str, path: str) -> Iterator[StatusCause]:
         if max_length is not None and len(value) > max_length:
             text = f"Too long: may not be more than {max_length} bytes"
-            yield StatusCause("FieldValueTooLong", text, field_path)
+            yield StatusCause("FieldValueTooLong", text, path)
         elif len(value) < min_length:
-            text = f"{field_path} in body should be at least {min_length} chars long"
-            yield errors.invalid_value(field_path, value, text)
+            text = f"{path} in body should be at least {min_length} chars long"
+            yield errors.invalid_value(path, value, text)
         elif pattern is not None and not pattern.search(value):
-            text = f"{field_path} in body should match '{schema['pattern']}'"
-            yield errors.invalid_value(field_path, value, text)
+            text = f"{path} in body should match '{schema['pattern']}'"
+            yield errors.invalid_value(path, value, text)
 
     return check
 
@@ -117,53 +115,46 @@ def _compile_pattern(pattern: str) -> re.Pattern[str] | None:
         return None
 
 
-def _check_date_time(value: str, field_path: str) -> Iterator[StatusCause]:
+def _check_date_time(value: str, path: str) -> Iterator[StatusCause]:
     if not _DATE_TIME.fullmatch(value):
-        text = (
-            f'Invalid value: "{value}": {field_path} in body must be of type date-time: "{value}"'
-        )
-        yield StatusCause("FieldValueTypeInvalid", text, field_path)
+        text = f'Invalid value: "{value}": {path} in body must be of type date-time: "{value}"'
+        yield StatusCause("FieldValueTypeInvalid", text, path)
 
 
 def _new_number_check(schema: JSON) -> ValueCheck:
     minimum, maximum, step = schema.get("minimum"), schema.get("maximum"), schema.get("multipleOf")
-    is_min_exclusive, is_max_exclusive = (
-        schema.get("exclusiveMinimum"),
-        schema.get("exclusiveMaximum"),
-    )
+    min_open, max_open = (schema.get("exclusiveMinimum"), schema.get("exclusiveMaximum"))
 
-    def check(value: float, field_path: str) -> Iterator[StatusCause]:
+    def check(value: float, path: str) -> Iterator[StatusCause]:
         constraint = ""
-        if minimum is not None and (value < minimum or (is_min_exclusive and value == minimum)):
-            constraint = f"greater than {'' if is_min_exclusive else 'or equal to '}{minimum}"
-        elif maximum is not None and (value > maximum or (is_max_exclusive and value == maximum)):
-            constraint = f"less than {'' if is_max_exclusive else 'or equal to '}{maximum}"
+        if minimum is not None and (value < minimum or (min_open and value == minimum)):
+            constraint = f"greater than {'' if min_open else 'or equal to '}{minimum}"
+        elif maximum is not None and (value > maximum or (max_open and value == maximum)):
+            constraint = f"less than {'' if max_open else 'or equal to '}{maximum}"
         elif step and abs(value / step - round(value / step)) > 1e-9:  # noqa: PLR2004
             constraint = f"a multiple of {step}"
         if constraint:
-            yield errors.invalid_value(
-                field_path, value, f"{field_path} in body should be {constraint}"
-            )
+            yield errors.invalid_value(path, value, f"{path} in body should be {constraint}")
 
     return check
 
 
 def _new_size_check(min_count: int, max_count: int | None, noun: str) -> ValueCheck:
-    def check(value: Any, field_path: str) -> Iterator[StatusCause]:
+    def check(value: Any, path: str) -> Iterator[StatusCause]:
         count = len(value)
         if max_count is not None and count > max_count:
             items = "item" if max_count == 1 else "items"
             text = f"Too many: {count}: must have at most {max_count} {items}"
-            yield StatusCause("FieldValueTooMany", text, field_path)
+            yield StatusCause("FieldValueTooMany", text, path)
         elif count < min_count:
-            text = f"{field_path} in body should have at least {min_count} {noun}"
-            yield errors.invalid_value(field_path, count, text)
+            text = f"{path} in body should have at least {min_count} {noun}"
+            yield errors.invalid_value(path, count, text)
 
     return check
 
 
 def _new_uniqueness_check(keys: tuple[str, ...]) -> ValueCheck:
-    def check(value: list[Any], field_path: str) -> Iterator[StatusCause]:
+    def check(value: list[Any], path: str) -> Iterator[StatusCause]:
         seen: list[Any] = []
         for index, item in enumerate(value):
             identity = item
@@ -171,7 +162,7 @@ def _new_uniqueness_check(keys: tuple[str, ...]) -> ValueCheck:
                 identity = {key: item[key] for key in keys if key in item}
             if identity in seen:
                 text = f"Duplicate value: {errors.format_value(identity)}"
-                yield StatusCause("FieldValueDuplicate", text, f"{field_path}[{index}]")
+                yield StatusCause("FieldValueDuplicate", text, f"{path}[{index}]")
             seen.append(identity)
 
     return check
@@ -186,8 +177,6 @@ Causes: TypeAlias = Iterator[StatusCause]
 
 
 class _SchemaNode:
-    """One compiled schema node."""
-
     __slots__ = (
         "additional_properties",
         "checks",
@@ -218,17 +207,15 @@ class _SchemaNode:
             None
             if properties is None
             else {
-                name: _SchemaNode(subschema, evaluates_cel=evaluates_cel)
-                for name, subschema in properties.items()
+                name: _SchemaNode(sub, evaluates_cel=evaluates_cel)
+                for name, sub in properties.items()
             }
         )
         additional = schema.get("additionalProperties")
         self.additional_properties: _SchemaNode | None = None
         if additional:
-            subschema = (
-                additional if isinstance(additional, dict) else {PRESERVE_UNKNOWN_FIELDS: True}
-            )
-            self.additional_properties = _SchemaNode(subschema, evaluates_cel=evaluates_cel)
+            sub = additional if isinstance(additional, dict) else {PRESERVE_UNKNOWN_FIELDS: True}
+            self.additional_properties = _SchemaNode(sub, evaluates_cel=evaluates_cel)
         items = schema.get("items")
         self.items: _SchemaNode | None = (
             _SchemaNode(items, evaluates_cel=evaluates_cel) if items else None
@@ -239,17 +226,15 @@ class _SchemaNode:
         self.logical: dict[str, tuple[_SchemaNode, ...]] = {}
         for keyword in _LOGICAL_KEYWORDS if not self.is_int_or_string else ():
             if schema.get(keyword):
-                subschema = schema[keyword]
+                sub = schema[keyword]
                 self.logical[keyword] = tuple(
                     _SchemaNode(entry, evaluates_cel=False)
-                    for entry in (subschema if isinstance(subschema, list) else [subschema])
+                    for entry in (sub if isinstance(sub, list) else [sub])
                 )
         self.has_default = "default" in schema
         children = [*(self.properties or {}).values(), self.additional_properties, self.items]
         present = [entry for entry in children if entry is not None]
-        self.has_defaults_below: bool = any(
-            entry.has_default or entry.has_defaults_below for entry in present
-        )
+        self.has_defaults_below: bool = any(c.has_default or c.has_defaults_below for c in present)
         self.has_rules: bool = bool(self.rules) or any(entry.has_rules for entry in present)
         self.default: Any = schema.get("default")
         if self.has_default and self.has_defaults_below:
@@ -262,15 +247,11 @@ class StructuralSchema:
     __slots__ = ("_node", "root")
 
     def __init__(self, root: JSON, *, evaluates_cel: bool = False) -> None:
-        """Compile a CRD's ``openAPIV3Schema``, optionally with its CEL rules."""
         self.root = root
         self._node = _SchemaNode(root, evaluates_cel=evaluates_cel)
 
     def prune(self, obj: JSON) -> JSON:
-        """Drop unknown fields and disallowed nulls, and apply defaults.
-
-        Returns the same object if nothing changes.
-        """
+        """Drop unknown fields and disallowed nulls, and apply defaults; ``obj`` if unchanged."""
         node = self._node
         new = obj if node.preserves_unknown else self._prune_root(obj)
         return _default_fields(node, new) if node.has_defaults_below else new
@@ -341,17 +322,13 @@ def _prune(node: _SchemaNode, value: Any) -> Any:
     if properties is None and additional is None:
         return value if not value else {}
     new = {}
-    for name, field_value in value.items():
+    for name, item in value.items():
         child = additional if properties is None else properties.get(name, additional)
         if child is None:
             if node.preserves_unknown:
-                new[name] = field_value
-        elif (
-            field_value is not None
-            or child.is_nullable
-            or (child.preserves_unknown and not child.type)
-        ):
-            new[name] = _prune(child, field_value)
+                new[name] = item
+        elif item is not None or child.is_nullable or (child.preserves_unknown and not child.type):
+            new[name] = _prune(child, item)
     is_unchanged = len(new) == len(value) and all(new[name] is value[name] for name in new)
     return value if is_unchanged else new
 
@@ -395,7 +372,7 @@ def _matches_type(expected: str, actual: str, value: Any) -> bool:
     return expected == actual
 
 
-def _validate(node: _SchemaNode, value: Any, field_path: str, old: Any = NO_OLD_VALUE) -> Causes:
+def _validate(node: _SchemaNode, value: Any, path: str, old: Any = NO_OLD_VALUE) -> Causes:
     if (value is None and node.is_nullable) or (
         old is not NO_OLD_VALUE and is_json_equal(old, value)
     ):
@@ -403,22 +380,22 @@ def _validate(node: _SchemaNode, value: Any, field_path: str, old: Any = NO_OLD_
     actual = get_json_type(value)
     if node.is_int_or_string:
         if actual not in {"integer", "string"}:
-            yield _type_error(field_path, "integer,string", actual)
+            yield _type_error(path, "integer,string", actual)
             return
     elif node.type and not _matches_type(node.type, actual, value):
-        yield _type_error(field_path, node.type, actual)
+        yield _type_error(path, node.type, actual)
         return
     for check in node.checks.get(actual, ()):
-        yield from check(value, field_path)
+        yield from check(value, path)
     if actual == "object":
-        yield from _validate_object(node, value, field_path, old)
+        yield from _validate_object(node, value, path, old)
     elif actual == "array" and node.items is not None:
         for index, item in enumerate(value):
             yield from _validate(
-                node.items, item, f"{field_path}[{index}]", _find_old_item(node, old, item)
+                node.items, item, f"{path}[{index}]", _find_old_item(node, old, item)
             )
     if node.logical:
-        yield from _validate_logical(node, value, field_path)
+        yield from _validate_logical(node, value, path)
 
 
 def _get_old_field(old: Any, name: str) -> Any:
@@ -430,34 +407,30 @@ def _find_old_item(node: _SchemaNode, old: Any, item: Any) -> Any:
     if not node.map_keys or not isinstance(old, list) or not isinstance(item, dict):
         return NO_OLD_VALUE
     expected = [item.get(key) for key in node.map_keys]
-    matches = (
-        old_item for old_item in old if [old_item.get(key) for key in node.map_keys] == expected
-    )
+    matches = (prev for prev in old if [prev.get(key) for key in node.map_keys] == expected)
     return next(matches, NO_OLD_VALUE)
 
 
-def _validate_rules(node: _SchemaNode, value: Any, field_path: str, old: Any) -> Causes:
+def _validate_rules(node: _SchemaNode, value: Any, path: str, old: Any) -> Causes:
     if value is None or not node.has_rules:
         return
     is_unchanged = old is not NO_OLD_VALUE and is_json_equal(old, value)
     for rule in node.rules:
         if old is not NO_OLD_VALUE if rule.is_transition else not is_unchanged:
-            yield from rule.validate(value, old, field_path, node.type)
+            yield from rule.validate(value, old, path, node.type)
     if isinstance(value, dict):
         properties = node.properties or {}
         for name, field_value in value.items():
             child = properties.get(name, node.additional_properties)
             if child is not None:
-                child_path = (
-                    f"{field_path}.{name}" if name in properties else f"{field_path}[{name}]"
-                )
+                child_path = f"{path}.{name}" if name in properties else f"{path}[{name}]"
                 yield from _validate_rules(
                     child, field_value, child_path, _get_old_field(old, name)
                 )
     elif isinstance(value, list) and node.items is not None:
         for index, item in enumerate(value):
             old_value = item if is_unchanged else _find_old_item(node, old, item)
-            yield from _validate_rules(node.items, item, f"{field_path}[{index}]", old_value)
+            yield from _validate_rules(node.items, item, f"{path}[{index}]", old_value)
 
 
 def _restrict_metadata(obj: JSON) -> JSON:
@@ -467,42 +440,40 @@ def _restrict_metadata(obj: JSON) -> JSON:
     return {**obj, "metadata": visible}
 
 
-def _validate_nulls(node: _SchemaNode, value: Any, field_path: str) -> Causes:
+def _validate_nulls(node: _SchemaNode, value: Any, path: str) -> Causes:
     if value is None:
         if node.type and not (node.is_nullable or node.has_default):
-            yield _type_error(field_path, node.type, "null")
+            yield _type_error(path, node.type, "null")
     elif isinstance(value, dict):
         for name, field_value in value.items():
             child = (node.properties or {}).get(name, node.additional_properties)
             if child is not None:
-                yield from _validate_nulls(child, field_value, f"{field_path}.{name}")
+                yield from _validate_nulls(child, field_value, f"{path}.{name}")
 
 
-def _type_error(field_path: str, expected: str, actual: str) -> StatusCause:
-    text = f'Invalid value: "{actual}": {field_path} in body must be of type {expected}: "{actual}"'
-    return StatusCause("FieldValueTypeInvalid", text, field_path)
+def _type_error(path: str, expected: str, actual: str) -> StatusCause:
+    text = f'Invalid value: "{actual}": {path} in body must be of type {expected}: "{actual}"'
+    return StatusCause("FieldValueTypeInvalid", text, path)
 
 
-def _validate_object(node: _SchemaNode, value: JSON, field_path: str, old: Any) -> Causes:
+def _validate_object(node: _SchemaNode, value: JSON, path: str, old: Any) -> Causes:
     for name in node.required:
         if name not in value:
-            yield errors.required(f"{field_path}.{name}")
+            yield errors.required(f"{path}.{name}")
     properties = node.properties
-    for name, field_value in value.items():
+    for name, item in value.items():
         child = (
             node.additional_properties
             if properties is None
             else properties.get(name, node.additional_properties)
         )
         if child is not None:
-            yield from _validate(
-                child, field_value, f"{field_path}.{name}", _get_old_field(old, name)
-            )
+            yield from _validate(child, item, f"{path}.{name}", _get_old_field(old, name))
 
 
-def _validate_logical(node: _SchemaNode, value: Any, field_path: str) -> Causes:
+def _validate_logical(node: _SchemaNode, value: Any, path: str) -> Causes:
     for keyword, nodes in node.logical.items():
-        results = [list(_validate(branch, value, field_path)) for branch in nodes]
+        results = [list(_validate(branch, value, path)) for branch in nodes]
         valid_count = sum(1 for branch_causes in results if not branch_causes)
         text, nested = "", list[StatusCause]()
         if keyword == "oneOf" and valid_count != 1:
@@ -518,7 +489,7 @@ def _validate_logical(node: _SchemaNode, value: Any, field_path: str) -> Causes:
             text = "must not validate the schema (not)"
         if text:
             yield StatusCause(
-                "FieldValueInvalid", f'Invalid value: "": "{field_path}" {text}', _NIL_FIELD
+                "FieldValueInvalid", f'Invalid value: "": "{path}" {text}', _NIL_FIELD
             )
             yield from nested
 

@@ -19,7 +19,6 @@ _UNTYPED_KEYWORDS = ("x-kubernetes-int-or-string", "x-kubernetes-preserve-unknow
 
 
 def validate_crd(obj: JSON) -> Iterator[StatusCause]:
-    """Validate a CRD."""
     meta, spec = obj["metadata"], obj.get("spec") or {}
     names, group = spec.get("names") or {}, spec.get("group") or ""
     if meta.get("name") != f"{names.get('plural', '')}.{group}":
@@ -44,9 +43,7 @@ def validate_crd(obj: JSON) -> Iterator[StatusCause]:
 
 
 def _is_protected(group: str) -> bool:
-    return any(
-        group == domain or group.endswith(f".{domain}") for domain in ("k8s.io", "kubernetes.io")
-    )
+    return any(group == d or group.endswith(f".{d}") for d in ("k8s.io", "kubernetes.io"))
 
 
 def _validate_versions(obj: JSON, versions: list[JSON]) -> Iterator[StatusCause]:
@@ -59,50 +56,41 @@ def _validate_versions(obj: JSON, versions: list[JSON]) -> Iterator[StatusCause]
         yield errors.invalid_value("status.storedVersions", None, text)
     for index, version in enumerate(versions):
         schema = (version.get("schema") or {}).get("openAPIV3Schema")
-        field_path = f"spec.versions[{index}].schema.openAPIV3Schema"
+        path = f"spec.versions[{index}].schema.openAPIV3Schema"
         if not isinstance(schema, dict):
-            yield errors.required(field_path, "schemas are required")
+            yield errors.required(path, "schemas are required")
             continue
         if len(versions) == 1:  # kube-apiserver reports a single version's schema under this path.
-            field_path = "spec.validation.openAPIV3Schema"
+            path = "spec.validation.openAPIV3Schema"
         if not schema.get("type"):
-            yield errors.required(f"{field_path}.type", "must not be empty at the root")
+            yield errors.required(f"{path}.type", "must not be empty at the root")
         elif schema["type"] != "object":
-            yield errors.invalid_value(
-                f"{field_path}.type", schema["type"], "must be object at the root"
-            )
-        yield from _validate_schema(schema, field_path, is_root=True)
+            yield errors.invalid_value(f"{path}.type", schema["type"], "must be object at the root")
+        yield from _validate_schema(schema, path, is_root=True)
 
 
 def _validate_schema(
-    schema: JSON, field_path: str, *, is_root: bool = False, uncorrelatable_path: str = ""
+    schema: JSON, path: str, *, is_root: bool = False, list_path: str = ""
 ) -> Iterator[StatusCause]:
     is_untyped = any(schema.get(keyword) for keyword in _UNTYPED_KEYWORDS)
     if not is_root and not schema.get("type") and not is_untyped:
         text = "must not be empty for specified object fields"
-        yield errors.required(f"{field_path}.type", text)
-    yield from cel.validate_rule_definitions(schema, field_path, uncorrelatable_path)
-    for name, subschema in (schema.get("properties") or {}).items():
-        yield from _validate_schema(
-            subschema, f"{field_path}.properties[{name}]", uncorrelatable_path=uncorrelatable_path
-        )
+        yield errors.required(f"{path}.type", text)
+    yield from cel.validate_rule_definitions(schema, path, list_path)
+    for name, sub in (schema.get("properties") or {}).items():
+        yield from _validate_schema(sub, f"{path}.properties[{name}]", list_path=list_path)
     if schema.get("items") and schema.get("x-kubernetes-list-type") != "map":
-        uncorrelatable_path = uncorrelatable_path or field_path
+        list_path = list_path or path
     for keyword in ("items", "additionalProperties"):
-        subschema = schema.get(keyword)
-        if isinstance(subschema, dict):
-            yield from _validate_schema(
-                subschema, f"{field_path}.{keyword}", uncorrelatable_path=uncorrelatable_path
-            )
+        sub = schema.get(keyword)
+        if isinstance(sub, dict):
+            yield from _validate_schema(sub, f"{path}.{keyword}", list_path=list_path)
 
 
 def validate_crd_update(old: JSON, new: JSON) -> Iterator[StatusCause]:
     """Reject changes to fields that are immutable once the CRD is established."""
     conditions = (old.get("status") or {}).get("conditions") or ()
-    if not any(
-        condition["type"] == "Established" and condition["status"] == "True"
-        for condition in conditions
-    ):
+    if not any(c["type"] == "Established" and c["status"] == "True" for c in conditions):
         return
     old_spec, new_spec = old["spec"], new["spec"]
     for field in ("group", "scope"):

@@ -36,7 +36,6 @@ class ListKeyError(ValueError):
 
 
 def to_path_element(schema: Schema, item: Any) -> str:
-    """Return the path element of a list item."""
     if not schema.keys:
         return "v:" + msgspec.json.encode(item).decode()
     values = {}
@@ -107,7 +106,6 @@ class FieldDiff:
     """The fields that were added, modified and removed between two objects."""
 
     def __init__(self, schema: Schema, old: JSON, new: JSON) -> None:
-        """Compare ``old`` with ``new``."""
         self.added: set[FieldPath] = set()
         self.modified: set[FieldPath] = set()
         self.removed: set[FieldPath] = set()
@@ -115,7 +113,6 @@ class FieldDiff:
 
     @property
     def written(self) -> FieldSet:
-        """The added and modified fields."""
         return frozenset(self.added | self.modified)
 
     def _compare(self, schema: Schema, values: tuple[Any, Any], path: FieldPath) -> None:
@@ -148,17 +145,12 @@ class FieldDiff:
     def _compare_type_change(
         self, schema: Schema, values: tuple[Any, Any], path: FieldPath
     ) -> None:
-        """Record a change between a map and a non-map, including the map's children."""
         self.modified.add(path)
         old, new = values
-        for element, child_schema, child_value in iter_children(
-            schema, old if isinstance(old, dict) else None
-        ):
-            _collect_subtree(child_schema, child_value, (*path, element), self.removed)
-        for element, child_schema, child_value in iter_children(
-            schema, new if isinstance(new, dict) else None
-        ):
-            _collect_subtree(child_schema, child_value, (*path, element), self.added)
+        for element, sub, child in iter_children(schema, old if isinstance(old, dict) else None):
+            _collect_subtree(sub, child, (*path, element), self.removed)
+        for element, sub, child in iter_children(schema, new if isinstance(new, dict) else None):
+            _collect_subtree(sub, child, (*path, element), self.added)
 
     def _compare_children(self, schema: Schema, values: tuple[Any, Any], path: FieldPath) -> None:
         children: dict[str, tuple[Schema, Any, Any]] = {}
@@ -171,14 +163,11 @@ class FieldDiff:
             self._compare(child_schema, (old, new), (*path, element))
 
 
-def _collect_subtree(
-    schema: Schema, value: Any, path: FieldPath, field_set: set[FieldPath]
-) -> None:
-    """Collect every path in a value that was added or removed as a whole."""
-    field_set.add(path)
+def _collect_subtree(schema: Schema, value: Any, path: FieldPath, paths: set[FieldPath]) -> None:
+    paths.add(path)
     if value and not is_leaf(schema, value):
         for element, child_schema, child_value in iter_children(schema, value):
-            _collect_subtree(child_schema, child_value, (*path, element), field_set)
+            _collect_subtree(child_schema, child_value, (*path, element), paths)
 
 
 # Field sets
@@ -227,7 +216,7 @@ def decode_fields_v1(fields: Any) -> FieldSet:
 
 def _decode_node(node: Any, path: FieldPath, field_set: set[FieldPath]) -> None:
     if not isinstance(node, dict):
-        # same type as for bad elements
+        # ValueError, not TypeError, so that callers catch one type.
         raise ValueError(f"{node!r} is not a field set")  # noqa: TRY004
     if path and (not node or SELF in node):
         field_set.add(path)
@@ -250,9 +239,6 @@ def _format_element(element: str) -> str:
         return f".{value}"
     if prefix == "k:":
         keys: JSON = msgspec.json.decode(value)
-        listed = ",".join(
-            f"{key}={msgspec.json.encode(key_value).decode()}"
-            for key, key_value in sorted(keys.items())
-        )
+        listed = ",".join(f"{k}={msgspec.json.encode(v).decode()}" for k, v in sorted(keys.items()))
         return f"[{listed}]"
     return f"[={value}]" if prefix == "v:" else f"[{value}]"

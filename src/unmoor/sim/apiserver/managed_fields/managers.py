@@ -52,7 +52,6 @@ class ManagerIdentity(NamedTuple):
     subresource: str = ""
 
     def __str__(self) -> str:
-        """Format the manager for conflict messages."""
         text = msgspec.json.encode(self.manager).decode()
         if self.subresource:
             text = f'{text} with subresource "{self.subresource}"'
@@ -73,7 +72,6 @@ class ApplyConflictError(Exception):
     """An apply would change fields that other managers own."""
 
     def __init__(self, by_manager: dict[ManagerIdentity, FieldSet]) -> None:
-        """Store the conflicting fields by manager."""
         super().__init__("conflict")
         self.paths = by_manager
         self.conflicts = sorted(
@@ -84,7 +82,6 @@ class ApplyConflictError(Exception):
 
     @property
     def message(self) -> str:
-        """The message in kube-apiserver's format."""
         count = len(self.conflicts)
         if count == 1:
             manager, field = self.conflicts[0]
@@ -140,14 +137,11 @@ def encode(managed: ManagedFields, previous: list[JSON]) -> list[JSON]:
 
 
 def is_equal_ignoring_time(entries: list[JSON], others: list[JSON]) -> bool:
-    """Compare two lists of entries, ignoring timestamps and order."""
     return _strip_times(entries) == _strip_times(others)
 
 
 def _strip_times(entries: list[JSON]) -> list[JSON]:
-    stripped = [
-        {name: value for name, value in entry.items() if name != "time"} for entry in entries
-    ]
+    stripped = [{k: v for k, v in entry.items() if k != "time"} for entry in entries]
     return sorted(stripped, key=lambda entry: (entry["operation"], entry["manager"], str(entry)))
 
 
@@ -165,7 +159,6 @@ class FieldManager:
     def __init__(
         self, schema: Schema, identity: ManagerIdentity, is_tracked: PathFilter, now: str
     ) -> None:
-        """Store the schema, the writing manager and the filter for tracked fields."""
         self.schema = schema
         self.identity = identity
         self.is_tracked = is_tracked
@@ -177,7 +170,6 @@ class FieldManager:
         return frozenset(path for path in paths if path not in _UNOWNED and self.is_tracked(path))
 
     def update(self, live: JSON, new: JSON, managed: ManagedFields) -> ManagedFields:
-        """Return the managed fields after an update from ``live`` to ``new``."""
         diff = FieldDiff(self.schema, live, new)
         result = _remove_paths(managed, diff.written | diff.removed)
         written = self._filter_tracked(diff.written)
@@ -189,7 +181,6 @@ class FieldManager:
         return _cap_update_managers(result)
 
     def create(self, new: JSON) -> ManagedFields:
-        """Return the managed fields of a new object."""
         return self.update(self.zero_object, new, {})
 
     @property
@@ -206,24 +197,18 @@ class FieldManager:
         """
         managed = dict(managed)
         if not managed and live:
-            initial_manager = ManagerIdentity(BEFORE_FIRST_APPLY, UPDATE, *self.identity[2:])
-            managed = FieldManager(self.schema, initial_manager, self.is_tracked, self.now).create(
-                live
-            )
+            initial = ManagerIdentity(BEFORE_FIRST_APPLY, UPDATE, *self.identity[2:])
+            managed = FieldManager(self.schema, initial, self.is_tracked, self.now).create(live)
         previous = managed.get(self.identity)
-        config_paths = to_field_set(self.schema, config)
-        tracked = self._filter_tracked(config_paths)
+        paths = to_field_set(self.schema, config)
+        tracked = self._filter_tracked(paths)
         # Untracked fields such as the name must also survive pruning.
-        managed[self.identity] = OwnedFields(
-            frozenset(filter(self.is_tracked, config_paths)), self.now
-        )
+        managed[self.identity] = OwnedFields(frozenset(filter(self.is_tracked, paths)), self.now)
         new = merge_config(self.schema, live, config)
         if previous is not None and previous.paths:
             new = self._prune(new, previous.paths, managed)
         diff = FieldDiff(self.schema, live, new)
-        others = {
-            identity: owned for identity, owned in managed.items() if identity != self.identity
-        }
+        others = {key: owned for key, owned in managed.items() if key != self.identity}
         conflicts = {
             identity: common
             for identity, owned in others.items()
@@ -239,11 +224,11 @@ class FieldManager:
             result[self.identity] = OwnedFields(tracked, time)
         return new, result
 
-    def _prune(self, new: JSON, last_paths: FieldSet, managed: ManagedFields) -> JSON:
+    def _prune(self, new: JSON, last: FieldSet, managed: ManagedFields) -> JSON:
         """Remove the fields of this manager's last apply that no manager owns now."""
         schema = self.schema
         all_paths = with_named_ancestors(schema, to_field_set(schema, new))
-        pruned = remove_fields(schema, new, with_named_ancestors(schema, last_paths)) or {}
+        pruned = remove_fields(schema, new, with_named_ancestors(schema, last)) or {}
         claimed = frozenset().union(
             *(with_named_ancestors(schema, owned.paths) for owned in managed.values())
         )
@@ -251,9 +236,7 @@ class FieldManager:
         pruned = remove_fields(schema, new, all_paths - kept - claimed) or {}
         kept = with_named_ancestors(schema, to_field_set(schema, pruned))
         result: JSON = (
-            remove_fields(
-                schema, new, (all_paths - kept) & with_named_ancestors(schema, last_paths)
-            )
+            remove_fields(schema, new, (all_paths - kept) & with_named_ancestors(schema, last))
             or {}
         )
         return result
@@ -271,10 +254,7 @@ def _remove_paths(managed: ManagedFields, paths: FieldSet) -> ManagedFields:
 
 
 def _cap_update_managers(managed: ManagedFields) -> ManagedFields:
-    """Merge the oldest Update entries when there are too many."""
-    updates = [
-        item for item in sorted(managed.items(), key=_sort_key) if item[0].operation == UPDATE
-    ]
+    updates = [kv for kv in sorted(managed.items(), key=_sort_key) if kv[0].operation == UPDATE]
     if len(updates) <= MAX_UPDATE_MANAGERS:
         return managed
     result = dict(managed)

@@ -15,15 +15,11 @@ from unmoor.sim.apiserver.managed_fields.schema import ANY, Schema
 
 
 def merge_config(schema: Schema, live: Any, config: Any) -> Any:
-    """Overlay the configuration on the live value."""
     if config is None or is_leaf(schema, config) or is_leaf(schema, live):
         return config
     if isinstance(config, dict):
         if not isinstance(live, dict):
-            return {
-                name: merge_config(schema.child(name) or ANY, None, value)
-                for name, value in config.items()
-            }
+            return {k: merge_config(schema.child(k) or ANY, None, v) for k, v in config.items()}
         result = dict(live)
         for name, value in config.items():
             result[name] = merge_config(schema.child(name) or ANY, live.get(name), value)
@@ -67,17 +63,12 @@ def remove_fields(schema: Schema, value: Any, paths: FieldSet) -> Any:
         elif path:
             child_paths.setdefault(path[0], set()).add(path[1:])
     kept: list[tuple[str, Any]] = []
-    for element, child_schema, child in iter_children(schema, value):
+    for element, sub, child in iter_children(schema, value):
         if element in removed:
             continue
         subpaths = child_paths.get(element)
         kept.append(
-            (
-                element,
-                child
-                if subpaths is None
-                else remove_fields(child_schema, child, frozenset(subpaths)),
-            )
+            (element, child if subpaths is None else remove_fields(sub, child, frozenset(subpaths)))
         )
     if not kept:
         return None

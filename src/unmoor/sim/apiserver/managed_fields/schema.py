@@ -59,7 +59,6 @@ class Schema:
 
     @cached_property
     def kind(self) -> SchemaKind:
-        """The type of the value."""
         raw = self.raw
         if self.name in _WELL_KNOWN_KINDS:
             return _WELL_KNOWN_KINDS[self.name]
@@ -74,7 +73,6 @@ class Schema:
 
     @cached_property
     def fields(self) -> dict[str, Schema]:
-        """The declared fields of a map."""
         properties = self.raw.get("properties") or {}
         return {name: self._registry.resolve(raw) for name, raw in properties.items()}
 
@@ -169,20 +167,17 @@ class SchemaRegistry:
     """Schemas by name. ``is_typed`` is True if they describe Go structs."""
 
     def __init__(self, schemas: JSON, *, is_typed: bool = True) -> None:
-        """Wrap the schemas of an OpenAPI document."""
         self.schemas = schemas
         self._by_name: dict[str, Schema] = {}
         self.is_typed = is_typed
 
     def get(self, name: str) -> Schema:
-        """Return the schema with this name."""
         schema = self._by_name.get(name)
         if schema is None:
             schema = self._by_name[name] = Schema(self.schemas[name], self, name)
         return schema
 
     def resolve(self, raw: JSON) -> Schema:
-        """Build a node from an OpenAPI schema, following its reference if it has one."""
         all_of = raw.get("allOf")
         ref = raw.get("$ref") or (all_of[0].get("$ref") if all_of and len(all_of) == 1 else None)
         if ref is None:
@@ -199,7 +194,6 @@ ANY = Schema({}, SchemaRegistry({}, is_typed=False))
 
 
 def build_custom_schema(root: JSON, meta: Schema) -> Schema:
-    """Build a custom kind's schema from its CRD and the standard metadata."""
     registry = SchemaRegistry({}, is_typed=False)
     schema = Schema({"type": "object", **root}, registry)
     strings = {name: registry.resolve({"type": "string"}) for name in ("apiVersion", "kind")}

@@ -65,14 +65,12 @@ def _check_map(schema: Schema, value: Any, struct_name: str, path: str) -> Itera
     if not isinstance(value, dict):
         yield _format_unmarshal_error(value, struct_name, path, schema.go_type)
         return
-    for name, field_value in value.items():
+    for name, item in value.items():
         field = schema.fields.get(name)
         if field is not None:
-            yield from _check_type(
-                field, field_value, schema.go_name, f"{path}.{name}" if path else name
-            )
+            yield from _check_type(field, item, schema.go_name, f"{path}.{name}" if path else name)
         elif schema.element is not None:
-            yield from _check_type(schema.element, field_value, struct_name, path)
+            yield from _check_type(schema.element, item, struct_name, path)
 
 
 def _check_scalar(schema: Schema, value: Any, struct_name: str, path: str) -> Iterator[str]:
@@ -145,7 +143,6 @@ def _iter_unknown_fields(schema: Schema, value: Any, path: str) -> Iterator[str]
 
 
 def drop_unknown_fields(schema: Schema, value: Any) -> Any:
-    """Return the value without the fields that are not in the schema."""
     if isinstance(value, dict) and schema.kind == "map":
         children = ((name, schema.child(name), field_value) for name, field_value in value.items())
         return {

@@ -67,7 +67,6 @@ def format_duration(elapsed: timedelta) -> str:
 
 
 def parse_time(text: Any) -> datetime | None:
-    """Parse an API timestamp, or return None."""
     if not isinstance(text, str) or not text:
         return None
     try:
@@ -78,13 +77,11 @@ def parse_time(text: Any) -> datetime | None:
 
 
 def format_since(text: Any, now: datetime) -> str:
-    """Format the time elapsed since a timestamp."""
     timestamp = parse_time(text)
     return UNKNOWN if timestamp is None else format_duration(now - timestamp)
 
 
 def format_age(obj: dict[str, Any], now: datetime) -> str:
-    """Format the age of an object."""
     return format_since(obj["metadata"].get("creationTimestamp"), now)
 
 
@@ -112,7 +109,6 @@ class TableColumn(msgspec.Struct, frozen=True):
     priority: int = 0
 
     def to_json(self) -> JSON:
-        """Return the entry for a Table's ``columnDefinitions``."""
         return {
             "name": self.name,
             "type": self.type,
@@ -134,17 +130,14 @@ AGE = TableColumn("Age")
 
 
 def text_columns(*names: str) -> tuple[TableColumn, ...]:
-    """Return string columns."""
     return tuple(TableColumn(name) for name in names)
 
 
 def integer_columns(*names: str) -> tuple[TableColumn, ...]:
-    """Return integer columns."""
     return tuple(TableColumn(name, type="integer") for name in names)
 
 
 def wide_columns(*names: str) -> tuple[TableColumn, ...]:
-    """Return string columns that only ``-o wide`` shows."""
     return tuple(TableColumn(name, priority=1) for name in names)
 
 
@@ -157,7 +150,6 @@ def get_nested(obj: JSON, *names: str) -> Any:
 
 
 def get_name(obj: JSON) -> str:
-    """Return the object's name."""
     return str(obj["metadata"].get("name", ""))
 
 
@@ -204,14 +196,7 @@ def _format_roles(labels: JSON) -> str:
 
 def _find_address(node: JSON, address_type: str) -> str:
     addresses = get_nested(node, "status", "addresses") or []
-    return next(
-        (
-            address.get("address", "")
-            for address in addresses
-            if address.get("type") == address_type
-        ),
-        NONE,
-    )
+    return next((a.get("address", "") for a in addresses if a.get("type") == address_type), NONE)
 
 
 def _print_namespace(obj: JSON, now: datetime) -> list[Any]:

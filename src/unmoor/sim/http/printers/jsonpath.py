@@ -74,7 +74,6 @@ def parse(path: str) -> tuple[JsonPathStep, ...] | None:
 
 
 def evaluate(path: str, obj: Any) -> list[Any]:
-    """Return all values that the path selects."""
     steps = parse(path)
     if steps is None:
         return []

@@ -87,11 +87,9 @@ def _print_quota(obj: JSON, now: datetime) -> list[Any]:
 def _print_role_binding(obj: JSON, now: datetime) -> list[Any]:
     role = get_nested(obj, "roleRef")
     subjects: dict[str, list[str]] = {"User": [], "Group": [], "ServiceAccount": []}
-    for subject in obj.get("subjects") or ():
-        prefix = (
-            f"{subject.get('namespace', '')}/" if subject.get("kind") == "ServiceAccount" else ""
-        )
-        subjects.get(subject.get("kind", ""), []).append(f"{prefix}{subject.get('name', '')}")
+    for subj in obj.get("subjects") or ():
+        prefix = f"{subj.get('namespace', '')}/" if subj.get("kind") == "ServiceAccount" else ""
+        subjects.get(subj.get("kind", ""), []).append(f"{prefix}{subj.get('name', '')}")
     return [
         get_name(obj),
         f"{role.get('kind', '')}/{role.get('name', '')}",

@@ -22,12 +22,10 @@ _TERMINAL_PHASES = ("Succeeded", "Failed")
 
 
 def _print_pod(pod: JSON, now: datetime) -> list[Any]:
-    spec, pod_status = get_nested(pod, "spec"), get_nested(pod, "status")
+    spec, status = get_nested(pod, "spec"), get_nested(pod, "status")
     ready, reason, restarts = _PodSummary(pod).compute(now)
     total = len(spec.get("containers") or ()) + len(_get_sidecar_names(pod))
-    addresses = pod_status.get("podIPs") or (
-        [{"ip": pod_status["podIP"]}] if pod_status.get("podIP") else []
-    )
+    addresses = status.get("podIPs") or ([{"ip": status["podIP"]}] if status.get("podIP") else [])
     return [
         get_name(pod),
         f"{ready}/{total}",
@@ -36,25 +34,20 @@ def _print_pod(pod: JSON, now: datetime) -> list[Any]:
         format_age(pod, now),
         addresses[0].get("ip") or NONE if addresses else NONE,
         spec.get("nodeName") or NONE,
-        pod_status.get("nominatedNodeName") or NONE,
-        _format_readiness_gates(
-            spec.get("readinessGates") or [], pod_status.get("conditions") or []
-        ),
+        status.get("nominatedNodeName") or NONE,
+        _format_readiness_gates(spec.get("readinessGates") or [], status.get("conditions") or []),
     ]
 
 
 def _format_readiness_gates(gates: list[JSON], conditions: list[JSON]) -> str:
     if not gates:
         return NONE
-    true_types = {
-        condition.get("type") for condition in conditions if condition.get("status") == "True"
-    }
+    true_types = {c.get("type") for c in conditions if c.get("status") == "True"}
     met = sum(1 for gate in gates if gate.get("conditionType") in true_types)
     return f"{met}/{len(gates)}"
 
 
 def _get_sidecar_names(pod: JSON) -> set[str]:
-    """Return the names of restartable init containers."""
     return {
         container.get("name", "")
         for container in get_nested(pod, "spec", "initContainers") or ()
@@ -64,15 +57,10 @@ def _get_sidecar_names(pod: JSON) -> set[str]:
 
 def _is_condition_true(pod: JSON, condition_type: str) -> bool:
     conditions = get_nested(pod, "status", "conditions") or []
-    return any(
-        condition.get("type") == condition_type and condition.get("status") == "True"
-        for condition in conditions
-    )
+    return any(c.get("type") == condition_type and c.get("status") == "True" for c in conditions)
 
 
 class _RestartCounter:
-    """Total container restarts and the time of the latest."""
-
     def __init__(self) -> None:
         self.count, self.last = 0, ""
 
@@ -101,11 +89,8 @@ class _PodSummary:
         pod = self._pod
         pod_status = get_nested(pod, "status")
         self._reason = pod_status.get("reason") or pod_status.get("phase") or ""
-        for condition in pod_status.get("conditions") or ():
-            if (
-                condition.get("type") == "PodScheduled"
-                and condition.get("reason") == "SchedulingGated"
-            ):
+        for c in pod_status.get("conditions") or ():
+            if c.get("type") == "PodScheduled" and c.get("reason") == "SchedulingGated":
                 self._reason = "SchedulingGated"
         if not self._is_initializing() or _is_condition_true(pod, "Initialized"):
             self._restarts = self._sidecar_restarts
@@ -120,26 +105,24 @@ class _PodSummary:
     def _is_initializing(self) -> bool:
         sidecars = _get_sidecar_names(self._pod)
         total = len(get_nested(self._pod, "spec", "initContainers"))
-        for index, container in enumerate(
-            get_nested(self._pod, "status", "initContainerStatuses") or ()
-        ):
-            self._restarts.add(container)
-            is_sidecar = container.get("name") in sidecars
+        for i, c in enumerate(get_nested(self._pod, "status", "initContainerStatuses") or ()):
+            self._restarts.add(c)
+            is_sidecar = c.get("name") in sidecars
             if is_sidecar:
-                self._sidecar_restarts.add(container)
-            terminated = get_nested(container, "state").get("terminated")
-            waiting_reason = get_nested(container, "state", "waiting").get("reason")
+                self._sidecar_restarts.add(c)
+            terminated = get_nested(c, "state").get("terminated")
+            waiting_reason = get_nested(c, "state", "waiting").get("reason")
             if terminated is not None and not terminated.get("exitCode"):
                 continue
-            if is_sidecar and container.get("started"):
-                self._ready += 1 if container.get("ready") else 0
+            if is_sidecar and c.get("started"):
+                self._ready += 1 if c.get("ready") else 0
                 continue
             if terminated is not None:
                 self._reason = f"Init:{_format_termination(terminated)}"
             elif waiting_reason and waiting_reason != "PodInitializing":
                 self._reason = f"Init:{waiting_reason}"
             else:
-                self._reason = f"Init:{index}/{total}"
+                self._reason = f"Init:{i}/{total}"
             return True
         return False
 

@@ -25,14 +25,12 @@ _AGE = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"
 
 
 def get_printer(served: ServedResource) -> TablePrinter:
-    """Return the printer for a resource."""
     if served.crd_spec is not None:
         return _new_custom_printer(served)
     return _PRINTERS.get(served.kind, columns.DEFAULT_PRINTER)
 
 
 def new_table(printer: TablePrinter, version: str, meta: JSON) -> JSON:
-    """Return a Table without rows."""
     return {
         "kind": "Table",
         "apiVersion": f"meta.k8s.io/{version}",
@@ -43,7 +41,6 @@ def new_table(printer: TablePrinter, version: str, meta: JSON) -> JSON:
 
 
 def print_row(printer: TablePrinter, obj: JSON, now: datetime) -> list[Any]:
-    """Return the cells for one object."""
     try:
         return printer.cells(obj, now)
     except (AttributeError, TypeError, ValueError):
@@ -54,31 +51,21 @@ def print_row(printer: TablePrinter, obj: JSON, now: datetime) -> list[Any]:
 def _new_custom_printer(served: ServedResource) -> TablePrinter:
     assert served.crd_spec is not None
     versions: list[JSON] = served.crd_spec["versions"]
-    column_specs = next(
-        (
-            version.get("additionalPrinterColumns")
-            for version in versions
-            if version["name"] == served.version
-        ),
-        None,
+    specs = next(
+        (v.get("additionalPrinterColumns") for v in versions if v["name"] == served.version), None
     ) or [_AGE]
-    custom_columns = tuple(
-        TableColumn(
-            column_spec["name"],
-            column_spec["type"],
-            column_spec.get("format", ""),
-            column_spec.get("priority", 0),
-        )
-        for column_spec in column_specs
+    custom = tuple(
+        TableColumn(col["name"], col["type"], col.get("format", ""), col.get("priority", 0))
+        for col in specs
     )
-    return TablePrinter((NAME, *custom_columns), partial(_print_custom, column_specs))
+    return TablePrinter((NAME, *custom), partial(_print_custom, specs))
 
 
-def _print_custom(column_specs: list[JSON], obj: JSON, now: datetime) -> list[Any]:
+def _print_custom(specs: list[JSON], obj: JSON, now: datetime) -> list[Any]:
     row: list[Any] = [get_name(obj)]
-    for column_spec in column_specs:
-        values = jsonpath.evaluate(column_spec["jsonPath"], obj)
-        row.append(_format_cell(column_spec["type"], values, now) if values else None)
+    for col in specs:
+        values = jsonpath.evaluate(col["jsonPath"], obj)
+        row.append(_format_cell(col["type"], values, now) if values else None)
     return row
 
 

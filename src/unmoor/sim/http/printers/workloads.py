@@ -36,7 +36,6 @@ def _format_containers(obj: JSON) -> list[str]:
 
 
 def format_selector(selector: JSON) -> str:
-    """Format a label selector in kubectl syntax."""
     parts = [(key, f"{key}={value}") for key, value in get_nested(selector, "matchLabels").items()]
     parts += _format_expressions(selector.get("matchExpressions") or [])
     return ",".join(formatted for _, formatted in sorted(parts)) or NONE
@@ -62,12 +61,12 @@ def _desired_replicas(obj: JSON) -> int:
 
 
 def _print_deployment(obj: JSON, now: datetime) -> list[Any]:
-    obj_status = get_nested(obj, "status")
+    status = get_nested(obj, "status")
     return [
         get_name(obj),
-        f"{obj_status.get('readyReplicas', 0)}/{_desired_replicas(obj)}",
-        obj_status.get("updatedReplicas", 0),
-        obj_status.get("availableReplicas", 0),
+        f"{status.get('readyReplicas', 0)}/{_desired_replicas(obj)}",
+        status.get("updatedReplicas", 0),
+        status.get("availableReplicas", 0),
         format_age(obj, now),
         *_format_containers(obj),
         format_selector(get_nested(obj, "spec", "selector")),
@@ -75,12 +74,8 @@ def _print_deployment(obj: JSON, now: datetime) -> list[Any]:
 
 
 def _print_replica_set(obj: JSON, now: datetime) -> list[Any]:
-    obj_status = get_nested(obj, "status")
-    counts = [
-        _desired_replicas(obj),
-        obj_status.get("replicas", 0),
-        obj_status.get("readyReplicas", 0),
-    ]
+    status = get_nested(obj, "status")
+    counts = [_desired_replicas(obj), status.get("replicas", 0), status.get("readyReplicas", 0)]
     return [
         get_name(obj),
         *counts,
@@ -105,10 +100,10 @@ _DAEMON_COUNTS = (
 
 
 def _print_daemon_set(obj: JSON, now: datetime) -> list[Any]:
-    obj_status = get_nested(obj, "status")
+    status = get_nested(obj, "status")
     return [
         get_name(obj),
-        *(obj_status.get(name, 0) for name in _DAEMON_COUNTS),
+        *(status.get(name, 0) for name in _DAEMON_COUNTS),
         format_labels(get_nested(obj, "spec", "template", "spec", "nodeSelector")),
         format_age(obj, now),
         *_format_containers(obj),
@@ -117,29 +112,25 @@ def _print_daemon_set(obj: JSON, now: datetime) -> list[Any]:
 
 
 def _print_job(obj: JSON, now: datetime) -> list[Any]:
-    spec, obj_status = get_nested(obj, "spec"), get_nested(obj, "status")
-    succeeded = obj_status.get("succeeded", 0)
+    spec, status = get_nested(obj, "spec"), get_nested(obj, "status")
+    succeeded = status.get("succeeded", 0)
     if spec.get("completions") is not None:
         progress = f"{succeeded}/{spec['completions']}"
     elif (spec.get("parallelism") or 0) > 1:
         progress = f"{succeeded}/1 of {spec['parallelism']}"
     else:
         progress = f"{succeeded}/1"
-    started_at = parse_time(obj_status.get("startTime"))
+    started_at = parse_time(status.get("startTime"))
     elapsed = ""
     if started_at is not None:
-        elapsed = format_duration(
-            (parse_time(obj_status.get("completionTime")) or now) - started_at
-        )
+        elapsed = format_duration((parse_time(status.get("completionTime")) or now) - started_at)
     cells = [get_name(obj), _format_job_state(obj), progress, elapsed, format_age(obj, now)]
     return [*cells, *_format_containers(obj), format_selector(get_nested(obj, "spec", "selector"))]
 
 
 def _format_job_state(obj: JSON) -> str:
     conditions = get_nested(obj, "status", "conditions") or []
-    true_types = {
-        condition.get("type") for condition in conditions if condition.get("status") == "True"
-    }
+    true_types = {c.get("type") for c in conditions if c.get("status") == "True"}
     for state in _JOB_FINAL_STATES:
         if state in true_types:
             return state
@@ -149,29 +140,24 @@ def _format_job_state(obj: JSON) -> str:
 
 
 def _print_scale(obj: JSON, now: datetime) -> list[Any]:
-    desired, current = (
-        get_nested(obj, section).get("replicas", 0) for section in ("spec", "status")
-    )
+    desired, current = (get_nested(obj, part).get("replicas", 0) for part in ("spec", "status"))
     return [get_name(obj), desired, current, format_age(obj, now)]
 
 
 def _print_revision(obj: JSON, now: datetime) -> list[Any]:
     owners = get_nested(obj, "metadata", "ownerReferences") or []
     owner = next((reference for reference in owners if reference.get("controller")), None)
-    formatted = NONE
+    text = NONE
     if owner is not None:
         group = owner.get("apiVersion", "").rpartition("/")[0]
         kind = owner.get("kind", "").lower()
-        formatted = (
-            f"{kind}.{group}/{owner.get('name', '')}" if group else f"{kind}/{owner['name']}"
-        )
-    return [get_name(obj), formatted, obj.get("revision", 0), format_age(obj, now)]
+        text = f"{kind}.{group}/{owner.get('name', '')}" if group else f"{kind}/{owner['name']}"
+    return [get_name(obj), text, obj.get("revision", 0), format_age(obj, now)]
 
 
 _CONTAINER_COLUMNS = wide_columns("Containers", "Images")
 
 SCALE_PRINTER = TablePrinter((NAME, *integer_columns("Desired", "Available"), AGE), _print_scale)
-"""Printer for the scale subresource."""
 PRINTERS: dict[str, TablePrinter] = {
     "ControllerRevision": TablePrinter(
         (NAME, TableColumn("Controller"), TableColumn("Revision", type="integer"), AGE),

@@ -17,7 +17,7 @@ RESPONSE_DELAYS_S = (0.5, 2.0, 9.0)
 
 
 class FaultyFencing:
-    """Is slow, fails and races with power-ons, until ``faults_disabled`` is set."""
+    """Injects delays, failures and races with power-ons, until ``faults_disabled`` is set."""
 
     def __init__(self, chaos: ChaosRunner, power_on: Callable[[str], Awaitable[None]]) -> None:
         """``power_on`` starts an instance by name. Faults are counted in ``chaos.counts``."""

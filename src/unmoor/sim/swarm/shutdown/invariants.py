@@ -34,7 +34,6 @@ class MachineGroundTruth:
     """The pods that may be running and the volumes that may be mounted, by node name."""
 
     def __init__(self, truth: GroundTruth) -> None:
-        """Start with an empty cluster."""
         self.running: defaultdict[str, set[str]] = defaultdict(set)
         """Pod UIDs."""
         self.mounted: defaultdict[str, set[str]] = defaultdict(set)
@@ -52,13 +51,12 @@ class MachineGroundTruth:
         if node is None:
             return []
         return [
-            taint
-            for taint in get_taints(node)
-            if taint not in self.managed_taints.get(ground_truth.name(node), ())
+            t
+            for t in get_taints(node)
+            if t not in self.managed_taints.get(ground_truth.name(node), ())
         ]
 
     def record(self, entry: WriteRecord, *, by_unmoor: bool) -> None:
-        """Record a write."""
         obj, name = entry.obj, ground_truth.name(entry.obj)
         match obj.get("kind"):
             case "Instance":
@@ -93,9 +91,7 @@ class MachineGroundTruth:
 
     def _record_node(self, old: JSON, new: JSON, *, by_unmoor: bool) -> None:
         name = ground_truth.name(new)
-        if by_unmoor and (
-            added := [taint for taint in get_taints(new) if taint not in get_taints(old)]
-        ):
+        if by_unmoor and (added := [t for t in get_taints(new) if t not in get_taints(old)]):
             self.managed_taints[name] = added
         if has_condition(new, "Ready") and not has_condition(old, "Ready"):
             self._record_kubelet_up(name)
@@ -133,35 +129,25 @@ def get_status(obj: JSON | None) -> JSON:
 
 
 def get_phase(obj: JSON | None) -> str:
-    """Return the phase of an Instance or a pod."""
     return str(get_status(obj).get("phase", ""))
 
 
 def has_condition(obj: JSON | None, condition: str) -> bool:
-    """Return whether the condition is True."""
     conditions = get_status(obj).get("conditions") or ()
     return any((entry["type"], entry["status"]) == (condition, "True") for entry in conditions)
 
 
 def get_taints(node: JSON | None, key: str = names.OUT_OF_SERVICE) -> list[JSON]:
-    """Return the node's taints with this key."""
-    return (
-        [taint for taint in node["spec"].get("taints") or () if taint["key"] == key] if node else []
-    )
+    return [t for t in node["spec"].get("taints") or () if t["key"] == key] if node else []
 
 
 def has_running_containers(pod: JSON) -> bool:
     """Return whether the kubelet last reported a running container."""
-    return any(
-        container["state"].get("running")
-        for container in get_status(pod).get("containerStatuses") or ()
-    )
+    return any(c["state"].get("running") for c in get_status(pod).get("containerStatuses") or ())
 
 
 def _volumes_in_use(node: JSON) -> set[str]:
-    return {
-        unique_name.partition("^")[2] for unique_name in get_status(node).get("volumesInUse") or ()
-    }
+    return {name.partition("^")[2] for name in get_status(node).get("volumesInUse") or ()}
 
 
 AGENT_PREFIX = "agent of "

@@ -63,8 +63,8 @@ class MonitoredShutdownManager:
     def record_signal(self) -> None:
         """Call before a shutdown is requested.
 
-        A manager that has missed a cancel goes on with the earlier shutdown, so one that follows
-        closely is measured from the earlier signal.
+        A manager that missed a cancel continues the earlier shutdown, so one that follows closely
+        is measured from the earlier signal.
         """
         now_s = self._truth.time_s()
         if now_s > self._same_run_until:
@@ -105,7 +105,4 @@ class MonitoredShutdownManager:
 
     def _bucket(self, pod: JSON) -> int:
         priority = pod["spec"].get("priority", 0)
-        return max(
-            (threshold for threshold in self.table if threshold <= priority),
-            default=min(self.table),
-        )
+        return max((low for low in self.table if low <= priority), default=min(self.table))

@@ -35,7 +35,6 @@ class OutageInjector:
     """Injects the outages of one run. ``log`` holds (time, node, event)."""
 
     def __init__(self, chaos: ChaosRunner, checker: ShutdownInvariantChecker) -> None:
-        """Nothing happens before ``run``."""
         self.managers: dict[str, MonitoredShutdownManager] = {}
         self.log: list[tuple[float, str, str]] = []
         self.overridden: set[str] = set()
@@ -48,7 +47,6 @@ class OutageInjector:
         self._tasks = asyncio.TaskGroup()
 
     async def run(self) -> None:
-        """Inject outages until cancelled."""
         rng, name = self._rng, ""
         outages = (
             self._power_cut,
@@ -113,7 +111,6 @@ class OutageInjector:
     # Power and network.
 
     async def power_off(self, name: str) -> None:
-        """Cut the power of a machine."""
         self._log_event(name, "power cut")
         with suppress(ApiError):  # the Instance is gone
             await self._env.machines.power_off(name)
@@ -150,10 +147,7 @@ class OutageInjector:
 
     async def _zone_outage(self, name: str) -> None:
         self._log_event(name, "zone lost")
-        zones = {
-            ground_truth.name(instance): instance["spec"]["zone"]
-            for instance in self._truth.all("Instance")
-        }
+        zones = {ground_truth.name(i): i["spec"]["zone"] for i in self._truth.all("Instance")}
         outage = self._power_cut if self._rng.randrange(4) else self._partition
         for other, zone in zones.items():
             if zone == zones.get(name):
@@ -233,11 +227,7 @@ class OutageInjector:
         if event == "taint":  # as `kubectl taint --overwrite` does
             effect = self._rng.choice(("NoExecute", "NoExecute", "NoSchedule"))
             taint = {"key": names.OUT_OF_SERVICE, "value": "nodeshutdown", "effect": effect}
-            same = [
-                existing
-                for existing in get_taints(self._node(name))
-                if existing["effect"] == effect
-            ]
+            same = [t for t in get_taints(self._node(name)) if t["effect"] == effect]
             await self._edit_taints(name, same, [taint])
             await self._pause(120.0, 900.0)
             self._log_event(name, "manual untaint")

@@ -128,9 +128,7 @@ class _ShutdownRun(SwarmRun):
 
     def _managed_nodes(self) -> list[str]:
         return [
-            ground_truth.name(node)
-            for node in self._truth.all("Node")
-            if self._truth.is_managed_node(node)
+            ground_truth.name(n) for n in self._truth.all("Node") if self._truth.is_managed_node(n)
         ]
 
     def _is_stopped(self, name: str) -> bool:
@@ -175,9 +173,7 @@ class _ShutdownRun(SwarmRun):
             }
             if not has_condition(node, "Ready"):
                 yield "nodes-are-ready-again", f"node {name} is not Ready", ref
-            elif remaining := ", ".join(
-                label for label, is_present in leftovers.items() if is_present
-            ):
+            elif remaining := ", ".join(label for label, is_set in leftovers.items() if is_set):
                 yield "no-mark-on-a-healthy-node", f"node {name} still has {remaining}", ref
             manager = self._outages.managers.get(name)
             if manager is not None and (locks := len(manager.host.logind.locks)) != 1:
