@@ -100,6 +100,16 @@ async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -
     assert is_cordoned(cluster, "a")
 
 
+async def test_interrupted_dry_run_exits_1(cluster: LoopbackCluster) -> None:
+    cluster.hanging_kinds.add("Node")
+    process = await start(cluster, "a", "--dry-run")
+    await cluster.wait_until("a request hangs", lambda: cluster.hanging_requests > 0)
+
+    process.send_signal(signal.SIGINT)
+
+    assert await wait_for_exit(process) == (1, [], "unmoor: interrupted: nothing was changed\n")
+
+
 async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> None:
     await cluster.create_deployment("web", 2, available=2)
     await wait_for_pods(cluster, 2)

@@ -37,6 +37,8 @@ POSTS: dict[str, tuple[bytes, dict[str, str], int]] = {
     "a number": (b"5", {}, 400),
     "null": (b"null", {}, 400),
     "invalid UTF-8": (b'"\xff', {}, 400),
+    "invalid UTF-8 in a string": (b'{"a":"\xff"}', {}, 422),
+    "YAML scalar, braces in a comment": (b"5 # " + b"{" * 300, YAML, 400),
     "NaN": (b'{"metadata":{"name":"a"},"data":NaN}', {}, 400),
     "infinite number": (b'{"metadata":{"name":"a","generation":1e999}}', {}, 400),
     "long number": (b'{"metadata":{"name":"a","generation":%s}}' % (b"9" * 400), {}, 400),

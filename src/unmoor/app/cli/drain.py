@@ -128,7 +128,8 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
 
     configure_logging(level="error", log_format="text")
     if dry_run:
-        asyncio.run(signals.run_until_signal(_dry_run(options)))
+        if asyncio.run(signals.run_until_signal(_dry_run(options))) is None:
+            raise Failure("interrupted: nothing was changed")
         return
     session = _DrainSession(options)
     if asyncio.run(signals.run_until_signal(session.run())) is None:
@@ -267,7 +268,7 @@ def _make_printer(output: str) -> DrainPrinter:
     return LiveTablePrinter() if sys.stdout.isatty() else LinePrinter()
 
 
-async def _dry_run(options: DrainCliOptions) -> None:
+async def _dry_run(options: DrainCliOptions) -> bool:
     from unmoor.app.connect import connect  # noqa: PLC0415
     from unmoor.app.drain.dry_run import dry_run_drain  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
@@ -283,6 +284,7 @@ async def _dry_run(options: DrainCliOptions) -> None:
     blocked = [result.node for result in results if not result.is_drainable]
     if blocked:
         raise Failure(f"evictions would be blocked on {', '.join(blocked)}; nothing was changed")
+    return True
 
 
 def _print_dry_run(result: NodeDryRun) -> None:

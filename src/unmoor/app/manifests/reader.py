@@ -312,7 +312,8 @@ def _validate_object(
             f"{'; '.join(errors[:MAX_ERRORS_SHOWN])}{suffix}"
         )
     for field in POD_COUNT_FIELDS:
-        if (count := (body.get("spec") or {}).get(field) or 0) > MAX_PODS_PER_OBJECT:
+        count = spec.get(field) if isinstance(spec := body.get("spec"), dict) else None
+        if isinstance(count, (int, float)) and count > MAX_PODS_PER_OBJECT:
             raise Failure(
                 f"{location}: {kind} {truncate_text(name)}: spec.{field} is {count}: the simulator "
                 f"supports at most {MAX_PODS_PER_OBJECT}"

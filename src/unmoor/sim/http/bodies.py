@@ -39,7 +39,6 @@ _HIGH_SURROGATE, _LOW_SURROGATE = r"\\u[dD][89abAB][0-9a-fA-F]{2}", r"\\u[dD][c-
 _SURROGATE_ESCAPE = re.compile(
     rf"(?P<pair>{_HIGH_SURROGATE}{_LOW_SURROGATE})|{_HIGH_SURROGATE}|{_LOW_SURROGATE}|(?P<other>\\[^uU])"
 )
-_JSON_TYPE_NAMES: dict[type, str] = {str: "string", bool: "bool", list: "array", dict: "object"}
 _TOO_DEEP = "exceeded max depth"
 
 
@@ -111,7 +110,7 @@ def decode_object(body: bytes, media: str, kind: str) -> JSON:
     meta = value.get("metadata")
     if meta is not None and not isinstance(meta, dict):
         text = (
-            f"json: cannot unmarshal {_json_type_name(meta)} into Go struct field {kind}.metadata "
+            f"json: cannot unmarshal {type_errors.json_type_name(meta)} into Go struct field {kind}.metadata "
             "of type"
         )
         raise errors.bad_request(f"{kind} cannot be handled as a {kind}: {text} v1.ObjectMeta")
@@ -121,17 +120,13 @@ def decode_object(body: bytes, media: str, kind: str) -> JSON:
 def _check_type_meta(value: Any) -> None:
     if not isinstance(value, dict):
         raise BodyDecodeError(
-            f"json parse error: json: cannot unmarshal {_json_type_name(value)} into an object"
+            f"json parse error: json: cannot unmarshal {type_errors.json_type_name(value)} into an object"
         )
     for name in ("kind", "apiVersion"):
         field = value.get(name)
         if not isinstance(field or "", str):
-            text = f"json: cannot unmarshal {_json_type_name(field)} into Go struct field .{name}"
+            text = f"json: cannot unmarshal {type_errors.json_type_name(field)} into Go struct field .{name}"
             raise BodyDecodeError(f"json parse error: {text} of type string")
-
-
-def _json_type_name(value: Any) -> str:
-    return _JSON_TYPE_NAMES.get(type(value), "number")
 
 
 def _decode(body: bytes, media: str) -> Any:
@@ -146,7 +141,7 @@ def _decode(body: bytes, media: str) -> Any:
         value = _from_yaml(body) if media.endswith("yaml") else _from_json(body)
     except RecursionError:
         raise BodyDecodeError(f"json parse error: {_TOO_DEEP}") from None
-    if body.count(b"{") + body.count(b"[") > MAX_DEPTH:
+    if isinstance(value, (dict, list)) and body.count(b"{") + body.count(b"[") > MAX_DEPTH:
         _check_depth(value)
     if _LONG_NUMBER.search(body):
         value = _convert_big_ints(value)
@@ -157,7 +152,7 @@ def _from_json(body: bytes) -> Any:
     """Decode JSON, replacing invalid Unicode with U+FFFD as kube-apiserver does."""
     try:
         return msgspec.json.decode(body)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         detail = error
     text = _SURROGATE_ESCAPE.sub(_replace_lone_surrogate, body.decode(errors="replace"))
     try:
