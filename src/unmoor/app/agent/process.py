@@ -115,10 +115,8 @@ async def run(
         clock=clock,
     )
     driver = ShutdownDriver(parsed.config, ports)
-    handlers, port = (
-        ProbeHandlers(lambda: _not_ready_reason(driver, node), telemetry.scrape),
-        options.metrics_port,
-    )
+    handlers = ProbeHandlers(lambda: _not_ready_reason(driver, node), telemetry.scrape)
+    port = options.metrics_port
     gc.freeze()  # a full collection must not delay the first kill
     async with (
         api,

@@ -133,18 +133,14 @@ class PlanRunner:
             except PreconditionError as rejected:
                 result.state, result.reasons = ApplyState.REFUSED, rejected.reasons
             except Failure as failure:
-                result.state, result.reasons = (
-                    ApplyState.FAILED,
-                    (failure.message, *failure.details),
-                )
+                result.state = ApplyState.FAILED
+                result.reasons = (failure.message, *failure.details)
             except PortError as error:
                 result.state, result.reasons = ApplyState.FAILED, (str(error),)
             except TimeoutError:
                 message = f"timed out after {format_duration(timeout_s)} (--timeout)"
-                result.state, result.reasons = (
-                    ApplyState.FAILED,
-                    (message, self._target.last_message),
-                )
+                result.state = ApplyState.FAILED
+                result.reasons = (message, self._target.last_message)
             if result.has_stopped:
                 return
 

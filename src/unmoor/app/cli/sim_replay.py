@@ -111,10 +111,8 @@ def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
             f"({command.phase})"
         )
     stats = report.stats
-    before, after = (
-        format_usd_per_h(stats.price_per_hour_before),
-        format_usd_per_h(stats.price_per_hour_after),
-    )
+    before = format_usd_per_h(stats.price_per_hour_before)
+    after = format_usd_per_h(stats.price_per_hour_after)
     spent = "unknown" if stats.spent is None else f"{format_usd(stats.spent)} USD"
     yield (
         f"\nAfter {report.scenario.hours:g} h with {pluralize(stats.churn_events, 'churn event')}:"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
+from functools import partial
 
 import msgspec
 
@@ -29,6 +30,15 @@ class MetricDefinition(msgspec.Struct, frozen=True):
     help: str
 
 
+def _define(kind: MetricType, name: str, text: str, *labels: str) -> MetricDefinition:
+    return MetricDefinition(name, kind, labels, text)
+
+
+_counter = partial(_define, MetricType.COUNTER)
+_gauge = partial(_define, MetricType.GAUGE)
+_histogram = partial(_define, MetricType.HISTOGRAM)
+_summary = partial(_define, MetricType.SUMMARY)
+
 NODE_LABEL_KEYS = {
     key.rpartition("/")[2].replace("-", "_"): key for key in sorted(names.WELL_KNOWN_LABELS)
 }
@@ -36,316 +46,214 @@ NODE_LABEL_KEYS = {
 _NODE_METRIC_LABELS = ("resource_type", "node_name", "provisioner", "phase", *NODE_LABEL_KEYS)
 
 KARPENTER_METRICS = (
-    MetricDefinition(
-        "machines_created", MetricType.COUNTER, ("reason", "provisioner"), "Machines created."
-    ),
-    MetricDefinition(
+    _counter("machines_created", "Machines created.", "reason", "provisioner"),
+    _counter(
         "machines_terminated",
-        MetricType.COUNTER,
-        ("reason", "provisioner"),
         "Machines deleted by unmoor; excludes those deleted by users.",
+        "reason",
+        "provisioner",
     ),
-    MetricDefinition(
+    _histogram(
         "provisioner_scheduling_duration_seconds",
-        MetricType.HISTOGRAM,
-        (),
         "Duration of a provisioning pass, including Machine creation.",
     ),
-    MetricDefinition(
-        "provisioner_scheduling_queue_depth",
-        MetricType.GAUGE,
-        (),
-        "Pending pods in the last provisioning pass.",
+    _gauge("provisioner_scheduling_queue_depth", "Pending pods in the last provisioning pass."),
+    _counter("machines_launched", "Machines launched.", "provisioner"),
+    _counter("machines_registered", "Machines whose node registered.", "provisioner"),
+    _counter("machines_initialized", "Machines initialized.", "provisioner"),
+    _counter(
+        "machines_disrupted", "Machines that became eligible for disruption.", "type", "provisioner"
     ),
-    MetricDefinition(
-        "machines_launched", MetricType.COUNTER, ("provisioner",), "Machines launched."
-    ),
-    MetricDefinition(
-        "machines_registered",
-        MetricType.COUNTER,
-        ("provisioner",),
-        "Machines whose node registered.",
-    ),
-    MetricDefinition(
-        "machines_initialized", MetricType.COUNTER, ("provisioner",), "Machines initialized."
-    ),
-    MetricDefinition(
-        "machines_disrupted",
-        MetricType.COUNTER,
-        ("type", "provisioner"),
-        "Machines that became eligible for disruption.",
-    ),
-    MetricDefinition(
-        "machines_drifted", MetricType.COUNTER, ("type", "provisioner"), "Machines that drifted."
-    ),
-    MetricDefinition(
-        "nodes_created", MetricType.COUNTER, ("provisioner",), "Nodes registered for a Machine."
-    ),
-    MetricDefinition("nodes_terminated", MetricType.COUNTER, ("provisioner",), "Nodes terminated."),
-    MetricDefinition(
+    _counter("machines_drifted", "Machines that drifted.", "type", "provisioner"),
+    _counter("nodes_created", "Nodes registered for a Machine.", "provisioner"),
+    _counter("nodes_terminated", "Nodes terminated.", "provisioner"),
+    _summary(
         "nodes_termination_time_seconds",
-        MetricType.SUMMARY,
-        ("provisioner",),
         "Time from a node's deletion to the removal of its finalizer.",
+        "provisioner",
     ),
-    MetricDefinition(
-        "nodes_leases_deleted", MetricType.COUNTER, (), "Orphaned node Leases deleted."
-    ),
-    MetricDefinition(
-        "nodes_allocatable",
-        MetricType.GAUGE,
-        _NODE_METRIC_LABELS,
-        "Allocatable resources of a node.",
-    ),
-    MetricDefinition(
+    _counter("nodes_leases_deleted", "Orphaned node Leases deleted."),
+    _gauge("nodes_allocatable", "Allocatable resources of a node.", *_NODE_METRIC_LABELS),
+    _gauge(
         "nodes_total_pod_requests",
-        MetricType.GAUGE,
-        _NODE_METRIC_LABELS,
         "Resource requests of a node's pods, excluding DaemonSet pods.",
+        *_NODE_METRIC_LABELS,
     ),
-    MetricDefinition(
+    _gauge(
         "nodes_total_pod_limits",
-        MetricType.GAUGE,
-        _NODE_METRIC_LABELS,
         "Resource limits of a node's pods, excluding DaemonSet pods.",
+        *_NODE_METRIC_LABELS,
     ),
-    MetricDefinition(
+    _gauge(
         "nodes_total_daemon_requests",
-        MetricType.GAUGE,
-        _NODE_METRIC_LABELS,
         "Resource requests of a node's DaemonSet pods.",
+        *_NODE_METRIC_LABELS,
     ),
-    MetricDefinition(
+    _gauge(
         "nodes_total_daemon_limits",
-        MetricType.GAUGE,
-        _NODE_METRIC_LABELS,
         "Resource limits of a node's DaemonSet pods.",
+        *_NODE_METRIC_LABELS,
     ),
-    MetricDefinition(
-        "nodes_system_overhead",
-        MetricType.GAUGE,
-        _NODE_METRIC_LABELS,
-        "Node capacity minus allocatable resources.",
+    _gauge(
+        "nodes_system_overhead", "Node capacity minus allocatable resources.", *_NODE_METRIC_LABELS
     ),
-    MetricDefinition(
+    _gauge(
         "pods_state",
-        MetricType.GAUGE,
-        (
-            "name",
-            "namespace",
-            "owner",
-            "node",
-            "provisioner",
-            "zone",
-            "arch",
-            "capacity_type",
-            "instance_type",
-            "phase",
-        ),
         "The current state of each pod; the value is 1.",
+        "name",
+        "namespace",
+        "owner",
+        "node",
+        "provisioner",
+        "zone",
+        "arch",
+        "capacity_type",
+        "instance_type",
+        "phase",
     ),
-    MetricDefinition(
-        "pods_startup_time_seconds",
-        MetricType.SUMMARY,
-        (),
-        "Time from a pod's creation until it first becomes ready.",
+    _summary(
+        "pods_startup_time_seconds", "Time from a pod's creation until it first becomes ready."
     ),
-    MetricDefinition(
-        "consistency_errors", MetricType.COUNTER, ("check",), "Consistency checks that failed."
-    ),
-    MetricDefinition(
+    _counter("consistency_errors", "Consistency checks that failed.", "check"),
+    _histogram(
         "deprovisioning_evaluation_duration_seconds",
-        MetricType.HISTOGRAM,
-        ("method",),
         "Duration of a disruption pass, including its effects; shared by all methods.",
+        "method",
     ),
-    MetricDefinition(
-        "deprovisioning_actions_performed",
-        MetricType.COUNTER,
-        ("action", "deprovisioner"),
-        "Disruptions started.",
-    ),
-    MetricDefinition(
+    _counter("deprovisioning_actions_performed", "Disruptions started.", "action", "deprovisioner"),
+    _histogram(
         "deprovisioning_replacement_machine_initialized_seconds",
-        MetricType.HISTOGRAM,
-        (),
         "Time spent waiting for replacements, whether or not they initialized.",
     ),
-    MetricDefinition(
+    _counter(
         "deprovisioning_replacement_machine_launch_failure_counter",
-        MetricType.COUNTER,
-        ("deprovisioner",),
         "Replacements that failed to initialize; no node was removed.",
+        "deprovisioner",
     ),
-    MetricDefinition(
+    _gauge(
         "deprovisioning_eligible_machines",
-        MetricType.GAUGE,
-        ("deprovisioner",),
         "Machines eligible for the method in the last pass; passes run between commands.",
+        "deprovisioner",
     ),
-    MetricDefinition(
+    _counter(
         "deprovisioning_consolidation_timeouts",
-        MetricType.COUNTER,
-        ("consolidation_type",),
         "Consolidation timeouts; always 0, since searches are bounded by work (R46).",
+        "consolidation_type",
     ),
-    MetricDefinition(
+    _gauge(
         "deprovisioning_observed_commands",
-        MetricType.GAUGE,
-        ("deprovisioner",),
         "Current Disruptions that are recorded in observe mode only.",
+        "deprovisioner",
     ),
-    MetricDefinition(
+    _gauge(
         "deprovisioning_observed_machines",
-        MetricType.GAUGE,
-        ("deprovisioner",),
         "Machines that the observed Disruptions would remove.",
+        "deprovisioner",
     ),
-    MetricDefinition(
+    _gauge(
         "deprovisioning_observed_saving_usd_per_hour",
-        MetricType.GAUGE,
-        ("deprovisioner",),
         "Hourly saving of the observed Disruptions, where prices are known.",
+        "deprovisioner",
     ),
-    MetricDefinition(
+    _counter(
         "interruption_received_messages",
-        MetricType.COUNTER,
-        ("message_type",),
         "Messages received from the interruption queue, except malformed ones.",
+        "message_type",
     ),
-    MetricDefinition(
-        "interruption_deleted_messages",
-        MetricType.COUNTER,
-        (),
-        "Messages deleted from the interruption queue.",
-    ),
-    MetricDefinition(
+    _counter("interruption_deleted_messages", "Messages deleted from the interruption queue."),
+    _histogram(
         "interruption_message_latency_time_seconds",
-        MetricType.HISTOGRAM,
-        (),
         "Time from the cloud event until its message was handled.",
     ),
-    MetricDefinition(
+    _counter(
         "interruption_actions_performed",
-        MetricType.COUNTER,
-        ("action_type",),
         "Interruption actions: Machine deleted (`CordonAndDrain`) or event only (`NoAction`).",
+        "action_type",
     ),
-    MetricDefinition(
+    _gauge(
         "provisioner_limit",
-        MetricType.GAUGE,
-        ("provisioner", "resource_type"),
         "The resource limits of a Provisioner, in cores, bytes or units.",
+        "provisioner",
+        "resource_type",
     ),
-    MetricDefinition(
+    _gauge(
         "provisioner_usage",
-        MetricType.GAUGE,
-        ("provisioner", "resource_type"),
         "Resources of a Provisioner's nodes and of its Machines without a node.",
+        "provisioner",
+        "resource_type",
     ),
-    MetricDefinition(
+    _gauge(
         "provisioner_usage_pct",
-        MetricType.GAUGE,
-        ("provisioner", "resource_type"),
         "Resource usage as a percentage of the limit.",
+        "provisioner",
+        "resource_type",
     ),
-    MetricDefinition(
+    _histogram(
         "cloudprovider_duration_seconds",
-        MetricType.HISTOGRAM,
-        ("controller", "method", "provider"),
         "Duration of cloud provider calls.",
+        "controller",
+        "method",
+        "provider",
     ),
-    MetricDefinition(
+    _counter(
         "cloudprovider_errors_total",
-        MetricType.COUNTER,
-        ("controller", "method", "provider", "error"),
         "Cloud provider calls that failed or got no response.",
+        "controller",
+        "method",
+        "provider",
+        "error",
     ),
 )
 """Metrics with the prefix ``karpenter_``."""
 
 UNMOOR_METRICS = (
-    MetricDefinition(
+    _gauge(
         "deprovisioning_paused",
-        MetricType.GAUGE,
-        ("scope",),
         "Active pauses, by scope: `cluster`, `provisioner` or `node`.",
+        "scope",
     ),
-    MetricDefinition(
+    _gauge(
         "deprovisioning_braked",
-        MetricType.GAUGE,
-        ("brake",),
         "1 while a circuit breaker blocks the next command: `quiet-after-start`, "
         "`nodes-not-ready`, `moved-pods-pending` or `failed-commands`.",
+        "brake",
     ),
-    MetricDefinition(
-        "deprovisioning_running_commands",
-        MetricType.GAUGE,
-        ("deprovisioner",),
-        "Disruptions in progress.",
-    ),
-    MetricDefinition(
+    _gauge("deprovisioning_running_commands", "Disruptions in progress.", "deprovisioner"),
+    _counter(
         "moved_pods_landed_total",
-        MetricType.COUNTER,
-        ("where",),
         "Pods moved by finished commands, by destination: the planned node (`planned`), a likely "
         "next candidate (`going-soon`) or another node (`elsewhere`).",
+        "where",
     ),
-    MetricDefinition(
-        "nodes_going_soon",
-        MetricType.GAUGE,
-        (),
-        "Nodes soft-tainted as likely next candidates, as of the last pass.",
+    _gauge(
+        "nodes_going_soon", "Nodes soft-tainted as likely next candidates, as of the last pass."
     ),
-    MetricDefinition(
+    _counter(
         "out_of_service_taints_added_total",
-        MetricType.COUNTER,
-        ("proof",),
         "Out-of-service taints added, by source of the power state: `cloud` or `fencing`.",
+        "proof",
     ),
-    MetricDefinition(
+    _counter(
         "out_of_service_taints_removed_total",
-        MetricType.COUNTER,
-        ("reason",),
         "Out-of-service taints removed: `recovered`, `powered-on` or `expired`.",
+        "reason",
     ),
-    MetricDefinition(
+    _counter(
         "volumes_force_detached_total",
-        MetricType.COUNTER,
-        (),
         "Mounted volumes force-detached from a lost node without the out-of-service taint.",
     ),
-    MetricDefinition(
-        "shutdown_pods_deleted_total",
-        MetricType.COUNTER,
-        (),
-        "Pods deleted after a node shutdown terminated them.",
-    ),
+    _counter("shutdown_pods_deleted_total", "Pods deleted after a node shutdown terminated them."),
 )
 """Metrics with the prefix ``unmoor_``."""
 
 CONTROLLER_RUNTIME_METRICS = (
-    MetricDefinition(
-        "reconcile_total", MetricType.COUNTER, ("controller", "result"), "Reconciles, by result."
+    _counter("reconcile_total", "Reconciles, by result.", "controller", "result"),
+    _counter("reconcile_errors_total", "Reconciles that failed.", "controller"),
+    _histogram(
+        "reconcile_time_seconds", "Duration of a reconcile, including its effects.", "controller"
     ),
-    MetricDefinition(
-        "reconcile_errors_total", MetricType.COUNTER, ("controller",), "Reconciles that failed."
-    ),
-    MetricDefinition(
-        "reconcile_time_seconds",
-        MetricType.HISTOGRAM,
-        ("controller",),
-        "Duration of a reconcile, including its effects.",
-    ),
-    MetricDefinition(
-        "max_concurrent_reconciles",
-        MetricType.GAUGE,
-        ("controller",),
-        "Maximum number of concurrent reconciles.",
-    ),
-    MetricDefinition(
-        "active_workers", MetricType.GAUGE, ("controller",), "Reconciles currently in progress."
-    ),
+    _gauge("max_concurrent_reconciles", "Maximum number of concurrent reconciles.", "controller"),
+    _gauge("active_workers", "Reconciles currently in progress.", "controller"),
 )
 """Metrics with the prefix ``controller_runtime_``."""
 

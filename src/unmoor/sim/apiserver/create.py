@@ -21,7 +21,6 @@ _SERVER_SET_FIELDS = (
     "deletionTimestamp",
     "deletionGracePeriodSeconds",
 )
-_OMIT_IF_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")
 
 
 ManagedFieldsBuilder: TypeAlias = Callable[[JSON, JSON], list[JSON]]
@@ -100,8 +99,7 @@ def check_kind(resource: Resource[Any], body: JSON) -> None:
     kind = body.get("kind") or resource.kind
     version = body.get("apiVersion") or resource.api_version
     if kind != resource.kind:
-        text = f'{kind} in version "{resource.version}" cannot be handled as a {resource.kind}'
-        raise errors.bad_request(text)
+        raise errors.undecodable(kind, resource.version, resource.kind)
     if version != resource.api_version:
         text = (
             f"the API version in the data ({version}) does not match the expected API version "
@@ -127,24 +125,19 @@ def _validate_spec(table: ResourceTable, obj: JSON) -> list[StatusCause]:
 
 
 def _decode_error(resource: Resource[Any], problem: str) -> Exception:
-    text = f'{resource.kind} in version "{resource.version}" cannot be handled as a {resource.kind}'
-    return errors.bad_request(f"{text}: {problem}")
+    return errors.undecodable(resource.kind, resource.version, resource.kind, problem)
 
 
 def _build_metadata(
     store: ApiStorage, table: ResourceTable, namespace: str, requested: JSON
 ) -> JSON:
     _check_create_metadata(table, namespace, requested)
-    meta = {field: value for field, value in requested.items() if value is not None}
+    meta = validation.normalize_metadata(requested)
     for field in _SERVER_SET_FIELDS:
         meta.pop(field, None)
-    for field in _OMIT_IF_EMPTY:
-        if field in meta and not meta[field]:
-            del meta[field]
-    for field in ("labels", "annotations"):
-        if isinstance(meta.get(field), dict) and None in meta[field].values():
-            meta[field] = validation.nulls_to_empty_strings(meta[field])
-    if not meta.get("name") and meta.get("generateName"):
+    if not meta.get("generateName"):
+        meta.pop("generateName", None)
+    elif not meta.get("name"):
         meta["name"] = (
             meta["generateName"][:MAX_GENERATED_NAME_PREFIX_CHARS] + store.new_name_suffix()
         )

@@ -10,10 +10,9 @@ from typing import Any
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver import errors, service_allocator
-from unmoor.sim.apiserver.defaulting import default_pull_policy
+from unmoor.sim.apiserver.defaulting import POD_TEMPLATE_DEFAULTS, default_pull_policy
 from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
-DEFAULT_TERMINATION_GRACE_S = 30
 DEFAULT_TOLERATION_S = 300
 SYSTEM_PRIORITY_CLASSES = {
     "system-node-critical": 2_000_001_000,
@@ -31,18 +30,9 @@ _DEFAULT_TOLERATIONS = tuple(
     for key in (_NOT_READY, _UNREACHABLE)
 )
 _POD_SPEC: JSON = {
-    "restartPolicy": "Always",
-    "terminationGracePeriodSeconds": DEFAULT_TERMINATION_GRACE_S,
-    "dnsPolicy": "ClusterFirst",
-    "securityContext": {},
-    "schedulerName": "default-scheduler",
+    **POD_TEMPLATE_DEFAULTS,
     "enableServiceLinks": True,
     "preemptionPolicy": "PreemptLowerPriority",
-}
-_TEMPLATE_SPEC: JSON = {
-    name: value
-    for name, value in _POD_SPEC.items()
-    if name not in {"enableServiceLinks", "preemptionPolicy"}
 }
 _CONTAINER: JSON = {
     "terminationMessagePath": "/dev/termination-log",
@@ -201,7 +191,7 @@ def _prepare_job(_store: ApiStorage, _table: ResourceTable, obj: JSON) -> JSON:
 
 
 def _default_template(template: JSON) -> JSON:
-    spec = {**_TEMPLATE_SPEC, **(template.get("spec") or {})}
+    spec = {**POD_TEMPLATE_DEFAULTS, **(template.get("spec") or {})}
     spec["containers"] = [_default_container(c) for c in spec.get("containers") or ()]
     return {**template, "spec": spec}
 

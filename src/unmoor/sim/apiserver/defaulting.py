@@ -16,6 +16,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.passive_kinds import RBAC_GROUP
 from unmoor.sim.apiserver.service_allocator import NODE_PORT_SERVICE_TYPES
 
+DEFAULT_TERMINATION_GRACE_S = 30
 DEFAULT_FILE_MODE = 0o644
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
 """Annotation in which the server counts changes to a DaemonSet's template."""
@@ -27,7 +28,7 @@ _PROBE_DEFAULTS: JSON = {
 }
 POD_TEMPLATE_DEFAULTS: JSON = {
     "restartPolicy": "Always",
-    "terminationGracePeriodSeconds": 30,
+    "terminationGracePeriodSeconds": DEFAULT_TERMINATION_GRACE_S,
     "dnsPolicy": "ClusterFirst",
     "securityContext": {},
     "schedulerName": "default-scheduler",

@@ -13,7 +13,7 @@ from unmoor.model.core.meta import JSON, Key
 from unmoor.model.moment import rfc3339
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.apiserver import errors
-from unmoor.sim.apiserver.create_defaults import DEFAULT_TERMINATION_GRACE_S
+from unmoor.sim.apiserver.defaulting import DEFAULT_TERMINATION_GRACE_S
 from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 from unmoor.sim.apiserver.validation import CRD_CLEANUP_FINALIZER
 
@@ -32,9 +32,7 @@ def parse_delete_options(body: JSON | None) -> DeleteOptions:
     propagation: Any = body.get("propagationPolicy") or ""
     if propagation not in {"", "Background", "Foreground", "Orphan"}:
         cause = errors.unsupported_value("propagationPolicy", propagation, _PROPAGATION_POLICIES)
-        details = {"group": "meta.k8s.io", "kind": "DeleteOptions", "causes": [cause.to_json()]}
-        text = f'DeleteOptions.meta.k8s.io "" is invalid: {cause}'
-        raise errors.new_error(422, "Invalid", text, details)
+        raise errors.invalid_options("DeleteOptions", [cause])
     return DeleteOptions(
         uid=preconditions.get("uid") or "",
         resource_version=preconditions.get("resourceVersion") or "",

@@ -155,6 +155,12 @@ def invalid(resource: Resource[Any], name: str, *causes: StatusCause) -> ApiErro
     return new_error(422, "Invalid", message, details)
 
 
+def undecodable(kind: str, version: str, expected: str, problem: str = "") -> ApiError:
+    """400: an object of ``kind`` cannot be decoded as the ``expected`` kind."""
+    text = f'{kind} in version "{version}" cannot be handled as a {expected}'
+    return bad_request(f"{text}: {problem}" if problem else text)
+
+
 def invalid_options(kind: str, causes: list[StatusCause]) -> ApiError:
     """``kind`` is that of the options, such as PatchOptions."""
     messages = [str(cause) for cause in causes]

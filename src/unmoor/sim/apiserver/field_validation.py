@@ -88,8 +88,7 @@ class FieldValidator:
         kind = resource.kind
 
         def new_error(problem: str) -> ApiError:
-            text = f'{kind} in version "{resource.version}" cannot be handled as a {kind}: '
-            return errors.bad_request(text + problem)
+            return errors.undecodable(kind, resource.version, kind, problem)
 
         return self._validate(body, new_error)
 

@@ -179,15 +179,8 @@ _STRATEGIES: dict[str, ResourceStrategy] = {
     ),
 }
 
-_WITHOUT_STATUS: tuple[str, ...] = ()
-"""unmoor's custom kinds that have no status subresource."""
-
 
 def get_strategy(resource: Resource[Any]) -> ResourceStrategy:
     if resource.kind in _STRATEGIES:
         return _STRATEGIES[resource.kind]
-    if resource.is_built_in:
-        return DEFAULT_STRATEGY
-    if resource.kind in _WITHOUT_STATUS:
-        return msgspec.structs.replace(CUSTOM_STRATEGY, has_status=False)
-    return CUSTOM_STRATEGY
+    return DEFAULT_STRATEGY if resource.is_built_in else CUSTOM_STRATEGY

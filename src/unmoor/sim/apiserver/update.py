@@ -24,14 +24,13 @@ from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 from unmoor.sim.apiserver.validation import (
     find_metadata_type_error,
     find_quantity_error,
-    nulls_to_empty_strings,
+    normalize_metadata,
     validate_metadata,
     validate_spec,
 )
 
 UpdateVerb: TypeAlias = Literal["update", "patch"]
 
-_OMIT_IF_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences")
 _MUTABLE_POD_FIELDS = ("tolerations", "activeDeadlineSeconds", "containers", "initContainers")
 _GATES = "schedulingGates"
 _SERVER_OWNED = ("creationTimestamp", "generation", "selfLink", "managedFields")
@@ -125,7 +124,7 @@ class UpdateRequest:
         strategy = self.table.strategy
         if self.subresource == "status" and strategy.status_keeps_metadata:
             return old
-        meta = _normalize_metadata(desired)
+        meta = normalize_metadata(desired)
         server_fields = ("name", "namespace", "resourceVersion", *_SERVER_OWNED)
         _restore_fields(server_fields if has_other_uid else ("uid", *server_fields), meta, old)
         for field in ("deletionTimestamp", "deletionGracePeriodSeconds"):
@@ -151,8 +150,7 @@ class UpdateRequest:
         if self.verb == "patch":
             return errors.invalid_patch_result(problem)
         kind, version = self.table.resource.kind, self.table.resource.version
-        text = f'{kind} in version "{version}" cannot be handled as a {kind}: {problem}'
-        return errors.bad_request(text)
+        return errors.undecodable(kind, version, kind, problem)
 
     def _has_other_uid(self, meta: JSON, old: JSON) -> bool:
         if not meta.get("uid") or meta["uid"] == old["uid"]:
@@ -319,17 +317,6 @@ class UpdateRequest:
             and not old.get("deletionGracePeriodSeconds")
             and not (new["kind"] == "Namespace" and (new.get("spec") or {}).get("finalizers"))
         )
-
-
-def _normalize_metadata(desired: JSON) -> JSON:
-    meta = {field: value for field, value in desired.items() if value is not None}
-    for field in _OMIT_IF_EMPTY:
-        if field in meta and not meta[field]:
-            del meta[field]
-    for field in ("labels", "annotations"):
-        if field in meta and None in meta[field].values():
-            meta[field] = nulls_to_empty_strings(meta[field])
-    return meta
 
 
 def _restore_fields(fields: Iterable[str], meta: JSON, old: JSON) -> None:

@@ -265,3 +265,15 @@ _VALIDATORS: dict[str, Callable[[JSON], Iterator[StatusCause]]] = {
     "Job": _validate_job,
     "CustomResourceDefinition": validation.validate_crd,
 }
+
+
+def normalize_metadata(requested: JSON) -> JSON:
+    """Return a copy without null fields and empty collections, as Go would encode it."""
+    meta = {field: value for field, value in requested.items() if value is not None}
+    for field in ("labels", "annotations", "finalizers", "ownerReferences"):
+        if not meta.get(field):
+            meta.pop(field, None)
+    for field in ("labels", "annotations"):
+        if isinstance(meta.get(field), dict) and None in meta[field].values():
+            meta[field] = nulls_to_empty_strings(meta[field])
+    return meta

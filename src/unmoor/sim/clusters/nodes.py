@@ -20,6 +20,7 @@ from unmoor.model.core.taint import NO_EXECUTE, NO_SCHEDULE, PREFER_NO_SCHEDULE
 from unmoor.sim.clusters import objects, sizes
 from unmoor.sim.clusters.profile import ClusterFeature, ClusterProfile
 from unmoor.sim.fixtures import Manifest
+from unmoor.sim.node.kubelet_status import KUBELET_VERSION
 
 GENERAL = "general"
 DEDICATED = "dedicated"
@@ -47,7 +48,6 @@ DRIVER = "ebs.csi.aws.com"
 DEFAULT_VOLUME_LIMIT = 25
 LOW_VOLUME_LIMITS = (1, 2)
 ID_CHARS = 17
-KUBELET_VERSION = "v1.36.3"
 
 
 class GeneratedNode(msgspec.Struct, kw_only=True):

@@ -41,7 +41,6 @@ class DaemonSetController(WorkloadController):
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
         self._revisions = RevisionHistory(ctx, DAEMON_SETS)
-        self._last_status: dict[str, JSON] = {}
         self._should_run_cache: dict[str, dict[bytes, bool]] = {}
         """Whether a pod should run, by node and pod spec; invalidated when the node changes."""
 
@@ -132,9 +131,7 @@ class DaemonSetController(WorkloadController):
             "numberAvailable": ready,
             "observedGeneration": owner.metadata.generation,
         }
-        if self._last_status.get(owner.uid) != status:
-            await self.patch_status(owner, status)
-            self._last_status[owner.uid] = status
+        await self.update_status(owner, status)
 
 
 def _should_continue_running(probe: Pod, node: Node) -> bool:

@@ -23,7 +23,6 @@ from unmoor.sim.controllers.pod_control import (
     WorkloadController,
     controller_reference,
     hash_template,
-    next_name_suffix,
     with_labels,
 )
 
@@ -123,11 +122,6 @@ class ReplicaSetController(WorkloadController):
     owner = REPLICA_SETS
     kinds: ClassVar[tuple[str, ...]] = (REPLICA_SETS.kind, PODS.kind)
 
-    def __init__(self, ctx: ControllerContext) -> None:
-        super().__init__(ctx)
-        self._next_suffix: dict[str, int] = {}
-        self._last_status: dict[str, JSON] = {}
-
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
         owner = self.store.get(REPLICA_SETS, key[1], key[0])
@@ -145,11 +139,8 @@ class ReplicaSetController(WorkloadController):
 
     async def _create_pods(self, owner: ReplicaSet, count: int) -> None:
         template = (await self.get_spec(owner))["template"]
-        if owner.uid not in self._next_suffix:
-            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
         for _ in range(count):
-            await self.create_pod(owner, f"{owner.name}-{self._next_suffix[owner.uid]}", template)
-            self._next_suffix[owner.uid] += 1
+            await self.create_numbered_pod(owner, template)
 
     async def _update_status(self, owner: ReplicaSet) -> None:
         pods = self.active_pods(owner)
@@ -162,9 +153,7 @@ class ReplicaSetController(WorkloadController):
             "terminatingReplicas": self.count_terminating(owner),
             "observedGeneration": owner.metadata.generation,
         }
-        if self._last_status.get(owner.uid) != status:
-            await self.patch_status(owner, status)
-            self._last_status[owner.uid] = status
+        await self.update_status(owner, status)
 
 
 class DeploymentController(WorkloadController):
@@ -175,7 +164,6 @@ class DeploymentController(WorkloadController):
 
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
-        self._last_status: dict[str, JSON] = {}
         self._condition_times: dict[tuple[str, str], tuple[str, str]] = {}
 
     async def sync(self, key: Key, moment: Moment) -> float | None:

@@ -14,7 +14,7 @@ from unmoor.model.core.workload import Job
 from unmoor.model.kinds import JOBS, PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.sim.controller import ControllerContext, Key
-from unmoor.sim.controllers.pod_control import WorkloadController, next_name_suffix
+from unmoor.sim.controllers.pod_control import WorkloadController
 
 DEFAULT_BACKOFF_LIMIT = 6
 """The default of batch/v1 ``JobSpec.backoffLimit``."""
@@ -41,10 +41,8 @@ class JobController(WorkloadController):
 
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
-        self._next_suffix: dict[str, int] = {}
         self._succeeded: dict[str, set[str]] = {}
         self._failed: dict[str, set[str]] = {}
-        self._last_status: dict[str, JSON] = {}
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Record each pod's outcome; one deleted before it finishes counts as failed."""
@@ -77,16 +75,9 @@ class JobController(WorkloadController):
             return None
         desired_active = min(owner.spec.parallelism or 1, completions - succeeded)
         for _ in range(desired_active - len(self.active_pods(owner))):
-            await self._create_next_pod(owner, spec)
+            await self.create_numbered_pod(owner, spec["template"])
         await self._update_status(owner, succeeded, failed, moment)
         return None
-
-    async def _create_next_pod(self, owner: Job, spec: JSON) -> None:
-        if owner.uid not in self._next_suffix:
-            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
-        name = f"{owner.name}-{self._next_suffix[owner.uid]}"
-        await self.create_pod(owner, name, spec["template"])
-        self._next_suffix[owner.uid] += 1
 
     async def _update_status(
         self, owner: Job, succeeded: int, failed: int, moment: Moment, outcome: str = ""

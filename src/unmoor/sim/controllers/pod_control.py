@@ -28,6 +28,8 @@ class WorkloadController(SimController):
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
         self._specs: dict[str, tuple[int, JSON]] = {}
+        self._last_status: dict[str, JSON] = {}
+        self._next_suffix: dict[str, int] = {}
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind == self.owner.kind:
@@ -79,6 +81,18 @@ class WorkloadController(SimController):
         await self.ctx.create(
             PODS.ref(name, owner.namespace), build_pod(self.owner, owner, name, template, overrides)
         )
+
+    async def create_numbered_pod(self, owner: Object, template: JSON) -> None:
+        if owner.uid not in self._next_suffix:
+            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
+        await self.create_pod(owner, f"{owner.name}-{self._next_suffix[owner.uid]}", template)
+        self._next_suffix[owner.uid] += 1
+
+    async def update_status(self, owner: Object, status: JSON) -> None:
+        """Patch the status unless it is the one last written."""
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
 
     async def patch_status(self, owner: Object, status: JSON) -> None:
         await self.ctx.patch(owner, {"status": status}, subresource="status")

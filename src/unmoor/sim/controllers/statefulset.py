@@ -38,7 +38,6 @@ class StatefulSetController(WorkloadController):
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
         self._revisions = RevisionHistory(ctx, STATEFUL_SETS)
-        self._last_status: dict[str, JSON] = {}
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
@@ -155,9 +154,7 @@ class StatefulSetController(WorkloadController):
             "collisionCount": 0,
             "observedGeneration": owner.metadata.generation,
         }
-        if self._last_status.get(owner.uid) != status:
-            await self.patch_status(owner, status)
-            self._last_status[owner.uid] = status
+        await self.update_status(owner, status)
 
 
 def _claim_source(claim: str) -> JSON:

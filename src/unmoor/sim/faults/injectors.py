@@ -39,6 +39,7 @@ from unmoor.runtime.ports import (
     Unreachable,
     WatchEvent,
 )
+from unmoor.sim.controller import Seconds
 
 T = TypeVar("T")
 
@@ -46,9 +47,6 @@ Ratio: TypeAlias = tuple[int, int]
 """A probability as (numerator, denominator)."""
 NEVER: Ratio = (0, 1)
 ALWAYS: Ratio = (1, 1)
-
-Seconds: TypeAlias = tuple[float, float]
-"""A delay drawn uniformly from (min, max)."""
 
 
 WATCH_CATCH_UP_S = 60.0

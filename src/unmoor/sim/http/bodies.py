@@ -17,6 +17,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.runtime.ports import ApiError, PatchType
 from unmoor.sim.apiserver import errors
 from unmoor.sim.apiserver.managed_fields import type_errors
+from unmoor.sim.apiserver.managed_fields.type_errors import json_type_name
 from unmoor.sim.http import protobuf
 
 MAX_BODY_BYTES = 3 * 2**20
@@ -110,7 +111,7 @@ def decode_object(body: bytes, media: str, kind: str) -> JSON:
     meta = value.get("metadata")
     if meta is not None and not isinstance(meta, dict):
         text = (
-            f"json: cannot unmarshal {type_errors.json_type_name(meta)} into Go struct field {kind}.metadata "
+            f"json: cannot unmarshal {json_type_name(meta)} into Go struct field {kind}.metadata "
             "of type"
         )
         raise errors.bad_request(f"{kind} cannot be handled as a {kind}: {text} v1.ObjectMeta")
@@ -120,12 +121,12 @@ def decode_object(body: bytes, media: str, kind: str) -> JSON:
 def _check_type_meta(value: Any) -> None:
     if not isinstance(value, dict):
         raise BodyDecodeError(
-            f"json parse error: json: cannot unmarshal {type_errors.json_type_name(value)} into an object"
+            f"json parse error: json: cannot unmarshal {json_type_name(value)} into an object"
         )
     for name in ("kind", "apiVersion"):
         field = value.get(name)
         if not isinstance(field or "", str):
-            text = f"json: cannot unmarshal {type_errors.json_type_name(field)} into Go struct field .{name}"
+            text = f"json: cannot unmarshal {json_type_name(field)} into Go struct field .{name}"
             raise BodyDecodeError(f"json parse error: {text} of type string")
 
 

@@ -16,14 +16,14 @@ import msgspec
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.field_validation import GVK_EXTENSION
+from unmoor.sim.apiserver.managed_fields.schema import REF_PREFIX
 from unmoor.sim.apiserver.strategies import SCALE_VERSION
 from unmoor.sim.http.catalog import ResourceCatalog, ServedResource
 
-REF_PREFIX = "#/components/schemas/"
 ROOT = "/openapi/v3"
 _META_PREFIX = "io.k8s.apimachinery.pkg.apis.meta.v1."
 _ACTION = "x-kubernetes-action"
-GVK_EXTENSION = "x-kubernetes-group-version-kind"
 _WRITE_PARAMETERS = ("dryRun", "fieldManager", "fieldValidation")
 _PATCH_MEDIA_TYPES = (
     "application/apply-patch+yaml",

@@ -72,7 +72,7 @@ def parse_list_options(query: Mapping[str, str], namespace: str, name: str = "")
     )
     causes = _validate_list_options(options, has_initial="sendInitialEvents" in query)
     if causes:
-        raise _invalid_options_error("ListOptions", causes)
+        raise errors.invalid_options("ListOptions", causes)
     return options
 
 
@@ -149,7 +149,7 @@ def parse_write_options(query: Any, options_kind: str) -> WriteOptions:
     if validation not in FIELD_VALIDATIONS:
         causes.append(errors.unsupported_value("fieldValidation", validation, FIELD_VALIDATIONS))
     if causes:
-        raise _invalid_options_error(options_kind, causes)
+        raise errors.invalid_options(options_kind, causes)
     return WriteOptions(
         dry_run=bool(dry_run),
         manager=manager,
@@ -171,14 +171,14 @@ def parse_delete_options(query: Any, body: Any) -> DeleteOptions:
     _check_delete_option_types(body)
     dry_run = body.get("dryRun") or ()
     if any(directive != "All" for directive in dry_run):
-        raise _invalid_options_error(
+        raise errors.invalid_options(
             "DeleteOptions", [errors.unsupported_value("dryRun", dry_run, ("All",))]
         )
     orphan = body.get("orphanDependents")
     if orphan is not None:
         if body.get("propagationPolicy"):
             text = "orphanDependents and deletionPropagation cannot be both set"
-            raise _invalid_options_error(
+            raise errors.invalid_options(
                 "DeleteOptions", [errors.invalid_value("propagationPolicy", "", text)]
             )
         body = {**body, "propagationPolicy": "Orphan" if orphan else "Background"}
@@ -219,14 +219,3 @@ def _check_delete_option_types(body: JSON) -> None:
         if value is not None and not isinstance(value, str):
             text = f"json: cannot unmarshal into Go struct field Preconditions.preconditions.{name}"
             raise errors.bad_request(text)
-
-
-def _invalid_options_error(kind: str, causes: list[StatusCause]) -> ApiError:
-    messages = [str(cause) for cause in causes]
-    text = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
-    details = {
-        "group": "meta.k8s.io",
-        "kind": kind,
-        "causes": [cause.to_json() for cause in causes],
-    }
-    return errors.new_error(422, "Invalid", f'{kind}.meta.k8s.io "" is invalid: {text}', details)

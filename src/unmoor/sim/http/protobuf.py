@@ -23,7 +23,6 @@ _VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _ZERO_TIME_SECONDS = -62_135_596_800
 _MAX_SECONDS = 253_402_300_800  # the year 10,000
-_SCALAR_TYPES = ("string", "bytes", "bool", "int")
 _DELETE_OPTIONS = "DeleteOptions"
 
 FieldDescriptor: TypeAlias = tuple[str, str, str]

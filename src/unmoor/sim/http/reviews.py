@@ -64,8 +64,7 @@ def evaluate(review: ReviewResource, body: JSON, user: UserInfo, now: str) -> JS
     """Return the review with its status set. Raises 400 or 422 if it is invalid."""
     kind = body.get("kind") or review.kind
     if kind != review.kind:
-        text = f'{kind} in version "{review.version}" cannot be handled as a {review.kind}'
-        raise errors.bad_request(text)
+        raise errors.undecodable(kind, review.version, review.kind)
     spec = body.get("spec") or {}
     if not isinstance(spec, dict):
         text = f"json: cannot unmarshal into Go struct field {review.kind}.spec"

@@ -20,8 +20,16 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import ground_truth
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.ground_truth import (
+    TERMINAL_POD_PHASES,
+    GroundTruth,
+    get_status,
+    is_deleting,
+    name_of,
+    node_scheduling_fields,
+    typed,
+    uid_of,
+)
 
 NODE_LOCAL_CONSTRAINTS = frozenset(
     (
@@ -73,7 +81,7 @@ class ChangeLog:
             case "DaemonSet":
                 self._daemon_sets_changed_at = now
             case _:
-                self._changed_at[ground_truth.name(entry.obj)] = self._nodes_changed_at = now
+                self._changed_at[name_of(entry.obj)] = self._nodes_changed_at = now
 
     def _record_signatures(self, entry: WriteRecord, now: float) -> None:
         """Record a change for the pod's signature, and for its previous one if that differs."""
@@ -83,14 +91,11 @@ class ChangeLog:
         for pod in pods:
             signature = _pod_signature(pod)
             cached = self._signatures.get(signature)
-            self._signatures[signature] = (
-                ground_truth.typed(pod) if cached is None else cached[0],
-                now,
-            )
+            self._signatures[signature] = (typed(pod) if cached is None else cached[0], now)
 
     def _is_created_by_unmoor(self, entry: WriteRecord) -> bool:
         is_new = entry.obj.get("kind") == "Machine" and entry.type == "ADDED"
-        return is_new and ground_truth.uid(entry.obj) in self._truth.created_machines
+        return is_new and uid_of(entry.obj) in self._truth.created_machines
 
     @property
     def daemon_sets_changed_at(self) -> float:
@@ -109,13 +114,12 @@ class ChangeLog:
         kind, _, name = target.partition("/")
         if kind == "machine":
             machine = self._truth.get("Machine", name) or {}
-            provider_id = (machine.get("status") or {}).get("providerID", "")
-            nodes = self._truth.all("Node") if provider_id else ()
-            counterparts = [n for n in nodes if n["spec"].get("providerID") == provider_id]
+            provider_id = get_status(machine).get("providerID", "")
+            counterparts = self._truth.nodes_for(provider_id)
         else:
             node = self._truth.get("Node", name) or {"spec": {}}
             counterparts = self._truth.machines_for(node["spec"].get("providerID", ""))
-        return [name, *map(ground_truth.name, counterparts)]
+        return [name, *map(name_of, counterparts)]
 
     def topology_changed_at(self, pod_info: PodInfo) -> float:
         """Return when the nodes, or pods related to this one by a constraint, last changed."""
@@ -150,7 +154,7 @@ def _is_pending_pod_deleted(entry: WriteRecord) -> bool:
     """Other pods' nominations may have depended on the deleted pod."""
     obj = entry.obj
     is_waiting = obj.get("kind") == "Pod" and not obj["spec"].get("nodeName")
-    return is_waiting and (entry.type == "DELETED" or ground_truth.is_deleting(obj))
+    return is_waiting and (entry.type == "DELETED" or is_deleting(obj))
 
 
 def _pod_signature(pod: JSON) -> Hashable:
@@ -166,14 +170,14 @@ def _scheduling_fields(obj: JSON) -> Any:
     meta, status = obj["metadata"], obj.get("status") or {}
     match obj.get("kind"):
         case "Pod" if obj["spec"].get("nodeName"):
-            is_terminal = status.get("phase") in ground_truth.TERMINAL_POD_PHASES
-            return [obj["spec"], meta.get("labels"), ground_truth.is_deleting(obj), is_terminal]
+            is_terminal = status.get("phase") in TERMINAL_POD_PHASES
+            return [obj["spec"], meta.get("labels"), is_deleting(obj), is_terminal]
         case "Node":
-            return ground_truth.node_scheduling_fields(obj)
+            return node_scheduling_fields(obj)
         case "Machine":
             status_fields = {key: value for key, value in status.items() if key != "conditions"}
-            return [status_fields, ground_truth.is_deleting(obj)]
+            return [status_fields, is_deleting(obj)]
         case "Provisioner" | "DaemonSet":
-            return [obj.get("spec"), ground_truth.is_deleting(obj)]
+            return [obj.get("spec"), is_deleting(obj)]
         case _:
             return None

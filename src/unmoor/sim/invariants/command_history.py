@@ -12,8 +12,18 @@ from collections.abc import Iterator
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import ground_truth
-from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    InvariantTolerances,
+    get_annotations,
+    get_status,
+    is_active,
+    is_deleting,
+    is_terminating,
+    is_workload,
+    name_of,
+    uid_of,
+)
 
 
 class CommandHistory:
@@ -34,32 +44,26 @@ class CommandHistory:
         A node deleted because its Machine or instance is terminating does not count.
         """
         node, truth = entry.old, self.truth
-        if node is None or node.get("kind") != "Node" or ground_truth.is_deleting(node):
+        if node is None or node.get("kind") != "Node" or is_deleting(node):
             return
-        if entry.type != "DELETED" and not ground_truth.is_deleting(entry.obj):
+        if entry.type != "DELETED" and not is_deleting(entry.obj):
             return
         provider_id = node["spec"].get("providerID", "")
         machines = truth.machines_for(provider_id)
         instance = truth.instance_for(provider_id)
-        has_live_machine = machines and not any(ground_truth.is_deleting(m) for m in machines)
-        if has_live_machine and instance is not None and not ground_truth.is_terminating(instance):
+        has_live_machine = machines and not any(is_deleting(m) for m in machines)
+        if has_live_machine and instance is not None and not is_terminating(instance):
             commands = self.commands_for_node(node)
-            active = [command for command in commands if ground_truth.is_active(command)]
+            active = [command for command in commands if is_active(command)]
             # Prefer the command named in the node's annotation to one that a user deleted.
-            annotated = truth.get(
-                "Disruption", ground_truth.get_annotations(node).get(names.DISRUPTION, "")
-            )
-            named = [
-                c
-                for c in active
-                if annotated is not None and ground_truth.uid(c) == ground_truth.uid(annotated)
-            ]
+            annotated = truth.get("Disruption", get_annotations(node).get(names.DISRUPTION, ""))
+            named = [c for c in active if annotated is not None and uid_of(c) == uid_of(annotated)]
             yield from ((node, command) for command in named or active or commands)
 
     def commands_for_node(self, node: JSON) -> list[JSON]:
         """Return the commands that include the node, including recently deleted ones."""
         commands = self.truth.commands_since(self.tolerances.staleness_s)
-        return [c for c in commands if ground_truth.uid(node) in command_node_uids(c)]
+        return [c for c in commands if uid_of(node) in command_node_uids(c)]
 
     def recent_node(self, name: str) -> JSON | None:
         """Return a node, even if it was deleted too recently for a process to know."""
@@ -69,7 +73,7 @@ class CommandHistory:
 
     def knowledge_cutoff_s(self, command: JSON) -> float:
         """Return the time after which changes may be unknown to the command."""
-        at_s = self.validated_at.get(ground_truth.uid(command), self.truth.time_s())
+        at_s = self.validated_at.get(uid_of(command), self.truth.time_s())
         return at_s - self.tolerances.staleness_s
 
     def known_pods(self, node: JSON, command: JSON) -> list[JSON]:
@@ -77,10 +81,10 @@ class CommandHistory:
         cutoff_s = self.knowledge_cutoff_s(command)
         return [
             pod
-            for pod in self.truth.pods_on(ground_truth.name(node))
-            if ground_truth.is_workload(pod)
-            and not ground_truth.is_deleting(pod)
-            and self.truth.bound_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s
+            for pod in self.truth.pods_on(name_of(node))
+            if is_workload(pod)
+            and not is_deleting(pod)
+            and self.truth.bound_at.get(uid_of(pod), cutoff_s) < cutoff_s
         ]
 
     def record(self, entry: WriteRecord, writer: str) -> None:
@@ -89,14 +93,14 @@ class CommandHistory:
         if obj.get("kind") == "Disruption" and entry.type != "DELETED":
             self._record_phase(entry.old, obj)
         if obj.get("kind") == "Node" and entry.type == "DELETED":
-            self._deleted_nodes[ground_truth.name(obj)] = (obj, self.truth.time_s())
+            self._deleted_nodes[name_of(obj)] = (obj, self.truth.time_s())
         for node, command in self.deletions_by_command(entry) if writer else ():
-            self.deleted_for[ground_truth.uid(node)] = ground_truth.uid(command)
+            self.deleted_for[uid_of(node)] = uid_of(command)
 
     def _record_phase(self, old: JSON | None, new: JSON) -> None:
         phase = command_phase(new)
         if phase == "Deleting":
-            self.validated_at.setdefault(ground_truth.uid(new), self.truth.time_s())
+            self.validated_at.setdefault(uid_of(new), self.truth.time_s())
         if old is None or phase != command_phase(old):
             action = "replace" if new["spec"].get("replacements") else "delete"
             self.coverage[f"{new['spec'].get('method', '')}/{action} {phase}"] += 1
@@ -107,17 +111,15 @@ def command_node_uids(command: JSON) -> list[str]:
 
 
 def command_phase(command: JSON) -> str:
-    return str((command.get("status") or {}).get("phase", "Pending"))
+    return str(get_status(command).get("phase", "Pending"))
 
 
 def evicting_command(truth: GroundTruth, pod: JSON) -> JSON | None:
     """Return the command named in the annotation of the pod's node, if it has that node."""
     node = truth.get("Node", pod["spec"].get("nodeName", ""))
-    name = ground_truth.get_annotations(node).get(names.DISRUPTION, "") if node is not None else ""
+    name = get_annotations(node).get(names.DISRUPTION, "") if node is not None else ""
     command = truth.get("Disruption", name) if name else None
     owns_node = (
-        node is not None
-        and command is not None
-        and ground_truth.uid(node) in command_node_uids(command)
+        node is not None and command is not None and uid_of(node) in command_node_uids(command)
     )
     return command if owns_node else None

@@ -15,8 +15,18 @@ from typing import Any, Protocol
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import command_history, ground_truth
+from unmoor.sim.invariants import command_history
 from unmoor.sim.invariants.command_history import CommandHistory
+from unmoor.sim.invariants.ground_truth import (
+    created_at,
+    get_annotations,
+    get_status,
+    has_condition,
+    is_deleting,
+    name_of,
+    owner_uid,
+    uid_of,
+)
 from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
 
 
@@ -48,18 +58,16 @@ class CostInvariant:
             == "Deleting"
             != command_history.command_phase(old or {})
         )
-        launched = (command.get("status") or {}).get("launched") or {}
+        launched = get_status(command).get("launched") or {}
         if not is_validated or not launched:
             return
-        left_out = (command.get("status") or {}).get("leftOut") or {}
+        left_out = get_status(command).get("leftOut") or {}
         candidates = [c for c in command["spec"].get("nodes") or () if c["name"] not in left_out]
         nodes = (self._truth.get("Node", c["name"]) for c in candidates)
-        if all(node is None or ground_truth.is_deleting(node) for node in nodes):
+        if all(node is None or is_deleting(node) for node in nodes):
             return  # A user deleted the nodes, so their pods need the replacements at any price.
         old_prices = [self._node_prices.get(c["uid"]) for c in candidates]
-        replacements = [
-            m for m in self._truth.all("Machine") if ground_truth.uid(m) in launched.values()
-        ]
+        replacements = [m for m in self._truth.all("Machine") if uid_of(m) in launched.values()]
         new_prices = [self._price(m) for m in replacements]
         before, after = (sum(p or 0.0 for p in old_prices), sum(p or 0.0 for p in new_prices))
         if None in old_prices or None in new_prices:
@@ -73,7 +81,7 @@ class CostInvariant:
         if entry.obj.get("kind") == "Node" and entry.type != "DELETED":
             price = self._price(entry.obj)
             if price is not None:
-                self._node_prices[ground_truth.uid(entry.obj)] = price
+                self._node_prices[uid_of(entry.obj)] = price
 
     def _price(self, obj: JSON) -> float | None:
         """Return the price of the instance behind a Node or Machine."""
@@ -111,40 +119,37 @@ class ProtectionInvariant:
         del writer
         for node, command in self._history.deletions_by_command(entry):
             cutoff_s = self._history.knowledge_cutoff_s(command)
-            if self._annotated_at.get(ground_truth.uid(node), cutoff_s) < cutoff_s:
+            if self._annotated_at.get(uid_of(node), cutoff_s) < cutoff_s:
                 yield f'the node has the annotation "{names.DO_NOT_DISRUPT}"'
             for pod in self._history.known_pods(node, command):
                 yield from self._check_pod(pod, cutoff_s)
 
     def _check_pod(self, pod: JSON, cutoff_s: float) -> Iterator[str]:
-        name = f"{pod['metadata']['namespace']}/{ground_truth.name(pod)}"
-        if self._annotated_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s:
+        name = f"{pod['metadata']['namespace']}/{name_of(pod)}"
+        if self._annotated_at.get(uid_of(pod), cutoff_s) < cutoff_s:
             yield f'pod {name} has the annotation "{names.DO_NOT_EVICT}"'
         pdbs = [
             pdb
             for pdb in self._truth.all("PodDisruptionBudget")
-            if _pdb_selects(pdb, pod)
-            and self._pdb_changed_at.get(ground_truth.uid(pdb), cutoff_s) < cutoff_s
+            if _pdb_selects(pdb, pod) and self._pdb_changed_at.get(uid_of(pdb), cutoff_s) < cutoff_s
         ]
         if len(pdbs) > 1:
             yield f"pod {name} is covered by {len(pdbs)} PDBs"
-        is_ready = self._ready_at.get(ground_truth.uid(pod), cutoff_s) < cutoff_s
+        is_ready = self._ready_at.get(uid_of(pod), cutoff_s) < cutoff_s
         for pdb in pdbs if is_ready else ():
-            if self._pdb_exhausted_at.get(ground_truth.uid(pdb), cutoff_s) < cutoff_s:
-                yield f"PDB {ground_truth.name(pdb)} of pod {name} allows no disruptions"
+            if self._pdb_exhausted_at.get(uid_of(pdb), cutoff_s) < cutoff_s:
+                yield f"PDB {name_of(pdb)} of pod {name} allows no disruptions"
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
         obj, exists = entry.obj, entry.type != "DELETED"
         match obj.get("kind"):
             case "Pod":
-                is_annotated = (
-                    ground_truth.get_annotations(obj).get(names.DO_NOT_EVICT) == names.TRUE
-                )
+                is_annotated = get_annotations(obj).get(names.DO_NOT_EVICT) == names.TRUE
                 self._track(self._annotated_at, obj, holds=exists and is_annotated)
-                self._track(self._ready_at, obj, holds=exists and _is_pod_ready(obj))
+                self._track(self._ready_at, obj, holds=exists and has_condition(obj, "Ready"))
             case "Node":
-                is_annotated = names.DO_NOT_DISRUPT in ground_truth.get_annotations(obj)
+                is_annotated = names.DO_NOT_DISRUPT in get_annotations(obj)
                 self._track(self._annotated_at, obj, holds=exists and is_annotated)
             case "PodDisruptionBudget":
                 is_same = entry.old is not None and entry.old["spec"] == obj["spec"]
@@ -158,14 +163,9 @@ class ProtectionInvariant:
 
     def _track(self, since: dict[str, float], obj: JSON, *, holds: bool) -> None:
         if holds:
-            since.setdefault(ground_truth.uid(obj), self._truth.time_s())
+            since.setdefault(uid_of(obj), self._truth.time_s())
         else:
-            since.pop(ground_truth.uid(obj), None)
-
-
-def _is_pod_ready(pod: JSON) -> bool:
-    conditions = (pod.get("status") or {}).get("conditions") or ()
-    return any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
+            since.pop(uid_of(obj), None)
 
 
 def _pdb_selects(pdb: JSON, pod: JSON) -> bool:
@@ -203,35 +203,30 @@ class CooldownInvariant:
                 yield from self._check_pod(pod, command, after_s)
 
     def _check_pod(self, pod: JSON, command: JSON, after_s: float) -> Iterator[str]:
-        for command_uid, at_s in self._moved.get(ground_truth.owner_uid(pod), {}).items():
-            if command_uid != ground_truth.uid(command) and at_s > after_s:
-                yield (
-                    f"the workload of pod {ground_truth.name(pod)} was already moved at "
-                    f"t={at_s:.0f}s"
-                )
+        for command_uid, at_s in self._moved.get(owner_uid(pod), {}).items():
+            if command_uid != uid_of(command) and at_s > after_s:
+                yield (f"the workload of pod {name_of(pod)} was already moved at t={at_s:.0f}s")
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         old, new = entry.old, entry.obj
         if new.get("kind") == "Disruption":
             if entry.type == "DELETED" and not writer:
-                self._forget(ground_truth.uid(new))
+                self._forget(uid_of(new))
             return
-        if new.get("kind") != "Pod" or not writer or old is None or ground_truth.is_deleting(old):
+        if new.get("kind") != "Pod" or not writer or old is None or is_deleting(old):
             return
         command = command_history.evicting_command(self._truth, old)
         if command is None:
             return
         # A pod that arrived after validation tolerates the cordon; the command could not know.
-        if ground_truth.created_at(old) > ground_truth.created_at(
-            command
-        ) and not _is_in_moved_status(old, command):
+        if created_at(old) > created_at(command) and not _is_in_moved_status(old, command):
             return
         # A command deletes nothing before validation, so this drain follows a user's deletion.
-        if ground_truth.uid(command) not in self._history.validated_at:
+        if uid_of(command) not in self._history.validated_at:
             return
-        if ground_truth.owner_uid(old):
-            by_command = self._moved.setdefault(ground_truth.owner_uid(old), {})
-            by_command[ground_truth.uid(command)] = self._truth.time_s()
+        if owner_uid(old):
+            by_command = self._moved.setdefault(owner_uid(old), {})
+            by_command[uid_of(command)] = self._truth.time_s()
 
     def _forget(self, command: str) -> None:
         """A user deleted the Disruption, so unmoor has lost the record too."""
@@ -241,8 +236,8 @@ class CooldownInvariant:
 
 def _is_in_moved_status(pod: JSON, command: JSON) -> bool:
     """Return whether validation recorded the pod's owner in ``status.moved``."""
-    moved = (command.get("status") or {}).get("moved") or ()
-    return ground_truth.owner_uid(pod) in {owner["uid"] for owner in moved}
+    moved = get_status(command).get("moved") or ()
+    return owner_uid(pod) in {owner["uid"] for owner in moved}
 
 
 HOUR_S = 3600.0
@@ -277,7 +272,7 @@ class BudgetInvariant:
         requested: dict[str, Counter[str]] = {}
         for candidate in command["spec"].get("nodes") or ():
             node = self._truth.get("Node", candidate["name"])
-            if node is None or ground_truth.uid(node) != candidate["uid"]:
+            if node is None or uid_of(node) != candidate["uid"]:
                 continue
             if reason := self._reason(command, node):
                 requested.setdefault(_budget_provisioner(node), Counter())[reason] += 1
@@ -291,7 +286,7 @@ class BudgetInvariant:
             return spec.budget_reason
         if self._history.known_pods(node, command):
             return "Underutilized"
-        changed_s = self._truth.pods_changed_at.get(ground_truth.name(node), -inf)
+        changed_s = self._truth.pods_changed_at.get(name_of(node), -inf)
         is_recent = changed_s >= self._truth.time_s() - self._history.tolerances.staleness_s
         return "" if is_recent else "Empty"
 
@@ -311,8 +306,8 @@ class BudgetInvariant:
             if owner == provisioner and at >= cutoff_s
         ]
         disrupting = sum(
-            ground_truth.uid(node) not in excluded
-            and self._disrupting_since.get(ground_truth.uid(node), cutoff_s) < cutoff_s
+            uid_of(node) not in excluded
+            and self._disrupting_since.get(uid_of(node), cutoff_s) < cutoff_s
             for node in owned
         )
         for reason, count in requested.items():
@@ -348,10 +343,8 @@ class BudgetInvariant:
         """Return whether the budget is active under any tolerated skew and staleness."""
         if "schedule" not in budget:
             return True
-        minute, length = (
-            HOURLY_SCHEDULE.fullmatch(budget["schedule"]),
-            DURATION_MINUTES.fullmatch(budget["duration"]),
-        )
+        minute = HOURLY_SCHEDULE.fullmatch(budget["schedule"])
+        length = DURATION_MINUTES.fullmatch(budget["duration"])
         assert minute is not None, "the budget invariant supports only hourly schedules"
         assert length is not None, "the budget invariant supports only durations in minutes"
         skew_s = self._history.tolerances.skew_s
@@ -364,19 +357,16 @@ class BudgetInvariant:
         obj, now_s = entry.obj, self._truth.time_s()
         match obj.get("kind"):
             case "Provisioner":
-                self._record_budgets(
-                    ground_truth.name(obj), ground_truth.get_annotations(obj).get(names.BUDGETS, "")
-                )
+                self._record_budgets(name_of(obj), get_annotations(obj).get(names.BUDGETS, ""))
             case "Node" if entry.type == "DELETED":
-                self._disrupting_since.pop(ground_truth.uid(obj), None)
-                self._deleted_nodes[ground_truth.uid(obj)] = (_budget_provisioner(obj), now_s)
+                self._disrupting_since.pop(uid_of(obj), None)
+                self._deleted_nodes[uid_of(obj)] = (_budget_provisioner(obj), now_s)
             case "Node":
                 self._record_disrupting(obj)
-            case "Machine" if ground_truth.is_deleting(obj) or entry.type == "DELETED":
-                provider_id = (obj.get("status") or {}).get("providerID", "")
-                for node in self._truth.all("Node") if provider_id else ():
-                    if node["spec"].get("providerID") == provider_id:
-                        self._record_disrupting(node)
+            case "Machine" if is_deleting(obj) or entry.type == "DELETED":
+                provider_id = get_status(obj).get("providerID", "")
+                for node in self._truth.nodes_for(provider_id):
+                    self._record_disrupting(node)
             case _:
                 pass
 
@@ -387,17 +377,15 @@ class BudgetInvariant:
 
     def _record_disrupting(self, node: JSON) -> None:
         machines = self._truth.machines_for(node["spec"].get("providerID", ""))
-        is_deleting = ground_truth.is_deleting(node) or any(
-            ground_truth.is_deleting(m) for m in machines
-        )
+        is_deleted = is_deleting(node) or any(is_deleting(m) for m in machines)
         if (
-            is_deleting
-            or names.DISRUPTION in ground_truth.get_annotations(node)
-            or not _is_node_ready(node)
+            is_deleted
+            or names.DISRUPTION in get_annotations(node)
+            or not has_condition(node, "Ready")
         ):
-            self._disrupting_since.setdefault(ground_truth.uid(node), self._truth.time_s())
+            self._disrupting_since.setdefault(uid_of(node), self._truth.time_s())
         else:
-            self._disrupting_since.pop(ground_truth.uid(node), None)
+            self._disrupting_since.pop(uid_of(node), None)
 
 
 def _budget_provisioner(node: JSON) -> str:
@@ -405,11 +393,6 @@ def _budget_provisioner(node: JSON) -> str:
     labels = node["metadata"].get("labels") or {}
     is_initialized = labels.get(names.INITIALIZED) == names.TRUE
     return str(labels.get(names.PROVISIONER_NAME, "")) if is_initialized else ""
-
-
-def _is_node_ready(node: JSON) -> bool:
-    conditions = (node.get("status") or {}).get("conditions") or ()
-    return any((c["type"], c["status"]) == ("Ready", "True") for c in conditions)
 
 
 def _resolve_node_count(nodes: Any, total: int) -> int:

@@ -141,11 +141,11 @@ class GroundTruth(msgspec.Struct, eq=False):
     def machines_for(self, provider_id: str) -> list[JSON]:
         if not provider_id:
             return []
-        return [
-            m
-            for m in self.all("Machine")
-            if (m.get("status") or {}).get("providerID") == provider_id
-        ]
+        return [m for m in self.all("Machine") if get_status(m).get("providerID") == provider_id]
+
+    def nodes_for(self, provider_id: str) -> list[JSON]:
+        nodes = self.all("Node") if provider_id else ()
+        return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
     def provisioner_for(self, node: JSON) -> JSON | None:
         labels = node["metadata"].get("labels") or {}
@@ -166,13 +166,13 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     def is_managed_machine(self, machine: JSON) -> bool:
         """Return whether it names this cluster and is unlaunched or in the simulated cloud."""
-        provider_id = (machine.get("status") or {}).get("providerID", "")
+        provider_id = get_status(machine).get("providerID", "")
         is_simulated = not provider_id or provider_id.startswith(f"{SIMULATED_SCHEME}://")
         return is_simulated and get_annotations(machine).get(names.MANAGED_BY) == self.cluster
 
     def uids_needing_capacity(self, window_s: float) -> list[str]:
         """Return the UIDs of pods that are unschedulable or on a deleted node, or recently were."""
-        uids = [uid(pod) for pod in self.all("Pod") if self._needs_capacity(pod)]
+        uids = [uid_of(pod) for pod in self.all("Pod") if self._needs_capacity(pod)]
         cutoff = self.time_s() - window_s
         uids += [key for key, until in self.needed_capacity_until.items() if until >= cutoff]
         return sorted(set(uids))
@@ -181,7 +181,7 @@ class GroundTruth(msgspec.Struct, eq=False):
         """Return the pods of ``uids_needing_capacity``, in their current or last state."""
         current = [pod for pod in self.all("Pod") if self._needs_capacity(pod)]
         cutoff = self.time_s() - window_s
-        current_uids = {uid(pod) for pod in current}
+        current_uids = {uid_of(pod) for pod in current}
         recent = [
             self.last_seen[pod_uid]
             for pod_uid, until in self.needed_capacity_until.items()
@@ -191,7 +191,7 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     def is_unseen_command(self, command: JSON, writer: str, window_s: float) -> bool:
         """Return whether another process started the command within ``window_s``."""
-        creator, at = self.command_starts.get(uid(command), (writer, 0.0))
+        creator, at = self.command_starts.get(uid_of(command), (writer, 0.0))
         return creator != writer and at > self.time_s() - window_s
 
     def commands_since(self, window_s: float) -> list[JSON]:
@@ -213,7 +213,7 @@ class GroundTruth(msgspec.Struct, eq=False):
         kind = entry.obj.get("kind")
         if self._frees_capacity(entry, writer):
             obj = entry.obj
-            target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name(obj)
+            target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name_of(obj)
             self.capacity_changed_at[target] = self.time_s()
         if kind == "Pod":
             self._record_pod(entry)
@@ -238,7 +238,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             case "Machine":
                 if old is None:
                     return not writer
-                return (old.get("status") or {}) != (new.get("status") or {})
+                return get_status(old) != get_status(new)
             case _:
                 return False
 
@@ -249,62 +249,62 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.pods_changed_at[node] = self.time_s()
         needed_capacity = entry.old is not None and self._needs_capacity(entry.old)
         if needed_capacity and (entry.type == "DELETED" or not self._needs_capacity(pod)):
-            self.needed_capacity_until[uid(pod)] = self.time_s()
+            self.needed_capacity_until[uid_of(pod)] = self.time_s()
             assert entry.old is not None
-            self.last_seen[uid(pod)] = entry.old
+            self.last_seen[uid_of(pod)] = entry.old
         if entry.type == "DELETED":
             return
-        if pod["spec"].get("nodeName") and uid(pod) not in self.bound_at:
-            self.bound_at[uid(pod)] = self.time_s()
+        if pod["spec"].get("nodeName") and uid_of(pod) not in self.bound_at:
+            self.bound_at[uid_of(pod)] = self.time_s()
 
     def _record_machine(self, entry: WriteRecord, writer: str) -> None:
         attempt = get_annotations(entry.obj).get(names.LAUNCH_ATTEMPT)
         if attempt:
-            self.launch_tokens.add(f"{uid(entry.obj)}-{attempt}")
+            self.launch_tokens.add(f"{uid_of(entry.obj)}-{attempt}")
         if writer and entry.type == "ADDED":
-            self.created_machines[uid(entry.obj)] = (writer, self.time_s())
+            self.created_machines[uid_of(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}
         provider_id = status.get("providerID")
         conditions = [(c["type"], c["status"]) for c in status.get("conditions") or ()]
         if ("MachineInitialized", "True") in conditions:
-            self.initialized_machines.add(uid(entry.obj))
+            self.initialized_machines.add(uid_of(entry.obj))
         if provider_id and entry.type == "DELETED":
             self.orphaned_at[provider_id] = self.time_s()
         if provider_id:
-            self.launched_at.setdefault(uid(entry.obj), self.time_s())
+            self.launched_at.setdefault(uid_of(entry.obj), self.time_s())
         if provider_id and is_deleting(entry.obj):
-            nodes = [n for n in self.all("Node") if n["spec"].get("providerID") == provider_id]
-            self.deleted_nodes |= {name(n) for n in nodes if self.is_managed_node(n)}
+            nodes = self.nodes_for(provider_id)
+            self.deleted_nodes |= {name_of(n) for n in nodes if self.is_managed_node(n)}
 
     def _record_command(self, entry: WriteRecord, writer: str) -> None:
         old, new = entry.old, entry.obj
         if entry.type == "ADDED":
             self.command_counts[new["spec"].get("method", "")] += 1
-            self.command_starts[uid(new)] = (writer, self.time_s())
-            self.ended_at.pop(name(new), None)
+            self.command_starts[uid_of(new)] = (writer, self.time_s())
+            self.ended_at.pop(name_of(new), None)
             return
         if entry.type == "DELETED" or not is_active(new):
-            self.ended_at.setdefault(name(new), self.time_s())
+            self.ended_at.setdefault(name_of(new), self.time_s())
         is_deleted = entry.type == "DELETED" or is_deleting(new)
         if old is not None and is_active(old) and is_deleted and not writer:
-            self.user_deleted_commands[uid(new)] = (old, self.time_s())
+            self.user_deleted_commands[uid_of(new)] = (old, self.time_s())
 
     def _record_node(self, entry: WriteRecord, writer: str) -> None:
         node = entry.obj
         if entry.type == "DELETED":
-            self.cordoned_by.pop(uid(node), None)
+            self.cordoned_by.pop(uid_of(node), None)
         was_cordoned = bool(entry.old and entry.old["spec"].get("unschedulable"))
         if not node["spec"].get("unschedulable"):
-            self.cordoned_by.pop(uid(node), None)
+            self.cordoned_by.pop(uid_of(node), None)
         elif not was_cordoned:
-            self.cordoned_by[uid(node)] = writer or USER
+            self.cordoned_by[uid_of(node)] = writer or USER
         if is_deleting(node) and self.is_managed_node(node):
-            self.deleted_nodes.add(name(node))
+            self.deleted_nodes.add(name_of(node))
 
     def record_eviction(self, pod: JSON) -> None:
-        if uid(pod) in self.evicted:
+        if uid_of(pod) in self.evicted:
             return
-        self.evicted.add(uid(pod))
+        self.evicted.add(uid_of(pod))
         self.eviction_counts[pod["spec"].get("nodeName", ""), owner_uid(pod)] += 1
 
 
@@ -312,11 +312,11 @@ def typed(body: JSON) -> Any:
     return msgspec.convert(body, KINDS[body["kind"]].type, strict=False)
 
 
-def name(obj: JSON) -> str:
+def name_of(obj: JSON) -> str:
     return str(obj["metadata"]["name"])
 
 
-def uid(obj: JSON) -> str:
+def uid_of(obj: JSON) -> str:
     return str(obj["metadata"]["uid"])
 
 
@@ -359,11 +359,11 @@ def is_workload(pod: JSON) -> bool:
         return False
     if names.MIRROR_POD in get_annotations(pod):
         return False
-    return (pod.get("status") or {}).get("phase") not in TERMINAL_POD_PHASES
+    return get_status(pod).get("phase") not in TERMINAL_POD_PHASES
 
 
 def is_unschedulable(pod: JSON) -> bool:
-    conditions = (pod.get("status") or {}).get("conditions") or ()
+    conditions = get_status(pod).get("conditions") or ()
     return any(
         (condition["type"], condition["status"], condition.get("reason"))
         == ("PodScheduled", "False", "Unschedulable")
@@ -392,12 +392,22 @@ def user_owned_fields(provisioner: JSON) -> JSON:
 
 
 def is_terminating(instance: JSON) -> bool:
-    phase = (instance.get("status") or {}).get("phase", "Pending")
+    phase = get_status(instance).get("phase", "Pending")
     return bool(instance["spec"].get("terminate")) or phase in {"ShuttingDown", "Terminated"}
 
 
 def is_active(disruption: JSON) -> bool:
     """Return whether the command is in progress and not observe-only."""
-    phase = (disruption.get("status") or {}).get("phase", "Pending")
+    phase = get_status(disruption).get("phase", "Pending")
     is_observed = bool((disruption.get("spec") or {}).get("observed"))
     return phase not in FINAL_COMMAND_PHASES and not is_deleting(disruption) and not is_observed
+
+
+def get_status(obj: JSON | None) -> JSON:
+    """Return the object's status; {} if it has none or is gone."""
+    return (obj or {}).get("status") or {}
+
+
+def has_condition(obj: JSON | None, condition: str) -> bool:
+    conditions = get_status(obj).get("conditions") or ()
+    return any((entry["type"], entry["status"]) == (condition, "True") for entry in conditions)

@@ -12,9 +12,22 @@ from unmoor.model import names, quantity
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Ref
-from unmoor.sim.invariants import command_history, ground_truth, replacements
+from unmoor.sim.invariants import command_history, replacements
 from unmoor.sim.invariants.command_history import CommandHistory
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.ground_truth import (
+    USER,
+    GroundTruth,
+    finalizers,
+    get_annotations,
+    get_status,
+    is_active,
+    is_deleting,
+    is_terminating,
+    is_unschedulable,
+    is_workload,
+    name_of,
+    uid_of,
+)
 from unmoor.sim.invariants.methods import METHODS
 
 
@@ -25,7 +38,7 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
     validation, it has deleted no node and has no replacement in flight.
     """
     truth = history.truth
-    nodes = {ground_truth.uid(node): node for node in truth.all("Node")}
+    nodes = {uid_of(node): node for node in truth.all("Node")}
     for command in truth.all("Disruption"):
         phase = command_history.command_phase(command)
         status = command.get("status") or {}
@@ -33,11 +46,11 @@ def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]
         candidates = [c for c in command["spec"].get("nodes") or () if c["name"] not in left_out]
         for candidate in candidates if phase == "Succeeded" else ():
             node = nodes.get(candidate["uid"])
-            if node is not None and not ground_truth.is_deleting(node):
+            if node is not None and not is_deleting(node):
                 yield f"the command succeeded, but node {candidate['name']} still exists", command
-        was_validated = ground_truth.uid(command) in history.validated_at
+        was_validated = uid_of(command) in history.validated_at
         for candidate in () if was_validated else command["spec"].get("nodes") or ():
-            if history.deleted_for.get(candidate["uid"]) == ground_truth.uid(command):
+            if history.deleted_for.get(candidate["uid"]) == uid_of(command):
                 yield f"the command deleted {candidate['name']} without passing validation", command
         if phase == "Cancelled" and not was_validated:
             for replacement in _in_flight_replacements(truth, command):
@@ -49,11 +62,10 @@ def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
     replacement_names = {r["name"] for r in command["spec"].get("replacements") or ()}
     for machine in truth.all("Machine"):
         is_replacement = (
-            ground_truth.name(machine) in replacement_names
-            and ground_truth.uid(machine) in truth.created_machines
+            name_of(machine) in replacement_names and uid_of(machine) in truth.created_machines
         )
-        if is_replacement and ground_truth.uid(machine) not in truth.initialized_machines:
-            yield ground_truth.name(machine)
+        if is_replacement and uid_of(machine) not in truth.initialized_machines:
+            yield name_of(machine)
 
 
 LivenessGap = tuple[str, Ref]
@@ -81,38 +93,31 @@ def _ref(obj: JSON) -> Ref:
 
 def _deleted_nodes_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     for node in truth.all("Node"):
-        has_finalizer = names.TERMINATION_FINALIZER in ground_truth.finalizers(node)
-        if ground_truth.is_deleting(node) and truth.is_managed_node(node) and has_finalizer:
-            yield f"node {ground_truth.name(node)} was deleted but still exists", _ref(node)
+        has_finalizer = names.TERMINATION_FINALIZER in finalizers(node)
+        if is_deleting(node) and truth.is_managed_node(node) and has_finalizer:
+            yield f"node {name_of(node)} was deleted but still exists", _ref(node)
 
 
 def _deleted_machines_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     for machine in truth.all("Machine"):
-        if ground_truth.is_deleting(machine) and truth.is_managed_machine(machine):
-            yield (
-                f"machine {ground_truth.name(machine)} was deleted but still exists",
-                _ref(machine),
-            )
+        if is_deleting(machine) and truth.is_managed_machine(machine):
+            yield (f"machine {name_of(machine)} was deleted but still exists", _ref(machine))
 
 
 def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
     """Exempts an instance with a node whose Provisioner is gone: a user must decide (T03)."""
     tokens = set()
     for machine in truth.all("Machine"):
-        attempt = ground_truth.get_annotations(machine).get(names.LAUNCH_ATTEMPT, "")
-        tokens.add(f"{ground_truth.uid(machine)}-{attempt}")
+        attempt = get_annotations(machine).get(names.LAUNCH_ATTEMPT, "")
+        tokens.add(f"{uid_of(machine)}-{attempt}")
     for instance in truth.all("Instance"):
         spec = instance["spec"]
-        if spec.get("cluster") != truth.cluster or ground_truth.is_terminating(instance):
+        if spec.get("cluster") != truth.cluster or is_terminating(instance):
             continue
-        if truth.machines_for(
-            f"{SIMULATED_SCHEME}:///{spec['zone']}/{ground_truth.name(instance)}"
-        ):
+        if truth.machines_for(f"{SIMULATED_SCHEME}:///{spec['zone']}/{name_of(instance)}"):
             continue
         provisioner = (spec.get("labels") or {}).get(names.PROVISIONER_NAME, "")
-        claimed = [
-            n for n in truth.all("Node") if ground_truth.name(n) == ground_truth.name(instance)
-        ]
+        claimed = [n for n in truth.all("Node") if name_of(n) == name_of(instance)]
         if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
             continue
         state = (
@@ -120,75 +125,69 @@ def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
             if spec.get("token") in tokens
             else "without a Machine"
         )
-        yield f"instance {ground_truth.name(instance)} is running {state}", _ref(instance)
+        yield f"instance {name_of(instance)} is running {state}", _ref(instance)
 
 
 def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
     for machine in truth.all("Machine"):
-        provider_id = (machine.get("status") or {}).get("providerID", "")
+        provider_id = get_status(machine).get("providerID", "")
         if not truth.is_managed_machine(machine):
             continue
         instance = truth.instance_for(provider_id)
-        if provider_id and (instance is None or ground_truth.is_terminating(instance)):
-            yield f"machine {ground_truth.name(machine)} no longer has an instance", _ref(machine)
+        if provider_id and (instance is None or is_terminating(instance)):
+            yield f"machine {name_of(machine)} no longer has an instance", _ref(machine)
 
 
 def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A Machine that never registers is eventually deleted."""
     for machine in truth.all("Machine"):
-        conditions = (machine.get("status") or {}).get("conditions") or ()
+        conditions = get_status(machine).get("conditions") or ()
         true_conditions = [c["type"] for c in conditions if c["status"] == "True"]
         if truth.is_managed_machine(machine) and "MachineRegistered" not in true_conditions:
             yield (
-                f"machine {ground_truth.name(machine)} never registered and was not deleted",
+                f"machine {name_of(machine)} never registered and was not deleted",
                 _ref(machine),
             )
 
 
 def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A node outside any active command keeps no annotation or cordon from unmoor."""
-    active = {ground_truth.name(c) for c in truth.all("Disruption") if ground_truth.is_active(c)}
+    active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
     for node in truth.all("Node"):
-        node_annotations = ground_truth.get_annotations(node)
-        if ground_truth.is_deleting(node) or node_annotations.get(names.DISRUPTION) in active:
+        node_annotations = get_annotations(node)
+        if is_deleting(node) or node_annotations.get(names.DISRUPTION) in active:
             continue
         if names.DISRUPTION in node_annotations:
-            yield f"node {ground_truth.name(node)} still has a disruption annotation", _ref(node)
-        writer = truth.cordoned_by.get(ground_truth.uid(node), ground_truth.USER)
-        if node["spec"].get("unschedulable") and writer != ground_truth.USER:
-            yield f"node {ground_truth.name(node)} is still cordoned by {writer}", _ref(node)
+            yield f"node {name_of(node)} still has a disruption annotation", _ref(node)
+        writer = truth.cordoned_by.get(uid_of(node), USER)
+        if node["spec"].get("unschedulable") and writer != USER:
+            yield f"node {name_of(node)} is still cordoned by {writer}", _ref(node)
 
 
 def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
     """With no active command, no node has the soft taint, managed or not."""
-    if any(map(ground_truth.is_active, truth.all("Disruption"))):
+    if any(map(is_active, truth.all("Disruption"))):
         return
     for node in truth.all("Node"):
         taints = node["spec"].get("taints") or ()
         if any((t["key"], t.get("value")) == (names.SOFT_TAINT, names.TRUE) for t in taints):
-            yield (
-                f"node {ground_truth.name(node)} still has the {names.SOFT_TAINT} taint",
-                _ref(node),
-            )
+            yield (f"node {name_of(node)} still has the {names.SOFT_TAINT} taint", _ref(node))
 
 
 def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
     """After its command ends, a replacement is an ordinary Machine or is gone."""
-    active = {ground_truth.name(c) for c in truth.all("Disruption") if ground_truth.is_active(c)}
+    active = {name_of(c) for c in truth.all("Disruption") if is_active(c)}
     for machine in truth.all("Machine"):
         name = replacements.replacement_for(machine)
         if name and name not in active and truth.is_managed_machine(machine):
-            yield (
-                f"machine {ground_truth.name(machine)} is still a replacement for {name}",
-                _ref(machine),
-            )
+            yield (f"machine {name_of(machine)} is still a replacement for {name}", _ref(machine))
 
 
 def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
     for command in truth.all("Disruption"):
-        if ground_truth.is_active(command):
-            phase = (command.get("status") or {}).get("phase", "Pending")
-            yield f"disruption {ground_truth.name(command)} is still {phase}", _ref(command)
+        if is_active(command):
+            phase = get_status(command).get("phase", "Pending")
+            yield f"disruption {name_of(command)} is still {phase}", _ref(command)
 
 
 def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -198,12 +197,12 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
     """
     for node in () if _is_circuit_breaker_open(truth) else truth.all("Node"):
         provisioner = truth.provisioner_for(node)
-        if provisioner is None or not truth.is_managed_node(node) or ground_truth.is_deleting(node):
+        if provisioner is None or not truth.is_managed_node(node) or is_deleting(node):
             continue
         is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
         if not is_initialized or not truth.machines_for(node["spec"].get("providerID", "")):
             continue
-        if names.DO_NOT_DISRUPT in ground_truth.get_annotations(node):
+        if names.DO_NOT_DISRUPT in get_annotations(node):
             continue
         for method, spec in METHODS.items():
             reason = (
@@ -213,7 +212,7 @@ def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
             )
             if reason:
                 yield (
-                    f"node {ground_truth.name(node)} is overdue for removal by {method}: {reason}",
+                    f"node {name_of(node)} is overdue for removal by {method}: {reason}",
                     _ref(node),
                 )
 
@@ -243,9 +242,9 @@ def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
     """No pod stays bound to a deleted node, unless it has a finalizer."""
     for pod in truth.all("Pod"):
         node = pod["spec"].get("nodeName", "")
-        if not node or ground_truth.finalizers(pod) or truth.get("Node", node) is not None:
+        if not node or finalizers(pod) or truth.get("Node", node) is not None:
             continue
-        yield f"pod {ground_truth.name(pod)} is bound to deleted node {node}", _ref(pod)
+        yield f"pod {name_of(pod)} is bound to deleted node {node}", _ref(pod)
 
 
 def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
@@ -255,17 +254,15 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
             obj
             for obj in (*truth.all("Machine"), *truth.all("Node"))
             if (obj["metadata"].get("labels") or {}).get(names.PROVISIONER_NAME)
-            == ground_truth.name(provisioner)
+            == name_of(provisioner)
         ]
         machines = [obj for obj in owned if obj["kind"] == "Machine"]
-        if ground_truth.is_deleting(provisioner) or (
-            owned and not any(map(truth.is_managed_machine, machines))
-        ):
+        if is_deleting(provisioner) or (owned and not any(map(truth.is_managed_machine, machines))):
             continue
         cores = {}
         for obj in owned:
             status = obj.get("status") or {}
-            key = status.get("providerID") or obj["spec"].get("providerID") or ground_truth.uid(obj)
+            key = status.get("providerID") or obj["spec"].get("providerID") or uid_of(obj)
             cores[key] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
         status = provisioner.get("status") or {}
         reported = quantity.parse((status.get("resources") or {}).get("cpu", 0))
@@ -273,7 +270,7 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
             reported_text = f"reports {quantity.format_decimal(reported)} cores"
             actual = quantity.format_decimal(sum(cores.values()))
             yield (
-                f"provisioner {ground_truth.name(provisioner)} {reported_text} but has {actual}",
+                f"provisioner {name_of(provisioner)} {reported_text} but has {actual}",
                 _ref(provisioner),
             )
 
@@ -281,13 +278,13 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
 def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
     """Applies only while some Provisioner has no limits."""
     has_unlimited_provisioner = any(
-        not ground_truth.is_deleting(provisioner) and not provisioner["spec"].get("limits")
+        not is_deleting(provisioner) and not provisioner["spec"].get("limits")
         for provisioner in truth.all("Provisioner")
     )
     for pod in truth.all("Pod") if has_unlimited_provisioner else ():
-        is_pending = not pod["spec"].get("nodeName") and not ground_truth.is_deleting(pod)
-        if is_pending and ground_truth.is_workload(pod) and ground_truth.is_unschedulable(pod):
-            yield f"pod {ground_truth.name(pod)} is still unschedulable", _ref(pod)
+        is_pending = not pod["spec"].get("nodeName") and not is_deleting(pod)
+        if is_pending and is_workload(pod) and is_unschedulable(pod):
+            yield f"pod {name_of(pod)} is still unschedulable", _ref(pod)
 
 
 LIVENESS_CHECKS: dict[str, LivenessCheck] = {

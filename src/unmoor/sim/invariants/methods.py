@@ -12,8 +12,14 @@ from datetime import timedelta
 import msgspec
 
 from unmoor.model.core.meta import JSON
-from unmoor.sim.invariants import ground_truth
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    created_at,
+    deleted_at,
+    is_deleting,
+    is_workload,
+    name_of,
+)
 
 EMPTY_REMOVAL_SLACK_S = 120.0
 """An empty node must be gone this long after its TTL."""
@@ -62,21 +68,21 @@ def _has_ttl(provisioner: JSON) -> bool:
 
 def _emptiness_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
     ttl_s = provisioner["spec"]["ttlSecondsAfterEmpty"]
-    if any(_occupies_node(truth, pod) for pod in truth.pods_on(ground_truth.name(node))):
+    if any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""
     # Measured from the later of the node's creation and its last pod change.
-    age_s = (truth.now() - ground_truth.created_at(node)).total_seconds()
-    empty_s = truth.time_s() - truth.pods_changed_at.get(ground_truth.name(node), 0.0)
+    age_s = (truth.now() - created_at(node)).total_seconds()
+    empty_s = truth.time_s() - truth.pods_changed_at.get(name_of(node), 0.0)
     is_late = min(age_s, empty_s) > ttl_s + EMPTY_REMOVAL_SLACK_S
     return f"it has been empty for longer than {ttl_s} s" if is_late else ""
 
 
 def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:
-    if not ground_truth.is_workload(pod):
+    if not is_workload(pod):
         return False
-    if not ground_truth.is_deleting(pod):
+    if not is_deleting(pod):
         return True
-    return truth.now() < ground_truth.deleted_at(pod) + timedelta(seconds=STUCK_S)
+    return truth.now() < deleted_at(pod) + timedelta(seconds=STUCK_S)
 
 
 # Consolidation. Savings are tested in tests/engine and tests/policy.
@@ -99,10 +105,10 @@ def _has_lifetime(provisioner: JSON) -> bool:
 
 def _expiration_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
     ttl_s = provisioner["spec"]["ttlSecondsUntilExpired"]
-    if any(_occupies_node(truth, pod) for pod in truth.pods_on(ground_truth.name(node))):
+    if any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""
-    age_s = (truth.now() - ground_truth.created_at(node)).total_seconds()
-    empty_s = truth.time_s() - truth.pods_changed_at.get(ground_truth.name(node), 0.0)
+    age_s = (truth.now() - created_at(node)).total_seconds()
+    empty_s = truth.time_s() - truth.pods_changed_at.get(name_of(node), 0.0)
     is_late = min(age_s - ttl_s, empty_s) > EMPTY_REMOVAL_SLACK_S
     return f"it is empty and older than {ttl_s} s" if is_late else ""
 

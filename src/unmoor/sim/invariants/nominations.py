@@ -29,10 +29,19 @@ from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import ground_truth, replacements, spare_capacity
+from unmoor.sim.invariants import replacements, spare_capacity
 from unmoor.sim.invariants.change_log import TOPOLOGY_CONSTRAINTS, ChangeLog
 from unmoor.sim.invariants.command_history import command_phase
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.ground_truth import (
+    USER,
+    GroundTruth,
+    get_annotations,
+    get_status,
+    is_deleting,
+    is_workload,
+    name_of,
+    uid_of,
+)
 
 NOMINATION_IS_FEASIBLE = "promises-are-kept"
 MACHINE_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"
@@ -112,9 +121,9 @@ class NominationChecker:
     def _record_command(self, entry: WriteRecord) -> None:
         is_unvalidated = entry.type != "DELETED" and command_phase(entry.obj) == "Pending"
         if is_unvalidated:
-            self._validated_at.pop(ground_truth.name(entry.obj), None)
+            self._validated_at.pop(name_of(entry.obj), None)
         else:
-            self._validated_at.setdefault(ground_truth.name(entry.obj), self._truth.time_s())
+            self._validated_at.setdefault(name_of(entry.obj), self._truth.time_s())
 
     def check(self, batch: NominationBatch, staleness_s: float) -> None:
         truth = self._truth
@@ -136,15 +145,15 @@ class NominationChecker:
             if name in batch.failed:
                 continue
             existing = filter(None, map(bodies.get, keys))
-            uids = [ground_truth.uid(body) for body in existing if _still_needs_node(truth, body)]
+            uids = [uid_of(body) for body in existing if _still_needs_node(truth, body)]
             truth.nominations.update(dict.fromkeys(uids, (target, batch.at_s)))
             truth.nominated_machines |= {
-                ground_truth.uid(machine) for machine in (truth.get("Machine", name),) if machine
+                uid_of(machine) for machine in (truth.get("Machine", name),) if machine
             }
             created = truth.get("Machine", name) if name in batch.created else None
             if created is not None:
-                self._unlaunched[ground_truth.uid(created)] = (keys, cutoff)
-                self._intended_pods[ground_truth.uid(created)] = frozenset(uids)
+                self._unlaunched[uid_of(created)] = (keys, cutoff)
+                self._intended_pods[uid_of(created)] = frozenset(uids)
                 self._check_capacity(created)
 
     def _violations(self, batch: NominationBatch, cutoff: float) -> Iterator[InfeasibleNomination]:
@@ -188,10 +197,10 @@ class NominationChecker:
     def _is_cordon_revocable(self, target: str, cutoff: float) -> bool:
         """Return whether a command cordoned the node and would release it for a pod (R58)."""
         node = self._truth.get("Node", target.removeprefix("node/"))
-        writer = self._truth.cordoned_by.get(ground_truth.uid(node)) if node is not None else None
-        if node is None or writer in {None, ground_truth.USER}:
+        writer = self._truth.cordoned_by.get(uid_of(node)) if node is not None else None
+        if node is None or writer in {None, USER}:
             return False
-        command = ground_truth.get_annotations(node).get(names.DISRUPTION, "")
+        command = get_annotations(node).get(names.DISRUPTION, "")
         return bool(command) and self._validated_at.get(command, inf) >= cutoff
 
     def _cached_infeasible(self, batch: NominationBatch) -> list[InfeasibleNomination]:
@@ -209,35 +218,28 @@ class NominationChecker:
         A pod that was bound in between has no nomination to return to.
         """
         truth, writer = self._truth, batch.writer
-        previous, nominated_at = truth.nominations.get(ground_truth.uid(pod), (target, 0.0))
-        if truth.bound_at.get(ground_truth.uid(pod), -inf) > nominated_at:
+        previous, nominated_at = truth.nominations.get(uid_of(pod), (target, 0.0))
+        if truth.bound_at.get(uid_of(pod), -inf) > nominated_at:
             return
         name = previous.removeprefix(MACHINE_PREFIX)
         machine = truth.get("Machine", name)
-        if (
-            previous == target
-            or machine is None
-            or ground_truth.is_deleting(machine)
-            or name in batch.created
-        ):
+        if previous == target or machine is None or is_deleting(machine) or name in batch.created:
             return  # The Machine is gone, even if a new one has its name.
         if replacements.is_replacement(machine):
             return  # Other pods have priority on a replacement.
-        creator, created_s = truth.created_machines.get(ground_truth.uid(machine), (writer, 0.0))
+        creator, created_s = truth.created_machines.get(uid_of(machine), (writer, 0.0))
         if creator != writer and created_s >= cutoff:
             return  # The writer may not know that Machine yet.
-        if truth.bound_at.get(ground_truth.uid(pod), -inf) > created_s:
+        if truth.bound_at.get(uid_of(pod), -inf) > created_s:
             return  # The pod was bound since, so other pods now have priority.
-        if ground_truth.uid(machine) in truth.initialized_machines and self._is_full(
-            batch, pod, previous
-        ):
+        if uid_of(machine) in truth.initialized_machines and self._is_full(batch, pod, previous):
             return
         if self._is_fit_known(machine, pod, cutoff) and self._would_fit(
             batch, machine, pod, previous
         ):
             self._report(
                 ONE_MACHINE_PER_POD,
-                f"{writer}: pod {ground_truth.name(pod)} got {target} although {previous} was in "
+                f"{writer}: pod {name_of(pod)} got {target} although {previous} was in "
                 "flight for it",
             )
 
@@ -250,10 +252,10 @@ class NominationChecker:
         others = batch.targets.get(
             f"node/{spare_capacity.scheduling_node_name(truth, previous)}", ()
         )
-        key = (pod["metadata"].get("namespace", ""), ground_truth.name(pod))
+        key = (pod["metadata"].get("namespace", ""), name_of(pod))
         together = {previous: [*(other for other in others if other != key), key]}
         return bool(others) and any(
-            n.name == ground_truth.name(pod) for n in find_infeasible(truth, together)
+            n.name == name_of(pod) for n in find_infeasible(truth, together)
         )
 
     def _is_fit_known(self, machine: JSON, pod: JSON, cutoff: float) -> bool:
@@ -262,14 +264,11 @@ class NominationChecker:
         Insufficient capacity can change the Machine's zone, which matters only to pods with
         placement constraints.
         """
-        if (
-            self._changes.target_changed_at(f"{MACHINE_PREFIX}{ground_truth.name(machine)}")
-            >= cutoff
-        ):
+        if self._changes.target_changed_at(f"{MACHINE_PREFIX}{name_of(machine)}") >= cutoff:
             return False
         if not spare_capacity.has_placement_constraints(pod):
             return True
-        is_launched = bool((machine.get("status") or {}).get("providerID"))
+        is_launched = bool(get_status(machine).get("providerID"))
         is_certain = is_launched or self._truth.has_unlimited_capacity
         return (
             is_certain
@@ -282,13 +281,13 @@ class NominationChecker:
         Pods that the batch nominates to other existing targets count for spread and affinity.
         """
         truth = self._truth
-        intended_uids = self._intended_pods.get(ground_truth.uid(machine), frozenset())
-        is_intended = ground_truth.uid(pod) in intended_uids
+        intended_uids = self._intended_pods.get(uid_of(machine), frozenset())
+        is_intended = uid_of(pod) in intended_uids
         pod_keys = [
-            (other["metadata"].get("namespace", ""), ground_truth.name(other))
+            (other["metadata"].get("namespace", ""), name_of(other))
             for other in truth.all("Pod")
-            if truth.nominations.get(ground_truth.uid(other), ("", 0.0))[0] == target
-            and (ground_truth.uid(other) in intended_uids or not is_intended)
+            if truth.nominations.get(uid_of(other), ("", 0.0))[0] == target
+            and (uid_of(other) in intended_uids or not is_intended)
         ]
         pod_keys += (
             [] if is_intended else [k for k in batch.targets.get(target, ()) if k not in pod_keys]
@@ -303,7 +302,7 @@ class NominationChecker:
             for n in find_infeasible(truth, others | {target: pod_keys})
             if n.target == target
         ]
-        return ground_truth.name(pod) not in rejected if is_intended else not rejected
+        return name_of(pod) not in rejected if is_intended else not rejected
 
     def _check_capacity(self, machine: JSON) -> None:
         """Check that a just launched Machine fits the pods it was created for.
@@ -311,10 +310,10 @@ class NominationChecker:
         Skipped if a DaemonSet changed in the meantime, or if the node already has pods because it
         registered before the launch response arrived.
         """
-        if not (machine.get("status") or {}).get("providerID"):
+        if not get_status(machine).get("providerID"):
             return
-        name = ground_truth.name(machine)
-        pod_keys, cutoff = self._unlaunched.pop(ground_truth.uid(machine), ((), 0.0))
+        name = name_of(machine)
+        pod_keys, cutoff = self._unlaunched.pop(uid_of(machine), ((), 0.0))
         node = spare_capacity.scheduling_node_name(self._truth, f"{MACHINE_PREFIX}{name}")
         is_certain = (
             pod_keys
@@ -342,18 +341,17 @@ def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dic
     """
     by_target: dict[str, list[JSON]] = {}
     for pod in truth.all("Pod"):
-        target, _ = truth.nominations.get(ground_truth.uid(pod), ("", 0.0))
-        if ground_truth.uid(pod) in pod_uids and target.startswith(MACHINE_PREFIX):
+        target, _ = truth.nominations.get(uid_of(pod), ("", 0.0))
+        if uid_of(pod) in pod_uids and target.startswith(MACHINE_PREFIX):
             by_target.setdefault(target, []).append(pod)
     counts = {}
     for target, pods in by_target.items():
-        keys = [(pod["metadata"].get("namespace", ""), ground_truth.name(pod)) for pod in pods]
+        keys = [(pod["metadata"].get("namespace", ""), name_of(pod)) for pod in pods]
         rejected = {nomination.name for nomination in find_infeasible(truth, {target: keys})}
         unconstrained = [
             pod
             for pod in pods
-            if not spare_capacity.has_placement_constraints(pod)
-            and ground_truth.name(pod) not in rejected
+            if not spare_capacity.has_placement_constraints(pod) and name_of(pod) not in rejected
         ]
         if unconstrained or not (rejected or any(map(spare_capacity.has_zonal_spread, pods))):
             counts[target.removeprefix(MACHINE_PREFIX)] = max(len(unconstrained), 1)
@@ -445,8 +443,4 @@ def _try_place(
 
 def _still_needs_node(truth: GroundTruth, pod: JSON) -> bool:
     node = pod["spec"].get("nodeName", "")
-    return (
-        ground_truth.is_workload(pod)
-        and not ground_truth.is_deleting(pod)
-        and (not node or node in truth.deleted_nodes)
-    )
+    return is_workload(pod) and not is_deleting(pod) and (not node or node in truth.deleted_nodes)

@@ -13,8 +13,15 @@ import msgspec
 from unmoor.model import names, resources
 from unmoor.model.core.meta import JSON
 from unmoor.model.resources import Resources
-from unmoor.sim.invariants import ground_truth, nominations, replacements
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants import nominations, replacements
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    created_at,
+    get_status,
+    is_deleting,
+    name_of,
+    uid_of,
+)
 
 
 def check_machine_needed(
@@ -30,30 +37,19 @@ def check_machine_needed(
     pods_per_machine = nominations.count_pods_per_machine(truth, pending_uids)
     same_batch, covered, in_flight = 0, 0, []
     for machine in truth.all("Machine"):
-        is_in_flight = not ground_truth.is_deleting(machine) and not (
-            machine.get("status") or {}
-        ).get("nodeName")
-        if (
-            machine is created
-            or ground_truth.uid(machine) not in truth.created_machines
-            or not is_in_flight
-        ):
+        is_in_flight = not is_deleting(machine) and not (machine.get("status") or {}).get(
+            "nodeName"
+        )
+        if machine is created or uid_of(machine) not in truth.created_machines or not is_in_flight:
             continue
-        if (
-            replacements.is_replacement(machine)
-            and ground_truth.name(machine) not in pods_per_machine
-        ):
+        if replacements.is_replacement(machine) and name_of(machine) not in pods_per_machine:
             continue  # Reserved for a command's pods.
-        creator, at = truth.created_machines[ground_truth.uid(machine)]
-        if (
-            creator == writer
-            and at > cutoff
-            and ground_truth.uid(machine) not in truth.nominated_machines
-        ):
+        creator, at = truth.created_machines[uid_of(machine)]
+        if creator == writer and at > cutoff and uid_of(machine) not in truth.nominated_machines:
             same_batch += 1
-        elif (creator == writer or at <= cutoff) and ground_truth.name(machine) in pods_per_machine:
-            covered += pods_per_machine[ground_truth.name(machine)]
-            in_flight.append(ground_truth.name(machine))
+        elif (creator == writer or at <= cutoff) and name_of(machine) in pods_per_machine:
+            covered += pods_per_machine[name_of(machine)]
+            in_flight.append(name_of(machine))
     if covered + same_batch + 1 > len(pending_uids):
         pods = ", ".join(pending_uids) or "none"
         message = (
@@ -106,36 +102,34 @@ class LimitsInvariant:
         limits = ((provisioner or {}).get("spec", {}).get("limits") or {}).get("resources") or {}
         if not limits:
             return
-        counted = {ground_truth.uid(machine)}
+        counted = {uid_of(machine)}
         replaced_ids = replacements.replaced_provider_ids(truth, machine)
         for other in truth.all("Machine"):
-            provider_id = (other.get("status") or {}).get("providerID", "")
-            creator, at = truth.created_machines.get(ground_truth.uid(other), ("", truth.time_s()))
+            provider_id = get_status(other).get("providerID", "")
+            creator, at = truth.created_machines.get(uid_of(other), ("", truth.time_s()))
             is_unseen = creator != writer and at > truth.time_s() - staleness_s
             if _provisioner_name(other) != owner or (
                 is_unseen and not _is_older(truth, other, staleness_s)
             ):
                 continue
             if (
-                not provider_id and ground_truth.uid(other) not in truth.created_machines
+                not provider_id and uid_of(other) not in truth.created_machines
             ) or provider_id in replaced_ids:
                 continue
-            if not ground_truth.is_deleting(other) and not _is_node_deleting(truth, provider_id):
-                counted.add(ground_truth.uid(other))
-        nodes = (
-            ground_truth.uid(node) for node in _nodes_without_machine(truth, owner, staleness_s)
-        )
+            if not is_deleting(other) and not _is_node_deleting(truth, provider_id):
+                counted.add(uid_of(other))
+        nodes = (uid_of(node) for node in _nodes_without_machine(truth, owner, staleness_s))
         snapshot = LimitSnapshot(owner, limits, frozenset(counted), frozenset(nodes))
-        self._snapshots[ground_truth.uid(machine)] = snapshot
+        self._snapshots[uid_of(machine)] = snapshot
         yield from snapshot.violations(self._total_usage(snapshot))
 
     def check_updated(self, old: JSON, machine: JSON) -> Iterator[str]:
         """Recheck the snapshots that count this Machine, including terminating ones in them."""
         if self._machine_capacity(old) == self._machine_capacity(machine):
             return
-        existing = {ground_truth.uid(other) for other in self._truth.all("Machine")}
+        existing = {uid_of(other) for other in self._truth.all("Machine")}
         self._snapshots = {uid: s for uid, s in self._snapshots.items() if uid in existing}
-        affected = (s for s in self._snapshots.values() if ground_truth.uid(machine) in s.machines)
+        affected = (s for s in self._snapshots.values() if uid_of(machine) in s.machines)
         messages = (message for s in affected for message in s.violations(self._total_usage(s)))
         yield from dict.fromkeys(messages)
 
@@ -144,12 +138,12 @@ class LimitsInvariant:
         capacities: list[Resources] = []
         seen: set[str] = set()
         for machine in self._truth.all("Machine"):
-            provider_id = (machine.get("status") or {}).get("providerID", "")
-            if ground_truth.uid(machine) in snapshot.machines and provider_id not in seen:
+            provider_id = get_status(machine).get("providerID", "")
+            if uid_of(machine) in snapshot.machines and provider_id not in seen:
                 seen |= {provider_id} - {""}
                 capacities.append(self._machine_capacity(machine))
         for node in self._truth.all("Node") if snapshot.nodes else ():
-            if ground_truth.uid(node) in snapshot.nodes and node["spec"]["providerID"] not in seen:
+            if uid_of(node) in snapshot.nodes and node["spec"]["providerID"] not in seen:
                 seen.add(node["spec"]["providerID"])
                 capacities.append(resources.parse_resources(node["status"].get("capacity") or {}))
         return resources.total(capacities)
@@ -158,7 +152,7 @@ class LimitsInvariant:
         status = machine.get("status") or {}
         provider_id = status.get("providerID", "")
         if provider_id:
-            nodes = _nodes_for_instance(self._truth, provider_id)
+            nodes = self._truth.nodes_for(provider_id)
             statuses = (status, *(node.get("status") or {} for node in nodes))
             capacity: JSON = next((s["capacity"] for s in statuses if s.get("capacity")), {})
             return resources.parse_resources(capacity)
@@ -181,10 +175,10 @@ def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -
     cutoff = truth.time_s() - staleness_s
     for node in truth.all("Node"):
         provider_id = node["spec"].get("providerID", "")
-        if not provider_id or _provisioner_name(node) != owner or ground_truth.is_deleting(node):
+        if not provider_id or _provisioner_name(node) != owner or is_deleting(node):
             continue
         changed = (
-            truth.capacity_changed_at.get(ground_truth.name(node), 0.0),
+            truth.capacity_changed_at.get(name_of(node), 0.0),
             truth.orphaned_at.get(provider_id, 0.0),
         )
         if not truth.machines_for(provider_id) and max(changed) <= cutoff:
@@ -192,16 +186,11 @@ def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -
 
 
 def _is_older(truth: GroundTruth, machine: JSON, age_s: float) -> bool:
-    return (truth.now() - ground_truth.created_at(machine)).total_seconds() > age_s
+    return (truth.now() - created_at(machine)).total_seconds() > age_s
 
 
 def _is_node_deleting(truth: GroundTruth, provider_id: str) -> bool:
-    return any(ground_truth.is_deleting(node) for node in _nodes_for_instance(truth, provider_id))
-
-
-def _nodes_for_instance(truth: GroundTruth, provider_id: str) -> list[JSON]:
-    nodes = truth.all("Node") if provider_id else ()
-    return [node for node in nodes if node["spec"].get("providerID") == provider_id]
+    return any(is_deleting(node) for node in truth.nodes_for(provider_id))
 
 
 def _provisioner_name(obj: JSON) -> str:

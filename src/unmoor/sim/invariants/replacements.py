@@ -6,13 +6,21 @@ from collections.abc import Iterator
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
-from unmoor.sim.invariants import ground_truth
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    get_annotations,
+    get_status,
+    is_active,
+    is_deleting,
+    is_workload,
+    name_of,
+    uid_of,
+)
 
 
 def replacement_for(machine: JSON) -> str:
     """Return the name of the command that the Machine is a replacement for, or ""."""
-    return ground_truth.get_annotations(machine).get(names.REPLACEMENT_FOR, "")
+    return get_annotations(machine).get(names.REPLACEMENT_FOR, "")
 
 
 def is_replacement(machine: JSON) -> bool:
@@ -30,22 +38,22 @@ def check_replacement_created(
     command = truth.get("Disruption", name)
     if truth.time_s() - truth.ended_at.get(name, -staleness_s) < staleness_s:
         return
-    if command is None or not ground_truth.is_active(command):
+    if command is None or not is_active(command):
         yield f"command {name} is not active"
         return
     listed = [replacement["name"] for replacement in command["spec"].get("replacements") or ()]
     status = command.get("status") or {}
-    if ground_truth.name(machine) not in listed:
+    if name_of(machine) not in listed:
         yield f"command {name} does not list this replacement"
     if status.get("phase") != "Launching":
         yield f"command {name} is {status.get('phase', 'Pending')}"
-    if ground_truth.name(machine) in (status.get("launched") or {}):
+    if name_of(machine) in (status.get("launched") or {}):
         yield f"command {name} has already launched this replacement"
 
 
 def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterator[str]:
     """Yield a violation for each of the command's replacements that never initialized."""
-    launched = (command.get("status") or {}).get("launched") or {}
+    launched = get_status(command).get("launched") or {}
     for replacement in command["spec"].get("replacements") or ():
         if launched.get(replacement["name"]) not in truth.initialized_machines:
             yield f"replacement {replacement['name']} was never initialized"
@@ -54,20 +62,20 @@ def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterato
 def is_abandoned(truth: GroundTruth, machine: JSON) -> bool:
     """Return whether its command has ended, so it may be deleted while its instance runs."""
     command = truth.get("Disruption", replacement_for(machine))
-    return is_replacement(machine) and (command is None or not ground_truth.is_active(command))
+    return is_replacement(machine) and (command is None or not is_active(command))
 
 
 def workload_pods(truth: GroundTruth, machine: JSON) -> list[JSON]:
     """Return the non-terminating workload pods on a Machine's node."""
-    provider_id = (machine.get("status") or {}).get("providerID", "")
-    nodes = (node for node in truth.all("Node") if node["spec"].get("providerID") == provider_id)
-    pods = (p for node in nodes for p in truth.pods_on(ground_truth.name(node)) if provider_id)
-    return [p for p in pods if ground_truth.is_workload(p) and not ground_truth.is_deleting(p)]
+    provider_id = get_status(machine).get("providerID", "")
+    nodes = truth.nodes_for(provider_id)
+    pods = (p for node in nodes for p in truth.pods_on(name_of(node)))
+    return [p for p in pods if is_workload(p) and not is_deleting(p)]
 
 
 def replaced_provider_ids(truth: GroundTruth, machine: JSON) -> frozenset[str]:
     """Return the provider IDs that a replacement replaces; limits exclude them (R41)."""
     command = truth.get("Disruption", replacement_for(machine)) if is_replacement(machine) else None
     uids = {c["uid"] for c in command["spec"].get("nodes") or ()} if command else set()
-    nodes = [node for node in truth.all("Node") if ground_truth.uid(node) in uids]
+    nodes = [node for node in truth.all("Node") if uid_of(node) in uids]
     return frozenset(node["spec"].get("providerID", "") for node in nodes)

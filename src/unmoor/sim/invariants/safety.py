@@ -19,17 +19,25 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import Resource
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import (
-    disruption,
-    ground_truth,
-    methods,
-    provisioning,
-    replacements,
-    spare_capacity,
-)
+from unmoor.sim.invariants import disruption, methods, provisioning, replacements, spare_capacity
 from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
 from unmoor.sim.invariants.command_history import CommandHistory
-from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+from unmoor.sim.invariants.ground_truth import (
+    USER,
+    GroundTruth,
+    InvariantTolerances,
+    deleted_at,
+    finalizers,
+    get_annotations,
+    is_active,
+    is_deleting,
+    is_terminating,
+    is_workload,
+    name_of,
+    owner_uid,
+    uid_of,
+    user_owned_fields,
+)
 
 
 def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord) -> Iterator[str]:
@@ -55,13 +63,13 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
         case "Lease":
             is_managed = _is_managed_lease(truth, obj)
         case "Provisioner":
-            is_managed = entry.old is not None and ground_truth.user_owned_fields(
+            is_managed = entry.old is not None and user_owned_fields(
                 entry.old
-            ) == ground_truth.user_owned_fields(entry.obj)
+            ) == user_owned_fields(entry.obj)
         case _:
             is_managed = kind in {"Disruption", "Event"}
     if not is_managed:
-        yield f"{kind} {ground_truth.name(obj)} is not managed by unmoor"
+        yield f"{kind} {name_of(obj)} is not managed by unmoor"
 
 
 def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
@@ -71,17 +79,15 @@ def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
     if instance is None or truth.machines_for(provider_id):
         return False
     spec, meta = instance["spec"], node["metadata"]
-    is_claimed = names.MANAGED_BY in ground_truth.get_annotations(node) or bool(
-        meta.get("finalizers")
-    )
+    is_claimed = names.MANAGED_BY in get_annotations(node) or bool(meta.get("finalizers"))
     return bool(spec.get("token")) and spec.get("cluster") == truth.cluster and not is_claimed
 
 
 def _is_managed_lease(truth: GroundTruth, lease: JSON) -> bool:
     if lease["metadata"].get("namespace") != names.NODE_LEASES:
-        return ground_truth.name(lease) == "unmoor"
+        return name_of(lease) == "unmoor"
     has_owner = bool(lease["metadata"].get("ownerReferences"))
-    return not has_owner and truth.get("Node", ground_truth.name(lease)) is None
+    return not has_owner and truth.get("Node", name_of(lease)) is None
 
 
 MAX_VIOLATIONS = 20
@@ -174,20 +180,20 @@ class InvariantChecker:
             pod = self.truth.get("Pod", write.call.ref.name, write.call.ref.namespace)
             options = write.call.body.get("deleteOptions") or {}
             expected_uid = (options.get("preconditions") or {}).get("uid", "")
-            if pod is not None and expected_uid in {"", ground_truth.uid(pod)}:
+            if pod is not None and expected_uid in {"", uid_of(pod)}:
                 self.truth.record_eviction(pod)
 
     # Tolerances.
 
     def is_past_deadline(self, node: JSON | None) -> bool:
         """Return whether the node's drain deadline may have passed, allowing for skew."""
-        if node is None or not ground_truth.is_deleting(node):
+        if node is None or not is_deleting(node):
             return False
-        since = ground_truth.deleted_at(node)
+        since = deleted_at(node)
         deadlines = []
         if self.tolerances.deadline_s is not None:
             deadlines.append(self.tolerances.deadline_s)
-        annotation = ground_truth.get_annotations(node).get(names.DRAIN_DEADLINE, "")
+        annotation = get_annotations(node).get(names.DRAIN_DEADLINE, "")
         if annotation.endswith("s") and annotation[:-1].isdigit():
             deadlines.append(float(annotation[:-1]))
         min_s, skew_s = self.tolerances.min_deadline_s, self.tolerances.skew_s
@@ -199,14 +205,14 @@ class InvariantChecker:
 
     def is_stuck(self, pod: JSON, skew_s: float = 0.0) -> bool:
         """Return whether the pod is stuck terminating, as seen by a clock off by ``skew_s``."""
-        if not ground_truth.is_deleting(pod):
+        if not is_deleting(pod):
             return False
-        waited = self.truth.now() - ground_truth.deleted_at(pod)
+        waited = self.truth.now() - deleted_at(pod)
         return waited.total_seconds() + skew_s + 1.0 >= self.tolerances.stuck_s
 
     def is_unseen(self, pod: JSON) -> bool:
         """Return whether the pod was bound too recently for a process to know."""
-        at = self.truth.bound_at.get(ground_truth.uid(pod), 0.0)
+        at = self.truth.bound_at.get(uid_of(pod), 0.0)
         return self.truth.time_s() - at < self.tolerances.watch_lag_s
 
     def may_seem_gone(self, instance: JSON) -> bool:
@@ -221,15 +227,13 @@ class InvariantChecker:
 
     def may_terminate_under(self, node: JSON, pod: JSON) -> bool:
         """Return whether the instance may be terminated with this pod still on it (R1)."""
-        if not ground_truth.is_workload(pod) or self.is_stuck(pod):
+        if not is_workload(pod) or self.is_stuck(pod):
             return True
         if self.is_unseen(pod) or self.is_past_deadline(node):
             return True
-        rounds = self.truth.eviction_counts[ground_truth.name(node), ground_truth.owner_uid(pod)]
-        is_returning = (
-            bool(ground_truth.owner_uid(pod)) and rounds > self.tolerances.returning_pod_rounds
-        )
-        is_evicted = ground_truth.uid(pod) in self.truth.evicted or ground_truth.is_deleting(pod)
+        rounds = self.truth.eviction_counts[name_of(node), owner_uid(pod)]
+        is_returning = bool(owner_uid(pod)) and rounds > self.tolerances.returning_pod_rounds
+        is_evicted = uid_of(pod) in self.truth.evicted or is_deleting(pod)
         return is_returning and is_evicted
 
 
@@ -246,9 +250,9 @@ def _pod_leaves_by_eviction(
         return
     node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
     has_deadline = checker.tolerances.deadline_s is not None or (
-        node is not None and names.DRAIN_DEADLINE in ground_truth.get_annotations(node)
+        node is not None and names.DRAIN_DEADLINE in get_annotations(node)
     )
-    if ground_truth.is_deleting(pod) and has_deadline:
+    if is_deleting(pod) and has_deadline:
         return
     if not checker.is_past_deadline(node):
         yield "the pod was deleted without an eviction, and no drain deadline has passed"
@@ -259,21 +263,14 @@ def _instance_is_drained_first(
 ) -> Iterator[str]:
     """No instance is terminated before its pods are evicted and waited for."""
     del write
-    if (
-        entry.old is None
-        or ground_truth.is_terminating(entry.old)
-        or not entry.obj["spec"].get("terminate")
-    ):
+    if entry.old is None or is_terminating(entry.old) or not entry.obj["spec"].get("terminate"):
         return
-    node = checker.truth.get("Node", ground_truth.name(entry.obj))
+    node = checker.truth.get("Node", name_of(entry.obj))
     if node is None:
         return
-    for pod in checker.truth.pods_on(ground_truth.name(node)):
+    for pod in checker.truth.pods_on(name_of(node)):
         if not checker.may_terminate_under(node, pod):
-            yield (
-                f"pod {pod['metadata']['namespace']}/{ground_truth.name(pod)} is still running on "
-                "it"
-            )
+            yield (f"pod {pod['metadata']['namespace']}/{name_of(pod)} is still running on it")
 
 
 def _launched_once(
@@ -283,16 +280,16 @@ def _launched_once(
     if entry.type != "ADDED":
         return
     token = entry.obj["spec"].get("token", "")
-    checker.launches[token] = (ground_truth.name(entry.obj), write.writer, checker.truth.time_s())
+    checker.launches[token] = (name_of(entry.obj), write.writer, checker.truth.time_s())
     if token not in checker.truth.launch_tokens:
         yield f"token {token} was never written to a Machine"
     machine = token.rpartition("-")[0]
     others = [
-        ground_truth.name(instance)
+        name_of(instance)
         for instance in checker.truth.all("Instance")
         if instance["spec"].get("token", "").rpartition("-")[0] == machine
         and instance is not entry.obj
-        and not ground_truth.is_terminating(instance)
+        and not is_terminating(instance)
     ]
     if others:
         yield f"the Machine of token {token} already has an instance: {', '.join(others)}"
@@ -303,25 +300,23 @@ def _finalizer_outlasts_instance(
 ) -> Iterator[str]:
     """The termination finalizer is removed only once the instance is terminating or gone."""
     old, new = entry.old, entry.obj
-    if old is None or names.TERMINATION_FINALIZER not in ground_truth.finalizers(old):
+    if old is None or names.TERMINATION_FINALIZER not in finalizers(old):
         return
-    if entry.type != "DELETED" and names.TERMINATION_FINALIZER in ground_truth.finalizers(new):
+    if entry.type != "DELETED" and names.TERMINATION_FINALIZER in finalizers(new):
         return
     holder = old["spec"] if old["kind"] == "Node" else old.get("status") or {}
     instance = checker.truth.instance_for(holder.get("providerID", ""))
-    token = (
-        f"{ground_truth.uid(old)}-{ground_truth.get_annotations(old).get(names.LAUNCH_ATTEMPT, '')}"
-    )
+    token = f"{uid_of(old)}-{get_annotations(old).get(names.LAUNCH_ATTEMPT, '')}"
     name, launched_by, _ = checker.launches.get(token, ("", "", 0.0))
     # The status may not have the ID yet. Another process may have launched it after an error.
     if instance is None and launched_by == write.writer:
         instance = checker.truth.get("Instance", name)
     if (
         instance is not None
-        and not ground_truth.is_terminating(instance)
+        and not is_terminating(instance)
         and not checker.may_seem_gone(instance)
     ):
-        yield f"its instance {ground_truth.name(instance)} is running and was not terminated"
+        yield f"its instance {name_of(instance)} is running and was not terminated"
 
 
 def user_cordon_is_kept(
@@ -332,8 +327,8 @@ def user_cordon_is_kept(
     old, new = entry.old, entry.obj
     if old is None or entry.type == "DELETED" or not old["spec"].get("unschedulable"):
         return
-    writer = checker.truth.cordoned_by.get(ground_truth.uid(old), "")
-    if not new["spec"].get("unschedulable") and writer == ground_truth.USER:
+    writer = checker.truth.cordoned_by.get(uid_of(old), "")
+    if not new["spec"].get("unschedulable") and writer == USER:
         yield "the cordon was set by a user"
 
 
@@ -343,13 +338,13 @@ def _node_deletion_is_justified(
     """A node is deleted with its Machine or for a command, whose method may need it empty."""
     del write
     old = entry.old
-    if old is None or ground_truth.is_deleting(old) or not _is_deletion(entry):
+    if old is None or is_deleting(old) or not _is_deletion(entry):
         return
     machines = checker.truth.machines_for(old["spec"].get("providerID", ""))
-    if not machines or any(ground_truth.is_deleting(machine) for machine in machines):
+    if not machines or any(is_deleting(machine) for machine in machines):
         return
     instance = checker.truth.instance_for(old["spec"].get("providerID", ""))
-    if instance is None or ground_truth.is_terminating(instance):
+    if instance is None or is_terminating(instance):
         return
     commands = checker.history.commands_for_node(old)
     if not commands:
@@ -363,18 +358,15 @@ def _node_deletion_is_justified(
         yield from (message for messages in missing[:1] for message in messages)
     if any(methods.may_evict_pods(command) for command in commands):
         return
-    for pod in checker.truth.pods_on(ground_truth.name(old)):
+    for pod in checker.truth.pods_on(name_of(old)):
         # A skewed clock can judge a node empty too early; its drain still waits for the pod.
         is_stuck = checker.is_stuck(pod, checker.tolerances.skew_s)
-        if ground_truth.is_workload(pod) and not is_stuck and not checker.is_unseen(pod):
-            yield (
-                "the node is not empty: pod "
-                f"{pod['metadata']['namespace']}/{ground_truth.name(pod)}"
-            )
+        if is_workload(pod) and not is_stuck and not checker.is_unseen(pod):
+            yield (f"the node is not empty: pod {pod['metadata']['namespace']}/{name_of(pod)}")
 
 
 def _is_deletion(entry: WriteRecord) -> bool:
-    return entry.type == "DELETED" or ground_truth.is_deleting(entry.obj)
+    return entry.type == "DELETED" or is_deleting(entry.obj)
 
 
 def _machine_deletion_is_justified(
@@ -383,17 +375,17 @@ def _machine_deletion_is_justified(
     """A Machine is deleted only if its node or instance is terminating, or never came up."""
     del write
     old = entry.old
-    if old is None or ground_truth.is_deleting(old) or not _is_deletion(entry):
+    if old is None or is_deleting(old) or not _is_deletion(entry):
         return
     status = old.get("status") or {}
     provider_id = status.get("providerID", "")
     nodes = [n for n in checker.truth.all("Node") if n["spec"].get("providerID") == provider_id]
-    if not provider_id or any(ground_truth.is_deleting(n) for n in nodes):
+    if not provider_id or any(is_deleting(n) for n in nodes):
         return
     instance = checker.truth.instance_for(provider_id)
-    if instance is None or ground_truth.is_terminating(instance):
+    if instance is None or is_terminating(instance):
         return
-    if ground_truth.name(instance) in checker.interrupted:
+    if name_of(instance) in checker.interrupted:
         return
     if replacements.is_abandoned(checker.truth, old):
         pods = [
@@ -401,12 +393,12 @@ def _machine_deletion_is_justified(
             for pod in replacements.workload_pods(checker.truth, old)
             if not checker.is_unseen(pod)
         ]
-        yield from (f"pod {ground_truth.name(pod)} is on its node" for pod in pods)
+        yield from (f"pod {name_of(pod)} is on its node" for pod in pods)
         return
     true_conditions = [c["type"] for c in status.get("conditions") or () if c["status"] == "True"]
     if (
         "MachineRegistered" in true_conditions
-        and ground_truth.name(instance) not in checker.truth.deleted_nodes
+        and name_of(instance) not in checker.truth.deleted_nodes
     ):
         yield "its node is not being deleted and its instance is running"
 
@@ -456,12 +448,8 @@ def _one_active_command(
         is_unseen = checker.truth.is_unseen_command(
             other, write.writer, checker.tolerances.staleness_s
         )
-        if (
-            ground_truth.uid(other) != ground_truth.uid(entry.obj)
-            and ground_truth.is_active(other)
-            and not is_unseen
-        ):
-            yield f"command {ground_truth.name(other)} is still active"
+        if uid_of(other) != uid_of(entry.obj) and is_active(other) and not is_unseen:
+            yield f"command {name_of(other)} is still active"
 
 
 def _method_is_enabled(
@@ -478,7 +466,7 @@ def _method_is_enabled(
         return
     for candidate in entry.obj["spec"].get("nodes") or ():
         node = checker.truth.get("Node", candidate["name"])
-        if node is None or ground_truth.uid(node) != candidate["uid"]:
+        if node is None or uid_of(node) != candidate["uid"]:
             continue
         provisioner = checker.truth.provisioner_for(node)
         if provisioner is None or not contract.is_enabled(provisioner):

@@ -31,7 +31,14 @@ from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.kinds import PODS, PROVISIONERS
 from unmoor.model.state.snapshot import View
 from unmoor.sim.invariants import ground_truth, replacements
-from unmoor.sim.invariants.ground_truth import GroundTruth
+from unmoor.sim.invariants.ground_truth import (
+    GroundTruth,
+    created_at,
+    get_status,
+    is_deleting,
+    name_of,
+    uid_of,
+)
 
 SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {PROVISIONERS.kind})
 """Provisioners are omitted, because these checks never launch new capacity."""
@@ -61,10 +68,8 @@ def check_no_spare_capacity(
     if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
         return
     pods = [truth.typed(body) for body in bodies]
-    late = [
-        ground_truth.name(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)
-    ]
-    true_state = build_true_state(truth, pods, without=[ground_truth.name(created)], late=late)
+    late = [name_of(n) for n in truth.all("Node") if _is_late(truth, n, staleness_s + skew_s)]
+    true_state = build_true_state(truth, pods, without=[name_of(created)], late=late)
     in_flight: Iterable[InFlightMachine] = true_state.in_flight
     if not truth.has_unlimited_capacity:
         typed = () if has_constrained else (m for m in in_flight if m.types)
@@ -101,19 +106,17 @@ def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: f
     """Return the nodes and Machines whose capacity ``writer`` may not know, or is reserved."""
     uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
     for machine in truth.all("Machine"):
-        creator, at = truth.created_machines.get(ground_truth.uid(machine), (writer, 0.0))
-        is_same_batch = (
-            creator == writer and ground_truth.uid(machine) not in truth.nominated_machines
-        )
+        creator, at = truth.created_machines.get(uid_of(machine), (writer, 0.0))
+        is_same_batch = creator == writer and uid_of(machine) not in truth.nominated_machines
         is_hidden = at > cutoff and (creator != writer or is_same_batch)
         if machine is not created and (is_hidden or replacements.is_replacement(machine)):
-            uncertain.add(ground_truth.name(machine))
-            uncertain |= {ground_truth.name(node) for node in _nodes_for_machine(truth, machine)}
+            uncertain.add(name_of(machine))
+            uncertain |= {name_of(node) for node in _nodes_for_machine(truth, machine)}
     return uncertain
 
 
 def _nodes_for_machine(truth: GroundTruth, machine: JSON) -> list[JSON]:
-    provider_id = (machine.get("status") or {}).get("providerID", "")
+    provider_id = get_status(machine).get("providerID", "")
     nodes = truth.all("Node") if provider_id else ()
     return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
@@ -146,7 +149,7 @@ def scheduling_node_name(truth: GroundTruth, target: str) -> str:
     nodes = (n for n in truth.all("Node") if n["spec"].get("providerID") == provider_id)
     node = next(nodes, None) if provider_id else None
     if node is not None:
-        return ground_truth.name(node)
+        return name_of(node)
     is_namesake = kind == "machine" and truth.get("Node", name) is not None
     return to_state_name(name, has_name_conflict=is_namesake)
 
@@ -162,10 +165,10 @@ def has_placement_constraints(pod: JSON) -> bool:
 
 def _is_late(truth: GroundTruth, node: JSON, slack_s: float) -> bool:
     """Return whether the node may have been unready for longer than unmoor waits."""
-    conditions = (node.get("status") or {}).get("conditions") or ()
+    conditions = get_status(node).get("conditions") or ()
     stamps = [c.get("lastTransitionTime") for c in conditions if c["type"] == "Ready"]
     since = [datetime.fromisoformat(stamp) for stamp in stamps if stamp]
-    age_s = (truth.now() - max([ground_truth.created_at(node), *since])).total_seconds()
+    age_s = (truth.now() - max([created_at(node), *since])).total_seconds()
     was_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
     timing = Timing()
     is_booting = truth.is_managed_node(node) and not was_initialized
@@ -197,15 +200,10 @@ def build_true_state(
     # A newer pod that reuses the name of a deleted one stays on its node.
     placing = [pod.key for pod, current in pairs if current is not None and current.uid == pod.uid]
     lingering = frozenset(
-        ground_truth.name(node)
+        name_of(node)
         for node in truth.all("Node")
         if not truth.is_managed_node(node)
-        and any(
-            map(
-                ground_truth.is_deleting,
-                (node, *truth.machines_for(node["spec"].get("providerID", ""))),
-            )
-        )
+        and any(map(is_deleting, (node, *truth.machines_for(node["spec"].get("providerID", "")))))
     )
     exclusions = Exclusions(overdue_taint_nodes=frozenset(late), externally_drained=lingering)
     return build_cluster_state(
@@ -214,4 +212,4 @@ def build_true_state(
 
 
 def _is_overridden(machines: Mapping[str, JSON], obj: JSON) -> bool:
-    return obj["kind"] == "Machine" and ground_truth.name(obj) in machines
+    return obj["kind"] == "Machine" and name_of(obj) in machines

@@ -15,7 +15,13 @@ from unmoor.model.cluster import MAINTENANCE, REBALANCE, SPOT_WARNING
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.runtime.ports import CloudError, Interruptions, Unreachable, get_interruptions
 from unmoor.sim.environment import Environment
-from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import (
+    is_deleting,
+    is_terminating,
+    is_workload,
+    name_of,
+    uid_of,
+)
 from unmoor.sim.invariants.safety import InvariantChecker
 
 SETTINGS = {"aws.interruptionQueueName": "interruptions"}
@@ -61,7 +67,7 @@ class InterruptionInjector:
             instances = [
                 instance
                 for instance in self._truth.all("Instance")
-                if not ground_truth.is_terminating(instance)
+                if not is_terminating(instance)
                 and (event != "instance stop" or instance["spec"]["cluster"] == self._truth.cluster)
             ]
             if instances:
@@ -69,7 +75,7 @@ class InterruptionInjector:
                 await self._send(event, rng.choice((instances[-1], rng.choice(instances))))
 
     async def _send(self, event: str, instance: JSON) -> None:
-        name = ground_truth.name(instance)
+        name = name_of(instance)
         self.counts[event] += 1
         if event != "rebalance":
             self._checker.interrupted.add(name)
@@ -125,29 +131,21 @@ class InterruptionInjector:
     async def check_drain(self) -> None:
         """Send a spot warning to the busiest node; only a PDB may keep a pod there to the end."""
         truth, clock = self._truth, self._env.clock
-        nodes = [ground_truth.name(n) for n in truth.all("Node") if truth.is_managed_node(n)]
+        nodes = [name_of(n) for n in truth.all("Node") if truth.is_managed_node(n)]
         node = max(nodes, key=lambda name: len(truth.pods_on(name)), default="")
         instance = truth.get("Instance", node)
         if instance is None:
             return
-        waiting = {
-            ground_truth.uid(pod) for pod in truth.pods_on(node) if ground_truth.is_workload(pod)
-        }
+        waiting = {uid_of(pod) for pod in truth.pods_on(node) if is_workload(pod)}
         await self._send("spot warning", instance)
         await clock.sleep(SPOT_NOTICE_S - LAST_CHECKS_S - 1)
         for _ in range(LAST_CHECKS_S):
-            waiting -= {
-                ground_truth.uid(pod) for pod in truth.pods_on(node) if self._is_pdb_blocked(pod)
-            }
+            waiting -= {uid_of(pod) for pod in truth.pods_on(node) if self._is_pdb_blocked(pod)}
             await clock.sleep(1)
         self.counts["drained in time"] += 1
         for pod in truth.pods_on(node):
-            if (
-                ground_truth.uid(pod) in waiting
-                and ground_truth.is_workload(pod)
-                and not ground_truth.is_deleting(pod)
-            ):
-                message = f"pod {ground_truth.name(pod)} was not evicted, and no PDB blocks it"
+            if uid_of(pod) in waiting and is_workload(pod) and not is_deleting(pod):
+                message = f"pod {name_of(pod)} was not evicted, and no PDB blocks it"
                 self._checker.report("a-warned-node-is-drained", message, kinds.NODES.ref(node))
 
     def _is_pdb_blocked(self, pod: JSON) -> bool:
@@ -167,7 +165,7 @@ class InterruptionInjector:
             if (
                 provider_id.endswith(f"/{instance}")
                 and truth.is_managed_machine(machine)
-                and not ground_truth.is_deleting(machine)
-                and truth.launched_at[ground_truth.uid(machine)] <= truth.time_s() - known_for_s
+                and not is_deleting(machine)
+                and truth.launched_at[uid_of(machine)] <= truth.time_s() - known_for_s
             ):
-                yield kinds.MACHINES.ref(ground_truth.name(machine))
+                yield kinds.MACHINES.ref(name_of(machine))

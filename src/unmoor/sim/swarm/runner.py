@@ -26,9 +26,9 @@ from unmoor.sim.apiserver import LENIENT
 from unmoor.sim.apiserver.client import DirectApi
 from unmoor.sim.environment import Environment, SimDelays
 from unmoor.sim.faults.injectors import NEVER
-from unmoor.sim.invariants import ground_truth, liveness
+from unmoor.sim.invariants import liveness
 from unmoor.sim.invariants.audit import AuditLog
-from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.node.kubelet import KubeletDelays
 from unmoor.sim.swarm import interruptions
@@ -145,7 +145,6 @@ class SwarmRun:
         self._shortages = ShortageInjector(
             self._env.api, self._env.clock, scenario.provisioning.shortages
         )
-        self._nodes = 0
         self._interruptions: interruptions.InterruptionInjector | None = None
         if self._may_interrupt and interruptions.has_interruptions(scenario.seed):
             self._interruptions = interruptions.InterruptionInjector(
@@ -245,7 +244,6 @@ class SwarmRun:
         if self._checker.violations:
             return
         await self._recover()
-        self._nodes = sum(1 for _ in self._truth.all("Node"))
         await self._until_quiet()
         if self._interruptions is not None and self._is_quiet() and not self._checker.violations:
             await self._interruptions.check_drain()
@@ -264,10 +262,8 @@ class SwarmRun:
     def _check_user_cordons(self) -> None:
         """A user's cordon stays until a user removes it (R27)."""
         for node in self._truth.all("Node"):
-            if ground_truth.uid(node) in self._user.cordons and not node["spec"].get(
-                "unschedulable"
-            ):
-                message = f"a user's cordon on node {ground_truth.name(node)} was removed"
+            if uid_of(node) in self._user.cordons and not node["spec"].get("unschedulable"):
+                message = f"a user's cordon on node {name_of(node)} was removed"
                 self._checker.report("a-cordon-of-a-person-stays", message)
 
     async def _until(self, predicate: Callable[[], bool], limit_s: float) -> None:
@@ -301,7 +297,7 @@ class SwarmRun:
         """Give the first foreign node a Karpenter Machine and the shared finalizer."""
         api = self._env.api
         for instance in list(self._truth.all("Instance")):
-            name = ground_truth.name(instance)
+            name = name_of(instance)
             is_first = instance["spec"].get("token") == "karpenter-0-1"
             node = self._truth.get("Node", name)
             if not is_first or node is None:
@@ -372,7 +368,7 @@ class SwarmRun:
             if ref.kind == "Instance" and obj is not None:
                 keys.add(obj["spec"].get("machine", ""))
             for instance in self._truth.all("Instance"):
-                if ground_truth.name(instance) in keys:
+                if name_of(instance) in keys:
                     keys.add(instance["spec"].get("machine", ""))
         return frozenset(keys - {""})
 

@@ -110,11 +110,9 @@ def _matches_cloud_group(cloud_name: str, group: str, nodes: Sequence[Node]) -> 
 
 def convert(inventory: Inventory, store: Store) -> str:
     """Adopt every worker node; return a note on what was assumed."""
-    groups, minimums, unknown = (
-        _group_nodes(store.sorted(kinds.NODES)),
-        minimum_sizes(inventory),
-        [],
-    )
+    groups = _group_nodes(store.sorted(kinds.NODES))
+    minimums = minimum_sizes(inventory)
+    unknown = []
     for name, nodes in groups.items():
         provisioner = _build_provisioner(name, nodes)
         saved = nodes[0].metadata.annotations.get(names.MIN_NODES)

@@ -21,9 +21,18 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import NODES, Resource
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import ground_truth
 from unmoor.sim.invariants.audit import AuditedWrite, AuditLog
-from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances
+from unmoor.sim.invariants.ground_truth import (
+    TERMINAL_POD_PHASES,
+    GroundTruth,
+    InvariantTolerances,
+    get_annotations,
+    get_status,
+    has_condition,
+    is_deleting,
+    name_of,
+    uid_of,
+)
 from unmoor.sim.invariants.safety import InvariantChecker, user_cordon_is_kept
 from unmoor.sim.swarm.shutdown.scenario import KEPT_PODS_SETTING, OUT_OF_SERVICE_SETTING
 
@@ -50,14 +59,10 @@ class MachineGroundTruth:
         """Return the node's out-of-service taints that unmoor has not written."""
         if node is None:
             return []
-        return [
-            t
-            for t in get_taints(node)
-            if t not in self.managed_taints.get(ground_truth.name(node), ())
-        ]
+        return [t for t in get_taints(node) if t not in self.managed_taints.get(name_of(node), ())]
 
     def record(self, entry: WriteRecord, *, by_unmoor: bool) -> None:
-        obj, name = entry.obj, ground_truth.name(entry.obj)
+        obj, name = entry.obj, name_of(entry.obj)
         match obj.get("kind"):
             case "Instance":
                 self._record_power(name, get_phase(obj))
@@ -86,29 +91,29 @@ class MachineGroundTruth:
         if name in self._unbooted:
             self._unbooted.remove(name)
             for pod in self._truth.pods_on(name):
-                if has_running_containers(pod) and not ground_truth.is_deleting(pod):
+                if has_running_containers(pod) and not is_deleting(pod):
                     self._start(name, pod)
 
     def _record_node(self, old: JSON, new: JSON, *, by_unmoor: bool) -> None:
-        name = ground_truth.name(new)
+        name = name_of(new)
         if by_unmoor and (added := [t for t in get_taints(new) if t not in get_taints(old)]):
             self.managed_taints[name] = added
         if has_condition(new, "Ready") and not has_condition(old, "Ready"):
             self._record_kubelet_up(name)
         if unmounted := _volumes_in_use(old) - _volumes_in_use(new):
             self.mounted[name] -= {
-                ground_truth.name(volume)
+                name_of(volume)
                 for volume in self._truth.all("PersistentVolume")
                 if volume["spec"]["csi"]["volumeHandle"] in unmounted
             }
 
     def _start(self, node: str, pod: JSON) -> None:
-        self.running[node].add(ground_truth.uid(pod))
+        self.running[node].add(uid_of(pod))
         self.mounted[node].update(self._volumes(pod))
 
     def _stop(self, node: str, pod: JSON) -> None:
-        if ground_truth.uid(pod) in self.running[node]:
-            self.running[node].remove(ground_truth.uid(pod))
+        if uid_of(pod) in self.running[node]:
+            self.running[node].remove(uid_of(pod))
             for volume in self._volumes(pod):
                 self.needed_until[node, volume] = self._truth.time_s()
 
@@ -123,18 +128,8 @@ class MachineGroundTruth:
         return [claim["spec"]["volumeName"] for claim in claims if claim is not None]
 
 
-def get_status(obj: JSON | None) -> JSON:
-    """Return the object's status; {} if it has none or is gone."""
-    return (obj or {}).get("status") or {}
-
-
 def get_phase(obj: JSON | None) -> str:
     return str(get_status(obj).get("phase", ""))
-
-
-def has_condition(obj: JSON | None, condition: str) -> bool:
-    conditions = get_status(obj).get("conditions") or ()
-    return any((entry["type"], entry["status"]) == (condition, "True") for entry in conditions)
 
 
 def get_taints(node: JSON | None, key: str = names.OUT_OF_SERVICE) -> list[JSON]:
@@ -187,7 +182,7 @@ class ShutdownInvariantChecker(InvariantChecker):
             self._check_force_deletion(new)
         elif new.get("kind") == "VolumeAttachment" and old is not None:
             node, volume = new["spec"]["nodeName"], new["spec"]["source"]["persistentVolumeName"]
-            if ground_truth.is_deleting(new) and not ground_truth.is_deleting(old):
+            if is_deleting(new) and not is_deleting(old):
                 self._detached_by.setdefault((node, volume), self._cause_of_detach(node, volume))
             elif get_status(new).get("attached") and not get_status(old).get("attached"):
                 self._check_attach(node, volume)
@@ -215,22 +210,22 @@ class ShutdownInvariantChecker(InvariantChecker):
         is_by_shutdown = get_status(pod).get("message", "").endswith(SHUTDOWN_MESSAGES)
         return (
             KEPT_PODS_SETTING in self._settings
-            and get_phase(pod) in ground_truth.TERMINAL_POD_PHASES
+            and get_phase(pod) in TERMINAL_POD_PHASES
             and is_by_shutdown
         )
 
     def _check_taint_added(self, old: JSON, new: JSON) -> Iterator[str]:
         if all(taint in get_taints(old) for taint in get_taints(new)):
             return
-        on_s = self.truth.time_s() - self.machines.off_until.get(ground_truth.name(new), -math.inf)
+        on_s = self.truth.time_s() - self.machines.off_until.get(name_of(new), -math.inf)
         self.count("tainted" if on_s < 0 else "tainted after power-on")
-        if "fencing" in ground_truth.get_annotations(new).get(names.OUT_OF_SERVICE_RECORD, ""):
+        if "fencing" in get_annotations(new).get(names.OUT_OF_SERVICE_RECORD, ""):
             self.count("tainted on proof from fencing")
         if self._settings[OUT_OF_SERVICE_SETTING] != "true":
             yield f"{OUT_OF_SERVICE_SETTING} is off"
         if on_s > MAX_PROOF_AGE_S:
             yield f"its machine was not off in the last {MAX_PROOF_AGE_S:g} s"
-        if self.machines.running[ground_truth.name(new)]:
+        if self.machines.running[name_of(new)]:
             yield "pods are running on it"
 
     def _check_taint_removed(self, old: JSON, new: JSON) -> Iterator[str]:
@@ -240,7 +235,7 @@ class ShutdownInvariantChecker(InvariantChecker):
             self.count(f"untainted {'when' if has_condition(new, 'Ready') else 'before'} Ready")
 
     def _check_force_deletion(self, pod: JSON) -> None:
-        name, uid = pod["spec"]["nodeName"], ground_truth.uid(pod)
+        name, uid = pod["spec"]["nodeName"], uid_of(pod)
         is_tainted = bool(self.machines.manual_taints(self.truth.get("Node", name)))
         if uid not in self.machines.running[name]:
             self.count("dead pod force deleted")
@@ -249,7 +244,7 @@ class ShutdownInvariantChecker(InvariantChecker):
         ):
             self.count("live pod force deleted by a person")
         else:
-            message = f"pod {ground_truth.name(pod)} was removed while it may be running on {name}"
+            message = f"pod {name_of(pod)} was removed while it may be running on {name}"
             self.report("no-live-pod-is-force-deleted", message, NODES.ref(name))
 
     def _cause_of_detach(self, name: str, volume: str) -> str:

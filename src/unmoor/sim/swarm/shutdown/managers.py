@@ -15,7 +15,7 @@ from unmoor.policy.shutdown.config import Bucket, Config
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.faults.crash_points import ApiGate
 from unmoor.sim.faults.injectors import WATCH_CATCH_UP_S, FaultyApi
-from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import name_of, uid_of
 from unmoor.sim.node.host import unmoor_agent
 from unmoor.sim.swarm.chaos import ChaosRunner
 from unmoor.sim.swarm.shutdown.invariants import (
@@ -81,16 +81,12 @@ class MonitoredShutdownManager:
 
     def _on_kill(self, namespace: str, name: str) -> None:
         pod, node = self._truth.get("Pod", name, namespace), self.host.name
-        if (
-            pod is None
-            or pod["spec"].get("nodeName") != node
-            or ground_truth.uid(pod) in self._killed
-        ):
+        if pod is None or pod["spec"].get("nodeName") != node or uid_of(pod) in self._killed:
             return
-        self._killed.add(ground_truth.uid(pod))
+        self._killed.add(uid_of(pod))
         elapsed_s = self._truth.time_s() - self._signal_at
         for other in self._truth.pods_on(node):
-            uid, bucket = ground_truth.uid(other), self._bucket(other)
+            uid, bucket = uid_of(other), self._bucket(other)
             if bucket >= self._bucket(pod) or self._truth.bound_at[uid] > self._known_until:
                 continue
             self._checker.count(f"later phase in {self.mode}")
@@ -98,7 +94,7 @@ class MonitoredShutdownManager:
             if has_running_containers(other) and not is_period_over:
                 message = (
                     f"{self.mode} kills pod {name} on {node} {elapsed_s:.1f} s after the signal, "
-                    f"while {ground_truth.name(other)} of bucket {bucket} in {self.table} still "
+                    f"while {name_of(other)} of bucket {bucket} in {self.table} still "
                     "runs"
                 )
                 self._checker.report("lower-priorities-stop-first", message, NODES.ref(node))

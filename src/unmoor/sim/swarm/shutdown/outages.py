@@ -14,14 +14,13 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import ApiError, DeleteOptions
-from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import has_condition, name_of, uid_of
 from unmoor.sim.swarm.chaos import ChaosRunner
 from unmoor.sim.swarm.shutdown.fencing import FaultyFencing
 from unmoor.sim.swarm.shutdown.invariants import (
     FORCE_DETACH_S,
     ShutdownInvariantChecker,
     get_taints,
-    has_condition,
 )
 from unmoor.sim.swarm.shutdown.managers import MAX_DOWNTIME_S, MonitoredShutdownManager
 from unmoor.sim.swarm.user_actions import name_ref
@@ -63,7 +62,7 @@ class OutageInjector:
             while True:
                 self._install_managers()
                 await self._env.clock.sleep(rng.expovariate(1 / pause_s))
-                nodes = [ground_truth.name(node) for node in self._truth.all("Node")]
+                nodes = [name_of(node) for node in self._truth.all("Node")]
                 busy = [pod["spec"].get("nodeName") for pod in self._truth.all("Pod")]
                 if nodes and (name not in nodes or rng.randrange(3)):
                     (name,) = rng.choices(nodes, [1 + busy.count(node) for node in nodes])
@@ -81,14 +80,14 @@ class OutageInjector:
         """Power on every machine and remove the users' taints."""
         for instance in list(self._truth.all("Instance")):
             if instance["spec"].get("poweredOff"):
-                await self._power_on(ground_truth.name(instance))
+                await self._power_on(name_of(instance))
         for name in sorted(self.overridden):
             if manual := self._checker.machines.manual_taints(self._node(name)):
                 await self._edit_taints(name, manual, [])
 
     def _install_managers(self) -> None:
         """Most new nodes get a shutdown manager."""
-        for name in map(ground_truth.name, self._truth.all("Node")):
+        for name in map(name_of, self._truth.all("Node")):
             if name not in self._seen and self._rng.randrange(6):
                 manager = self.managers[name] = MonitoredShutdownManager(
                     self._chaos, self._checker, name
@@ -147,7 +146,7 @@ class OutageInjector:
 
     async def _zone_outage(self, name: str) -> None:
         self._log_event(name, "zone lost")
-        zones = {ground_truth.name(i): i["spec"]["zone"] for i in self._truth.all("Instance")}
+        zones = {name_of(i): i["spec"]["zone"] for i in self._truth.all("Instance")}
         outage = self._power_cut if self._rng.randrange(4) else self._partition
         for other, zone in zones.items():
             if zone == zones.get(name):
@@ -235,7 +234,7 @@ class OutageInjector:
 
     async def _force_delete(self, name: str) -> None:
         for pod in self._truth.pods_on(name):
-            self._checker.user_force_deleted.add(ground_truth.uid(pod))
+            self._checker.user_force_deleted.add(uid_of(pod))
             with suppress(ApiError):
                 await self._env.api.delete(name_ref(pod), DeleteOptions(grace_s=0))
 

@@ -19,18 +19,20 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver import ServerFeatures
-from unmoor.sim.invariants import ground_truth
+from unmoor.sim.invariants.ground_truth import (
+    controller_ref,
+    get_annotations,
+    has_condition,
+    is_deleting,
+    is_unschedulable,
+    name_of,
+)
 from unmoor.sim.invariants.safety import InvariantViolation
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.runner import CHECK_INTERVAL_S, SeedResult, SwarmRun
 from unmoor.sim.swarm.scenario import APPS_NAMESPACE
 from unmoor.sim.swarm.shutdown import scenario as shutdown_scenario
-from unmoor.sim.swarm.shutdown.invariants import (
-    ShutdownInvariantChecker,
-    get_phase,
-    get_taints,
-    has_condition,
-)
+from unmoor.sim.swarm.shutdown.invariants import ShutdownInvariantChecker, get_phase, get_taints
 from unmoor.sim.swarm.shutdown.outages import OutageInjector
 
 HALTED_S = 90.0
@@ -127,18 +129,16 @@ class _ShutdownRun(SwarmRun):
         return self._scenario.settings[shutdown_scenario.OUT_OF_SERVICE_SETTING] == "true"
 
     def _managed_nodes(self) -> list[str]:
-        return [
-            ground_truth.name(n) for n in self._truth.all("Node") if self._truth.is_managed_node(n)
-        ]
+        return [name_of(n) for n in self._truth.all("Node") if self._truth.is_managed_node(n)]
 
     def _is_stopped(self, name: str) -> bool:
         return get_phase(self._truth.get("Instance", name)) == "Stopped"
 
     def _stateful_pods(self, name: str) -> list[str]:
         return [
-            ground_truth.name(pod)
+            name_of(pod)
             for pod in self._truth.pods_on(name)
-            if ground_truth.controller_ref(pod).get("kind") == "StatefulSet"
+            if controller_ref(pod).get("kind") == "StatefulSet"
         ]
 
     async def _await_failover(self) -> None:
@@ -163,11 +163,10 @@ class _ShutdownRun(SwarmRun):
 
     def _node_gaps(self) -> Iterator[tuple[str, str, Ref]]:
         for node in self._truth.all("Node"):
-            name, ref = ground_truth.name(node), NODES.ref(ground_truth.name(node))
+            name, ref = name_of(node), NODES.ref(name_of(node))
             leftovers = {
                 "the out-of-service taint": bool(get_taints(node)),
-                "the taint's record": names.OUT_OF_SERVICE_RECORD
-                in ground_truth.get_annotations(node),
+                "the taint's record": names.OUT_OF_SERVICE_RECORD in get_annotations(node),
                 "the agent's taint": bool(get_taints(node, names.SHUTTING_DOWN)),
                 "the agent's condition": has_condition(node, "ShuttingDown"),
             }
@@ -183,14 +182,10 @@ class _ShutdownRun(SwarmRun):
         """Unschedulable pods are left to ``pods-find-a-place``, which accounts for limits."""
         for owner in self._truth.all("StatefulSet"):
             for ordinal in range(owner["spec"]["replicas"]):
-                name = f"{ground_truth.name(owner)}-{ordinal}"
+                name = f"{name_of(owner)}-{ordinal}"
                 pod = self._truth.get("Pod", name, APPS_NAMESPACE)
-                is_up = (
-                    pod is not None
-                    and has_condition(pod, "Ready")
-                    and not ground_truth.is_deleting(pod)
-                )
-                if not is_up and not (pod and ground_truth.is_unschedulable(pod)):
+                is_up = pod is not None and has_condition(pod, "Ready") and not is_deleting(pod)
+                if not is_up and not (pod and is_unschedulable(pod)):
                     yield (
                         "stateful-pods-run-again",
                         f"pod {name} is not Ready",
