@@ -10,6 +10,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Callable, Hashable
+from http import HTTPStatus
 from typing import Any
 
 import msgspec
@@ -35,7 +36,6 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.runtime.trace import EffectOutcome, StepRecord
 
-TOO_MANY_REQUESTS = 429
 REPEAT_INTERVAL_S = 300.0
 """An ongoing wait is reported again after this long, so that it does not look forgotten."""
 _NUMBER = re.compile(r"\d+")
@@ -398,5 +398,5 @@ def _workload_key(pod: Pod) -> tuple[str, str]:
 
 def _is_blocked_by_pdb(problem: Problem | ApiError) -> bool:
     if isinstance(problem, ApiError):
-        return problem.code == TOO_MANY_REQUESTS
+        return problem.code == HTTPStatus.TOO_MANY_REQUESTS
     return problem.kind is ProblemKind.TOO_MANY_REQUESTS

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from http import HTTPStatus
 from typing import TypeVar
 
 import msgspec
@@ -29,7 +30,6 @@ from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
 T = TypeVar("T")
 
-TOO_MANY_REQUESTS = 429
 MAX_CONCURRENT_EVICTIONS = 20
 PAGE_SIZE = 500
 
@@ -126,7 +126,7 @@ async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDry
     problem = await _try_eviction(api, pod)
     if problem is None:
         return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs))
-    if pdbs and (len(pdbs) > 1 or problem.code == TOO_MANY_REQUESTS):
+    if pdbs and (len(pdbs) > 1 or problem.code == HTTPStatus.TOO_MANY_REQUESTS):
         reason = drain.describe_pdb_block(pod, pdbs)
     else:
         reason = f"rejected by the API server: {problem.message}"

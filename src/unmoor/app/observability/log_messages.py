@@ -44,6 +44,8 @@ ERROR_REASONS = frozenset(
 )
 """Warning verdicts that are logged at error level."""
 
+DISRUPTION_RECONCILER = "deprovisioning"
+"""The reconciler that evaluates the whole cluster every few seconds."""
 QUEUE_DEPTH = "provisioner_scheduling_queue_depth"
 """The metric in which a provisioning pass reports its pending pods."""
 

@@ -17,7 +17,7 @@ import msgspec
 import structlog
 
 from unmoor.app.observability import log_messages
-from unmoor.app.observability.log_messages import Fields
+from unmoor.app.observability.log_messages import DISRUPTION_RECONCILER, Fields
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
@@ -84,8 +84,6 @@ ERROR_REPEAT_INTERVAL_S = 60.0
 """An unchanged watch or lease error is logged again after this long."""
 MAX_FIELD_CHARS = 2_000
 """Objects and API responses can contain arbitrarily long text."""
-DISRUPTION_RECONCILER = "deprovisioning"
-"""The reconciler that evaluates the whole cluster every few seconds."""
 SLOW_PASS_INTERVAL_S = 60.0
 """A longer gap between two disruption passes is unusual."""
 

@@ -22,7 +22,7 @@ from prometheus_client.exposition import generate_latest
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from unmoor.app.observability.log_messages import QUEUE_DEPTH
+from unmoor.app.observability.log_messages import DISRUPTION_RECONCILER, QUEUE_DEPTH
 from unmoor.app.observability.metric_definitions import (
     CONTROLLER_RUNTIME_METRICS,
     KARPENTER_METRICS,
@@ -51,8 +51,6 @@ _BUCKETS = (
 )
 BUCKETS_S = tuple(float(text) for text in _BUCKETS.split())
 
-DISRUPTION_RECONCILER = "deprovisioning"
-"""The reconciler that evaluates the whole cluster."""
 ALL_METHODS = "all"
 """Karpenter times each method; here they share one pass, and the policy has no clock."""
 

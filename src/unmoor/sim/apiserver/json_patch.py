@@ -175,3 +175,10 @@ def _edit_item(items: list[Any], part: str, subpath: list[str], edit: tuple[str,
     else:
         copy[_parse_index(items, part, len(items) - 1)] = value
     return copy
+
+
+def get_nested(value: Any, path: tuple[str, ...]) -> Any:
+    """Return a nested field, or None if it is missing."""
+    for name in path:
+        value = value.get(name) if isinstance(value, dict) else None
+    return value

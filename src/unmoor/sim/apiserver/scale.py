@@ -6,6 +6,7 @@ from typing import Any
 
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver import errors
+from unmoor.sim.apiserver.json_patch import get_nested
 from unmoor.sim.apiserver.storage import ResourceTable
 from unmoor.sim.apiserver.strategies import SCALE_VERSION, ResourceStrategy, ScalePaths
 from unmoor.sim.apiserver.update import UpdateRequest
@@ -22,19 +23,19 @@ def get_scale_paths(strategy: ResourceStrategy) -> ScalePaths:
 def build_scale(table: ResourceTable, obj: JSON) -> JSON:
     meta, paths = obj["metadata"], get_scale_paths(table.strategy)
     fields = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
-    replicas = _get_nested(obj, paths.replicas)
+    replicas = get_nested(obj, paths.replicas)
     if table.strategy.scale is None:
         replicas = 1 if replicas is None else replicas
-        match_labels: dict[str, str] = _get_nested(obj, ("spec", "selector", "matchLabels")) or {}
+        match_labels: dict[str, str] = get_nested(obj, ("spec", "selector", "matchLabels")) or {}
         selector = ",".join(f"{key}={value}" for key, value in sorted(match_labels.items()))
     else:
-        selector = _get_nested(obj, paths.selector) or "" if paths.selector else ""
+        selector = get_nested(obj, paths.selector) or "" if paths.selector else ""
         if replicas is None:
             text = f'the spec replicas field ".{".".join(paths.replicas)}" does not exist'
             details = {"causes": [{"message": text}]}
             text = f"Internal error occurred: {text}"
             raise errors.new_error(500, "InternalError", text, details)
-    scale_status: JSON = {"replicas": _get_nested(obj, paths.status_replicas) or 0}
+    scale_status: JSON = {"replicas": get_nested(obj, paths.status_replicas) or 0}
     if selector:
         scale_status["selector"] = selector
     return {
@@ -48,7 +49,7 @@ def build_scale(table: ResourceTable, obj: JSON) -> JSON:
 
 def build_patch_base(table: ResourceTable, obj: JSON) -> JSON:
     """Build the Scale that a patch applies to, treating missing replicas as 0."""
-    if _get_nested(obj, get_scale_paths(table.strategy).replicas) is None:
+    if get_nested(obj, get_scale_paths(table.strategy).replicas) is None:
         obj = with_replicas(table, 0, obj)
     return build_scale(table, obj)
 
@@ -60,7 +61,7 @@ def update_scale(update: UpdateRequest, desired: JSON) -> JSON:
         raise errors.conflict(table.resource, update.key[1])
     replicas: Any = (desired.get("spec") or {}).get("replicas", 0)
     validate_replicas(update, replicas)
-    old_replicas = _get_nested(old, get_scale_paths(table.strategy).replicas)
+    old_replicas = get_nested(old, get_scale_paths(table.strategy).replicas)
     if replicas == (1 if old_replicas is None and table.strategy.scale is None else old_replicas):
         return build_scale(table, old)
     return build_scale(table, update.apply(with_replicas(table, replicas, old)))
@@ -75,13 +76,6 @@ def validate_replicas(update: UpdateRequest, count: Any) -> None:
 def with_replicas(table: ResourceTable, replicas: int, obj: JSON | None = None) -> JSON:
     """Return ``obj``, or a minimal apply configuration, with this replica count."""
     return _set_nested(obj or {}, get_scale_paths(table.strategy).replicas, replicas)
-
-
-def _get_nested(obj: JSON, path: tuple[str, ...]) -> Any:
-    value: Any = obj
-    for step in path:
-        value = value.get(step) if isinstance(value, dict) else None
-    return value
 
 
 def _set_nested(obj: JSON, path: tuple[str, ...], value: Any) -> JSON:

@@ -19,13 +19,12 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import EVENTS, Resource
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, PortError, Undecodable
+from unmoor.sim.controller import NOT_FOUND
 
 FOREGROUND = "foregroundDeletion"
 ORPHAN = "orphan"
 RETRY_AFTER_S = 0.5
 """Pause after a failure; the item is then retried at the back of the queue."""
-
-_NOT_FOUND = 404
 
 
 class _GraphNode:
@@ -172,7 +171,7 @@ class GarbageCollector:
                 try:
                     await self._process_item(uid)
                 except PortError as error:
-                    if isinstance(error, ApiError) and error.code == _NOT_FOUND:
+                    if isinstance(error, ApiError) and error.code == NOT_FOUND:
                         continue
                     await self._clock.sleep(RETRY_AFTER_S)
                     self._enqueue(uid)
@@ -231,7 +230,7 @@ class GarbageCollector:
         try:
             owner = await self._api.get(ref)
         except ApiError as error:
-            if error.code == _NOT_FOUND:
+            if error.code == NOT_FOUND:
                 return None
             raise
         return _GraphNode(ref, owner["metadata"]) if owner["metadata"]["uid"] == ref.uid else None
@@ -261,14 +260,14 @@ class GarbageCollector:
                 if len(kept) < len(references):
                     await self._set_owners(latest, dependent, kept)
             except ApiError as error:
-                if error.code != _NOT_FOUND:
+                if error.code != NOT_FOUND:
                     raise
         await self._remove_finalizer(item, ORPHAN)
 
     async def _get_latest(self, item: _GraphNode) -> JSON:
         latest = await self._api.get(item.ref)
         if latest["metadata"]["uid"] != item.ref.uid:
-            raise ApiError(_NOT_FOUND, "NotFound", f"{item.ref} was recreated with a different UID")
+            raise ApiError(NOT_FOUND, "NotFound", f"{item.ref} was recreated with a different UID")
         return latest
 
     async def _set_owners(self, latest: JSON, item: _GraphNode, kept: list[JSON]) -> None:

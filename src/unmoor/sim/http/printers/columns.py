@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver import json_patch
 
 __all__ = [
     "AGE",
@@ -143,9 +144,7 @@ def wide_columns(*names: str) -> tuple[TableColumn, ...]:
 
 def get_nested(obj: JSON, *names: str) -> Any:
     """Return a nested field, or {} if it is missing."""
-    value: Any = obj
-    for name in names:
-        value = value.get(name) if isinstance(value, dict) else None
+    value = json_patch.get_nested(obj, names)
     return {} if value is None else value
 
 

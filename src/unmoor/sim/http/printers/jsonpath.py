@@ -12,6 +12,8 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from unmoor.sim.apiserver.json_patch import get_nested
+
 
 class FieldStep(msgspec.Struct, frozen=True):
     """``.name``."""
@@ -97,11 +99,5 @@ def _apply_step(step: JsonPathStep, value: Any) -> Iterator[Any]:
             return
         case FilterStep():
             for item in value if isinstance(value, list) else ():
-                if _get_nested(item, step.path) == step.value:
+                if get_nested(item, step.path) == step.value:
                     yield item
-
-
-def _get_nested(value: Any, path: tuple[str, ...]) -> Any:
-    for name in path:
-        value = value.get(name) if isinstance(value, dict) else None
-    return value

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any
 
 from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.delete import TERMINAL_PHASES
 from unmoor.sim.http.printers.columns import (
     NAME,
     NONE,
@@ -17,8 +18,6 @@ from unmoor.sim.http.printers.columns import (
     text_columns,
     wide_columns,
 )
-
-_TERMINAL_PHASES = ("Succeeded", "Failed")
 
 
 def _print_pod(pod: JSON, now: datetime) -> list[Any]:
@@ -98,7 +97,7 @@ class _PodSummary:
         if "deletionTimestamp" in pod["metadata"]:
             if pod_status.get("reason") == "NodeLost":
                 self._reason = "Unknown"
-            elif pod_status.get("phase") not in _TERMINAL_PHASES:
+            elif pod_status.get("phase") not in TERMINAL_PHASES:
                 self._reason = "Terminating"
         return self._ready, self._reason, self._restarts.format(now)
 
