@@ -175,7 +175,7 @@ class ChurnRun:
 
 
 def _is_recreated(pod: Pod) -> bool:
-    is_excluded = pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_unmanaged
+    is_excluded = pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged
     return bool(pod.node_name) and not is_excluded
 
 

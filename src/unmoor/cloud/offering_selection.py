@@ -15,6 +15,7 @@ from unmoor.engine.scheduling.instance_selection import OfferingChoice
 from unmoor.engine.scheduling.nodes import OFFERING_KEYS, offering_filter, offering_values
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offering, OfferingName
+from unmoor.model.formatting import format_names
 from unmoor.model.requirement import IN, Requirement, Requirements
 
 UNAVAILABLE_FIELDS = 3
@@ -63,10 +64,7 @@ class NoAvailableOffering(msgspec.Struct, frozen=True):
 
     @property
     def message(self) -> str:
-        parts = sorted(map(str, self.offerings))
-        return f"no capacity for {', '.join(parts[:3])}" + (
-            f" and {len(parts) - 3} more" if len(parts) > 3 else ""  # noqa: PLR2004
-        )
+        return f"no capacity for {format_names(sorted(map(str, self.offerings)))}"
 
 
 def choose_offering(

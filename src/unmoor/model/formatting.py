@@ -5,7 +5,7 @@ Lists are truncated, since an API object may hold a megabyte of names.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from math import floor, log10
 
 MIN_DIGITS = 4
@@ -57,7 +57,7 @@ def pluralize(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
-def format_names(names: tuple[str, ...]) -> str:
+def format_names(names: Sequence[str]) -> str:
     """List the first few names and count the others: ``a, b, c and 2 more``."""
     omitted = len(names) - MAX_LISTED_NAMES
     return ", ".join(names[:MAX_LISTED_NAMES]) + (f" and {omitted:,} more" if omitted > 0 else "")

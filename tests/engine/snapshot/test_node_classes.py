@@ -63,7 +63,7 @@ def test_pod_exceeding_every_attach_limit_is_unschedulable():
     plan = solve(limited(0, 1), [mounting("a", "waiting", "second")])
     [failure] = plan.unschedulable["default", "a"]
     assert (failure.constraint, failure.subject) == (Constraint.VOLUME_LIMIT, DRIVER)
-    assert "limit of 1 volumes is exceeded by 1" in str(failure)
+    assert "limit of 1 volume is exceeded by 1" in str(failure)
 
 
 def test_limits_come_from_the_data_sheet_and_the_pools_nodes():

@@ -187,6 +187,16 @@ def test_instance_with_unmanaged_node_is_kept() -> None:
     assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
 
 
+def test_kept_instance_names_its_unmanaged_node() -> None:
+    other = builders.replace_fields(node("b", is_ours=False), spec__provider_id=node().provider_id)
+    env = FakeEnvironment(node(), other, provisioner(), instances=[instance()])
+    env.run(GARBAGE_COLLECTION, for_s=60)
+
+    assert {event.message for event in env.events()} == {
+        "instance sim:///a has no machine, but is kept because node b is not managed by unmoor"
+    }
+
+
 def test_machine_deleted_in_mid_launch_leaks_nothing() -> None:
     """Its unregistered node has a pod, and is drained before the instance terminates."""
     lost = machine(

@@ -264,18 +264,21 @@ def test_a_value_that_is_excluded_is_not_chosen() -> None:
 
 def test_names_are_unique() -> None:
     pod = pending_pod()
-    name = machine_template.name_for_pod(View(), "default", pod, ())
+    name = machine_template.generate_name(View(), "default", pod.uid, ())
     with_machine = View.from_objects(machine(name))
     with_undecodable = View()
     with_undecodable._undecodable[MACHINES.kind][("", name)] = DecodeFailure("spec: not an object")
 
-    assert machine_template.name_for_pod(with_machine, "default", pod, ()) == f"{name}-2"
-    assert machine_template.name_for_pod(with_undecodable, "default", pod, ()) == f"{name}-2"
-    assert machine_template.name_for_pod(with_machine, "default", pod, {f"{name}-2"}) == f"{name}-3"
+    assert machine_template.generate_name(with_machine, "default", pod.uid, ()) == f"{name}-2"
+    assert machine_template.generate_name(with_undecodable, "default", pod.uid, ()) == f"{name}-2"
+    assert (
+        machine_template.generate_name(with_machine, "default", pod.uid, {f"{name}-2"})
+        == f"{name}-3"
+    )
 
 
 def test_long_provisioner_name_is_truncated_to_a_valid_prefix() -> None:
-    name = machine_template.name_for_pod(View(), "a" * 199 + ".b", pending_pod(), ())
+    name = machine_template.generate_name(View(), "a" * 199 + ".b", pending_pod().uid, ())
 
     assert name.startswith("a" * 199 + "-")
 

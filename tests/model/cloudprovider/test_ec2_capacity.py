@@ -223,7 +223,11 @@ def test_devices_are_fully_allocatable() -> None:
 
 
 def test_every_valid_ami_family_has_capacity_rules() -> None:
-    assert set(AMI_FAMILIES) == set(node_template.AMI_FAMILIES)
+    assert set(AMI_FAMILIES) == {*node_template.AMI_FAMILIES, "Windows2025"}
+
+
+def test_windows_2025_has_the_capacity_rules_of_windows() -> None:
+    assert AMI_FAMILIES["Windows2025"] == AMI_FAMILIES["Windows2022"] != AMI_FAMILIES["AL2"]
 
 
 TEXTS = st.one_of(

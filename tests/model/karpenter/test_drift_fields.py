@@ -12,7 +12,6 @@ from unmoor.model.karpenter.drift_fields import (
     NODE_TEMPLATE,
     PROVISIONER,
     DriftClass,
-    field_names,
 )
 from unmoor.model.karpenter.hash import (
     MAX_SHOWN_CHARS,
@@ -26,6 +25,10 @@ from unmoor.model.karpenter.hash import (
 )
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
 from unmoor.model.karpenter.provisioner import Provisioner, ProvisionerSpec
+
+
+def field_names(kind, drift_class):
+    return tuple(f.name for f in FIELDS if (f.kind, f.drift_class) == (kind, drift_class))
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES
 from unmoor.policy.methods import expiration
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.methods.rolling_replacement import format_reason, has_cause
 from unmoor.policy.verdict import Method, Reason
 
 THREE_CPU = instance_type("three", cpu=3, memory_gib=8, pods=100, price=0.1)
@@ -282,3 +283,11 @@ def test_node_in_validation_backoff_does_not_block_others(method: Method) -> Non
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.event) == (Reason.VALIDATION_BACKOFF, "DeprovisioningBlocked")
     assert disrupted_nodes(propose(method, *both, before, after_s=60)) == ["a"]
+
+
+def test_r54_command_reason_keeps_the_stored_format() -> None:
+    reason = format_reason("AMIDrift: ami-1 -> ami-2", "evicting 1 pod")
+
+    assert reason == "AMIDrift: ami-1 -> ami-2; evicting 1 pod"
+    assert has_cause(reason, "AMIDrift: ami-1 -> ami-2")
+    assert not has_cause(reason, "AMIDrift: ami-1")

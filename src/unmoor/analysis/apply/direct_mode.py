@@ -34,7 +34,7 @@ def is_cordoned_by_apply(node: Node) -> bool:
 
 def has_workload(pods: Sequence[Pod]) -> bool:
     """Return whether deleting the Node would kill any of these pods."""
-    return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
+    return not all(pod.is_daemon_or_static or pod.is_terminal for pod in pods)
 
 
 def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:

@@ -206,7 +206,7 @@ def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment
         return f"node {node.name} was uncordoned"
     if annotation := do_not_disrupt.get_node_protection(current, machine):
         return f"node {node.name} is now protected by {annotation}"
-    timeouts = pods.StuckPodTimeouts(view.settings.timing.stuck_terminating_timeout_s)
+    timeouts = pods.get_stuck_timeouts(view)
     for pod in pods.filter_blocking(view.pods_on(node.name), moment, timeouts):
         protected = do_not_disrupt.get_pod_protection(pod, moment, machine.converted_from)
         if protected and not pod.is_deleting:

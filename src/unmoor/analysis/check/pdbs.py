@@ -29,7 +29,7 @@ def check_pdbs(cluster: CheckContext) -> Iterator[Finding]:
         pdbs = cluster.ctx.candidate_cache.get_pdbs(pod)
         for pdb in pdbs:
             selected.setdefault(pdb.key, []).append(pod)
-        if len(pdbs) > 1 and not pod.is_of_its_node:
+        if len(pdbs) > 1 and not pod.is_daemon_or_static:
             shared.setdefault(tuple(map(_format_name, pdbs)), []).append(pod)
     for pdb in cluster.view.sorted(PDBS):
         yield from _check_pdb(cluster, pdb, selected.get(pdb.key, []))
@@ -50,7 +50,7 @@ def _check_pdb(
     cluster: CheckContext, pdb: PodDisruptionBudget, pods: list[Pod]
 ) -> Iterator[Finding]:
     spec, name = pdb.spec, _format_name(pdb)
-    nodes = [pod.node_name for pod in pods if not pod.is_of_its_node]
+    nodes = [pod.node_name for pod in pods if not pod.is_daemon_or_static]
     amounts = {"minAvailable": spec.min_available, "maxUnavailable": spec.max_unavailable}
     for field, value in amounts.items():
         if value is not None and not _AMOUNT.fullmatch(str(value)):

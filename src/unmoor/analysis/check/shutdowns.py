@@ -110,10 +110,8 @@ def check_outages(cluster: CheckContext) -> Iterator[Finding]:
 
 def _get_stale_taint_time(cluster: CheckContext, node: Node) -> datetime | None:
     """Return when a Ready node was tainted, if its shutdown and reboot should be over by now."""
-    cond, agent = (
-        find_condition(node.status.conditions, node_patches.CONDITION),
-        agent_annotation.read_agent_annotation(node),
-    )
+    cond = find_condition(node.status.conditions, node_patches.CONDITION)
+    agent = agent_annotation.read_agent_annotation(node)
     since = (
         cond.last_transition_time if cond and node.is_ready and node.has_shutdown_taint else None
     )

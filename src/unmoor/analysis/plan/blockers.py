@@ -174,10 +174,8 @@ def _collect_causes(
     edits: dict[_Cause, list[_Edit]] = {}
     timeouts = pods.get_stuck_timeouts(projection)
     for node in projection.sorted(kinds.NODES):
-        machine, provisioner = (
-            projection.machine_for_node(node),
-            projection.provisioner(node.provisioner_name),
-        )
+        machine = projection.machine_for_node(node)
+        provisioner = projection.provisioner(node.provisioner_name)
         if machine is None or provisioner is None or node.name not in by_node:
             continue
         blocking = pods.filter_blocking(projection.pods_on(node.name), projection.moment, timeouts)

@@ -183,7 +183,9 @@ def _build_node(
         cpu=allocatable.get(cpu, 0),
         memory=allocatable.get(memory, 0),
         pods=tuple(
-            schema.PlanPod("/".join(p.key), used.get(cpu, 0), used.get(memory, 0), p.is_of_its_node)
+            schema.PlanPod(
+                "/".join(p.key), used.get(cpu, 0), used.get(memory, 0), p.is_daemon_or_static
+            )
             for p, used in usages
         ),
     )

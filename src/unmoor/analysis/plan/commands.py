@@ -234,7 +234,7 @@ def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod)
     if command.method is Method.TERMINATION:
         node_pods = (pod for node in command.nodes for pod in projection.pods_on(node.name))
         deadlocked = pdb_deadlock.find_deadlocked_pdbs(
-            [pod for pod in node_pods if not pod.is_of_its_node], get_pdbs
+            [pod for pod in node_pods if not pod.is_daemon_or_static], get_pdbs
         )
         yield from (
             pdb_deadlock.describe_deadlock(pdb) for pdb in deadlocked if pdb in get_pdbs(bare_pod)

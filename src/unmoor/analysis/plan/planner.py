@@ -107,10 +107,8 @@ class Planner:
                 projection, command, start_s, is_estimate=is_estimate
             )
             risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
-            reserved, evict_first = (
-                _build_reservations(self._nominations, command, step),
-                self._predictor.evict_first,
-            )
+            reserved = _build_reservations(self._nominations, command, step)
+            evict_first = self._predictor.evict_first
             yield replace(step, risks=risks, reserved=reserved, evict_first=evict_first)
         self._stop(
             f"stopped after {pluralize(steps, 'command')}; raise --steps to look for more savings"
@@ -148,11 +146,9 @@ class Planner:
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
             self.projection.advance_time(wait_s)
-        self.is_complete, self.verdicts, self.end_reason = (
-            True,
-            proposal.verdicts,
-            "no further savings",
-        )
+        self.is_complete = True
+        self.verdicts = proposal.verdicts
+        self.end_reason = "no further savings"
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
@@ -163,9 +159,7 @@ class Planner:
         """End early, collecting verdicts without any simulation."""
         ctx = self._new_context()
         scans = (
-            candidates.scan_nodes(
-                ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
-            )
+            candidates.scan_pass(ctx, spec.method, spec.should_disrupt)
             for spec in methods_registry.select_methods(self.scope.methods)
         )
         self.verdicts = tuple(v for scan in scans for r in scan.results for v in r.verdicts)

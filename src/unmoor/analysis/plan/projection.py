@@ -205,7 +205,7 @@ class Projection(View):
     def _delete_pod(self, pod: Pod) -> None:
         """A pod that is not recreated permanently reduces what its PDBs allow."""
         self.drop(pod)
-        if pod.is_ready and not (pod.is_of_its_node or pod.is_deleting):
+        if pod.is_ready and not (pod.is_daemon_or_static or pod.is_deleting):
             for pdb in drain.get_pdbs(self, pod):
                 allowed = max(pdb.status.disruptions_allowed - 1, 0)
                 self.put(replace(pdb, status=replace(pdb.status, disruptions_allowed=allowed)))

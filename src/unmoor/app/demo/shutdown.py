@@ -147,7 +147,7 @@ class ShutdownDemo:
         if isinstance(old, Node) and new is not None:
             self._on_node_change(old, new)
         elif isinstance(old, Pod):
-            is_detail = old.is_of_its_node and not (new and is_ended_by_shutdown(new))
+            is_detail = old.is_daemon_or_static and not (new and is_ended_by_shutdown(new))
             for text in self._describe_pod_change(old, new):
                 self._add_entry("cluster", f"pod {'/'.join(old.key)} {text}", is_detail=is_detail)
         elif isinstance(old, VolumeAttachment):

@@ -84,7 +84,7 @@ def find_busiest_node(view: View) -> Node | None:
 
 
 def _count_movable_pods(view: View, node: Node) -> int:
-    return sum(not (pod.is_of_its_node or pod.is_terminal) for pod in view.pods_on(node.name))
+    return sum(not (pod.is_daemon_or_static or pod.is_terminal) for pod in view.pods_on(node.name))
 
 
 def count_ready_by_owner(view: View) -> Counter[str]:

@@ -217,7 +217,7 @@ class Timeline:
 
     def _on_pod_change(self, old: Pod | None, new: Pod | None) -> None:
         pod = new or old
-        if pod is None or pod.is_of_its_node:
+        if pod is None or pod.is_daemon_or_static:
             return
         name = f"{pod.namespace}/{pod.name}"
         if new is None:

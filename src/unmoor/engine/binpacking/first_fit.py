@@ -11,7 +11,6 @@ from typing import TypeAlias
 
 from unmoor.engine.binpacking.equivalence_classes import EquivalenceClass
 from unmoor.engine.binpacking.existing_nodes import ExistingNodes
-from unmoor.engine.binpacking.topology import TopologyTracker
 from unmoor.engine.binpacking.topology_counts import Counts
 from unmoor.engine.binpacking.topology_filter import TopologyFilter
 
@@ -27,9 +26,8 @@ _SizeKey: TypeAlias = tuple[int, tuple[tuple[int, int], ...]]
 class FirstFit:
     """Finds feasible existing nodes in their order."""
 
-    def __init__(self, existing: ExistingNodes, tracker: TopologyTracker) -> None:
+    def __init__(self, existing: ExistingNodes) -> None:
         self._existing = existing
-        self._tracker = tracker
         self._heads: dict[_SizeKey, list[int]] = {}
         self._current_heads: dict[_SizeKey, list[int]] = {}
 

@@ -76,11 +76,9 @@ class PackedMachine:
     def copy(self) -> PackedMachine:
         """Return a copy that can take pods independently."""
         clone = copy(self)
-        clone.pod_classes, clone.pods, clone.exclusive_resources = (
-            list(self.pod_classes),
-            list(self.pods),
-            list(self.exclusive_resources),
-        )
+        clone.pod_classes = list(self.pod_classes)
+        clone.pods = list(self.pods)
+        clone.exclusive_resources = list(self.exclusive_resources)
         clone.pod_counts, clone.contributions = dict(self.pod_counts), dict(self.contributions)
         clone.domains = dict(self.domains)
         return clone

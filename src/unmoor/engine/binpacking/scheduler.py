@@ -306,7 +306,7 @@ class BinPacker:
         self.machines = NewMachines(self.types, len(self.columns))
         self.tracker = TopologyTracker(self.existing, self.req_groups, self.machines)
         self.fitter = MachineFitter(self.req_groups, self.tracker)
-        self.first_fit = FirstFit(self.existing, self.tracker)
+        self.first_fit = FirstFit(self.existing)
         self.templates = [template for template in state.templates if template.max_machines != 0]
         self.flags = {id(base): self.types.flags(base.types) for base in bases}
         self.daemon_overhead = {

@@ -95,10 +95,8 @@ class TopologyTracker:
         """Adjust a signature's counts by ``deltas``, keyed by node index; yield the groups' ids."""
         for group in self._groups_by_signature[signature.number]:
             weight = group.weight(signature)
-            domain_ids, eligible = (
-                self._existing.domain_ids(group.domains),
-                self._eligible_nodes[group.number],
-            )
+            domain_ids = self._existing.domain_ids(group.domains)
+            eligible = self._eligible_nodes[group.number]
             for index, delta in deltas.items():
                 if eligible[index] and domain_ids[index] >= 0:
                     group.add(int(domain_ids[index]), weight * delta)
@@ -170,7 +168,7 @@ class TopologyTracker:
             )
             for terms in info.pod_affinity
         ]
-        pod_anti_affinity = [self._selector_group(term) for term in info.pod_anti_affinity]
+        pod_anti_affinity = [self._affinity_group((term,), term) for term in info.pod_anti_affinity]
         index_keys = pod_index_keys(info.pod)
         pod_anti_affinity += [
             self._get_group(spec)
@@ -183,7 +181,7 @@ class TopologyTracker:
         self, topology: TopologyFilter, watched: Iterable[AffinityTerm]
     ) -> TopologyFilter:
         """Extend a filter for use on pending machines."""
-        return topology.with_watched(self._selector_group(term) for term in watched)
+        return topology.with_watched(self._affinity_group((term,), term) for term in watched)
 
     def get_watched_terms(self, pod_class: EquivalenceClass) -> tuple[AffinityTerm, ...]:
         """Return the watched terms that select this class."""
@@ -291,15 +289,6 @@ class TopologyTracker:
             _GroupSpec(content, term.key, weight, selector_index_key(terms[0].pod_selector))
         )
 
-    def _selector_group(self, term: AffinityTerm) -> TopologyGroup:
-        selector = term.pod_selector
-
-        def weight(signature: PodSignature) -> int:
-            return int(selector.matches_pod(signature.sample))
-
-        content = ("affinity", term.key, (selector.content,))
-        return self._get_group(_GroupSpec(content, term.key, weight, selector_index_key(selector)))
-
     def _get_group(self, spec: _GroupSpec) -> TopologyGroup:
         domains = self.domains(spec.key)
         group, is_new = self._groups.get_or_create(
@@ -312,15 +301,12 @@ class TopologyTracker:
             self._eligible_nodes[group.number] = (
                 spec.eligible_nodes() if spec.eligible_nodes else self._all_nodes
             )
-            group.index_key = spec.index_key
             for signature in self._signatures.lookup(spec.index_key):
                 self._add_if_selected(group, signature)
             initial = self._existing.signatures
             signatures = [initial[number] for number in group.signatures if number in initial]
-            domain_ids, eligible = (
-                self._existing.domain_ids(domains),
-                self._eligible_nodes[group.number],
-            )
+            domain_ids = self._existing.domain_ids(domains)
+            eligible = self._eligible_nodes[group.number]
             group.count_existing(domain_ids, eligible, signatures)
             for key in sorted(group.keys - {names.HOSTNAME}):
                 self._machines.domain_table(self.domains(key))
@@ -353,10 +339,8 @@ class TopologyTracker:
         self._apply_counts(self._placed_on_nodes, group, sign)
 
     def _count_removed(self, group: TopologyGroup, sign: int) -> None:
-        domain_ids, eligible = (
-            self._existing.domain_ids(group.domains),
-            self._eligible_nodes[group.number],
-        )
+        domain_ids = self._existing.domain_ids(group.domains)
+        eligible = self._eligible_nodes[group.number]
         if group.presence is not None and len(self._removed_nodes):
             removed_domains = domain_ids[self._removed_nodes[eligible[self._removed_nodes]]]
             group.add_nodes(removed_domains[removed_domains >= 0], sign)
@@ -366,10 +350,8 @@ class TopologyTracker:
         self, counts: Mapping[int, dict[int, int]], group: TopologyGroup, sign: int
     ) -> None:
         """Apply pod counts, keyed by signature id and node index, to the group."""
-        domain_ids, eligible = (
-            self._existing.domain_ids(group.domains),
-            self._eligible_nodes[group.number],
-        )
+        domain_ids = self._existing.domain_ids(group.domains)
+        eligible = self._eligible_nodes[group.number]
         for number in self._filter_counted(counts, group):
             weight = sign * group.signatures[number][1]
             for index, count in counts[number].items():

@@ -159,8 +159,6 @@ class TopologyGroup:
         self.version = 0
         self.keys: frozenset[str] = frozenset((domains.key,))
         """The labels that decide whether and where a machine counts."""
-        self.index_key: Hashable = None
-        """A key that every counted pod has."""
         self.is_active = False
         """Whether the running simulation keeps this group current."""
 

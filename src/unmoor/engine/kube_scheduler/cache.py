@@ -110,10 +110,8 @@ class TermIndex:
 
     def add(self, term: AffinityTerm, pods: Mapping[str, int], weight: int) -> None:
         """Add the weight for each pod in ``pods``, counted by node name; negate it to remove."""
-        content, terms = (
-            term.content,
-            self._terms.setdefault(_single_namespace(term.pod_selector), {}),
-        )
+        content = term.content
+        terms = self._terms.setdefault(_single_namespace(term.pod_selector), {})
         _, nodes = terms.setdefault(content, (term, Counter()))
         _add(nodes, pods, weight)
         if not nodes:

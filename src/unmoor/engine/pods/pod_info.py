@@ -256,13 +256,11 @@ def max_relaxation(pod: Pod, *, has_soft_taints: bool = False) -> int:
     return len(_list_preferences(pod, has_soft_taints=has_soft_taints))
 
 
-_POD_AFFINITY, _POD_ANTI_AFFINITY, _NODE_AFFINITY, _SPREAD, _SOFT_TAINT = (
-    "affinity",
-    "anti-affinity",
-    "node",
-    "spread",
-    "taint",
-)
+_POD_AFFINITY = "affinity"
+_POD_ANTI_AFFINITY = "anti-affinity"
+_NODE_AFFINITY = "node"
+_SPREAD = "spread"
+_SOFT_TAINT = "taint"
 
 
 class _Preference(msgspec.Struct, frozen=True):

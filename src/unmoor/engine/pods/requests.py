@@ -30,11 +30,9 @@ def check_int32_fields(pod: Pod, affinity: Affinity) -> Iterator[FilterFailure]:
         field = f"topologySpreadConstraints[{index}]"
         yield from _check_int32(f"{field}.maxSkew", spread.max_skew)
         yield from _check_int32(f"{field}.minDomains", spread.min_domains)
-    node_affinity, pod_affinity, anti = (
-        affinity.node_affinity,
-        affinity.pod_affinity,
-        affinity.pod_anti_affinity,
-    )
+    node_affinity = affinity.node_affinity
+    pod_affinity = affinity.pod_affinity
+    anti = affinity.pod_anti_affinity
     weights = {
         "nodeAffinity": [term.weight for term in node_affinity.preferred] if node_affinity else (),
         "podAffinity": [term.weight for term in pod_affinity.preferred] if pod_affinity else (),

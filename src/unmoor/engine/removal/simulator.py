@@ -60,7 +60,7 @@ class _Compiled(NamedTuple):
 
 
 def needs_rescheduling(pod: Pod) -> bool:
-    return not (pod.is_of_its_node or pod.is_terminal)
+    return not (pod.is_daemon_or_static or pod.is_terminal)
 
 
 class RemovalSimulator:

@@ -156,10 +156,8 @@ class UnremovableNodes:
             if index in indices
         ]
         if pairs:
-            requests, index = (
-                np.stack([request for _, request, _ in pairs]),
-                [index for _, _, index in pairs],
-            )
+            requests = np.stack([request for _, request, _ in pairs])
+            index = [index for _, _, index in pairs]
             lost = np.flatnonzero(~existing.fit_initially_at(index, requests))
             yield from (pairs[number][0] for number in lost.tolist())
 
@@ -296,10 +294,8 @@ class _Evaluator:
         existing, tracker, group = self._packer.existing, self._packer.tracker, spread.group
         group.grow()
         domain_ids, size = existing.domain_ids(group.domains), group.domains.capacity
-        fitting, eligible = (
-            existing.fit_initially(pod_class),
-            tracker.eligible_nodes(group) & (domain_ids >= 0),
-        )
+        fitting = existing.fit_initially(pod_class)
+        eligible = tracker.eligible_nodes(group) & (domain_ids >= 0)
         removed_pods = tracker.count_by_node(group)[indices]
         own_domain, index = domain_ids[indices], np.arange(len(indices))
         is_counted = eligible[indices]

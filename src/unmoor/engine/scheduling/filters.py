@@ -23,7 +23,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint, Toleration
-from unmoor.model.formatting import join_limited
+from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.resources import Resources
 
 ALL_EFFECTS = (*taint.HARD_EFFECTS, taint.PREFER_NO_SCHEDULE)
@@ -99,7 +99,7 @@ def filter_volume_limits(
         # Kubernetes checks the limit only if there is a new volume to attach.
         over = len(in_use | handles) - limits[driver]
         if over > 0 and handles - in_use:
-            message = f"limit of {limits[driver]} volumes exceeded by {over}"
+            message = f"limit of {pluralize(limits[driver], 'volume')} exceeded by {over}"
             failures.append(FilterFailure(Constraint.VOLUME_LIMIT, driver, message, over))
     return tuple(failures)
 

@@ -52,6 +52,7 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import pluralize
 from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.model.resources import CPU, MEMORY, Resources
 
@@ -147,10 +148,8 @@ def _fit_alternative(
     if not types:
         return (no_instance_type_failure(machine.types, requirements, requests),)
     if info.volumes:
-        limits, counts = (
-            machine.base.volume_limits,
-            count_by_driver((*machine.volumes, *info.volumes)),
-        )
+        limits = machine.base.volume_limits
+        counts = count_by_driver((*machine.volumes, *info.volumes))
         attaching = tuple(it for it in types if limits.allows(it, counts))
         if not attaching:
             return _volume_limit_failures([limits.for_type(it) for it in types], counts)
@@ -174,7 +173,8 @@ def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int])
         FilterFailure(
             Constraint.VOLUME_LIMIT,
             driver,
-            f"a new node's limit of {counts[driver] - over} volumes is exceeded by {over}",
+            f"a new node's limit of {pluralize(counts[driver] - over, 'volume')} "
+            f"is exceeded by {over}",
             over,
         )
         for driver, over in nearest.items()

@@ -156,7 +156,7 @@ def build_topology(
             for group in info.pod_affinity
         ),
         (
-            *_anti_affinity_counts(info, nodes),
+            *((t.key, _affinity_count((t,), t, nodes)) for t in info.pod_anti_affinity),
             *_inverse_anti_affinity_counts(info.pod, view, nodes),
         ),
         tuple(_find_claim_conflicts(info, nodes)),
@@ -224,10 +224,8 @@ def _check_skew(
     info: PodInfo, spread: SpreadConstraint, count: DomainCounts, domains: Sequence[str]
 ) -> FilterFailure | None:
     """The shortfall is that of the domain closest to accepting the pod."""
-    min_count, domain_count = (
-        min((count.certain[domain] for domain in count.domains), default=0),
-        len(count.domains),
-    )
+    min_count = min((count.certain[domain] for domain in count.domains), default=0)
+    domain_count = len(count.domains)
     emptiest = f"the minimum is {min_count}"
     if domain_count < spread.min_domains:
         min_count = 0
@@ -267,18 +265,6 @@ def _can_bootstrap(info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts]
     return all(count.is_empty for _, count in group) and all(
         term.pod_selector.matches_pod(info.pod) for term, _ in group
     )
-
-
-def _anti_affinity_counts(
-    info: PodInfo, nodes: Sequence[SchedulingNode]
-) -> Iterable[tuple[str, DomainCounts]]:
-    for term in info.pod_anti_affinity:
-        count = DomainCounts()
-        for node in nodes:
-            count.add(
-                node.domains(term.key), sum(term.pod_selector.matches_pod(pod) for pod in node.pods)
-            )
-        yield term.key, count
 
 
 def _inverse_anti_affinity_counts(

@@ -97,10 +97,8 @@ class ClusterStateBuilder:
             last[1].update(last[0], view, rescheduling, exclusions) if last is not None else None
         )
         if last is None or changes is None:
-            tracker, daemon_sets = (
-                ChangeTracker.from_view(view, rescheduling, exclusions),
-                DaemonSetTracker(view),
-            )
+            tracker = ChangeTracker.from_view(view, rescheduling, exclusions)
+            daemon_sets = DaemonSetTracker(view)
             node_cache.rebuild(tracker.sources, daemon_sets.all)
         else:
             _, tracker, daemon_sets = last

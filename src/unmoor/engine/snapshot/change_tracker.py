@@ -166,10 +166,8 @@ class _ViewReader:
         self._csi_nodes = view.all(CSI_NODES)
         self._pods_by_node = pods_by_node
         self._rescheduling = frozenset(rescheduling)
-        self._overdue, self._externally_drained = (
-            exclusions.overdue_taint_nodes,
-            exclusions.externally_drained,
-        )
+        self._overdue = exclusions.overdue_taint_nodes
+        self._externally_drained = exclusions.externally_drained
         pods = view.all(PODS)
         self._losing_pods = {
             pod.node_name for key in rescheduling if (pod := pods.get(key)) is not None

@@ -93,10 +93,8 @@ def build_state_node(
         base = _without_pods(sources)
         matching = matching_daemon_sets(daemons, base.name, base.labels, base.taints)
     pods = tuple([pod for pod in sources.pods if not pod.is_terminal])
-    reserved, exclusive = (
-        missing_daemon_requests(matching, pods),
-        missing_daemon_exclusive_resources(matching, pods),
-    )
+    reserved = missing_daemon_requests(matching, pods)
+    exclusive = missing_daemon_exclusive_resources(matching, pods)
     state_node = msgspec.structs.replace(
         base, pods=pods, daemon_reserved=reserved, exclusive_resources=exclusive
     )

@@ -34,6 +34,7 @@ from unmoor.engine.snapshot.daemon_overhead import DaemonSetInfo, compute_overhe
 from unmoor.engine.snapshot.node_cache import ReportedLimits
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
+from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.provisioner import (
     INSTANCE_TYPE_KEYS,
@@ -48,8 +49,6 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 _NO_POOL_LIMITS = VolumeLimits()
-MAX_NAMES_SHOWN = 3
-"""The most types or offerings that a message names."""
 
 
 class _ExcludedOfferings(NamedTuple):
@@ -103,12 +102,10 @@ class TemplateBuilder:
         offered = tuple(types)
         if offered != self._types or daemons != self._daemons:
             self._types, self._daemons = offered, daemons
-            self._pools, self._launch_options, self._forced_available, self._templates = (
-                {},
-                {},
-                {},
-                {},
-            )
+            self._pools = {}
+            self._launch_options = {}
+            self._forced_available = {}
+            self._templates = {}
         pools, limits = self._pools, self._volume_limits
         self._pools, self._volume_limits = {}, {}
         for provisioner in view.all(PROVISIONERS).values():
@@ -387,7 +384,7 @@ def _explain_unavailable(
     if avoided:
         until = min(excluded.avoided[name] for name in avoided)
         return (
-            f"matching offerings {_format_names(avoided)} are avoided because machines "
+            f"matching offerings {format_names(avoided)} are avoided because machines "
             f"failed to start there; the first is tried again at {until}: investigate the "
             "failures, or relax the requirements"
         ), until
@@ -398,14 +395,9 @@ def _explain_unavailable(
     retry_note = f"; the first is tried again at {min(end_times)}" if end_times else ""
     return (
         f"insufficient capacity for "
-        f"{_format_names([it.name for it in compatible])} in the allowed "
+        f"{format_names([it.name for it in compatible])} in the allowed "
         f"zones and capacity types{retry_note}; wait, or relax the requirements"
     ), min(end_times, default="")
-
-
-def _format_names(items: Sequence[str]) -> str:
-    more = f" and {len(items) - MAX_NAMES_SHOWN} more" if len(items) > MAX_NAMES_SHOWN else ""
-    return ", ".join(items[:MAX_NAMES_SHOWN]) + more
 
 
 def _compatible_types(

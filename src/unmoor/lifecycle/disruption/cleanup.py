@@ -13,6 +13,7 @@ from typing import Any
 
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import replacement_cleanup
+from unmoor.lifecycle.disruption.replacement_cleanup import describe_outcome
 from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.node import Node
@@ -60,8 +61,7 @@ def _clean_up_node(view: View, node: Node, moment: Moment) -> Step[Any]:
         if command.is_running:
             return Step()
         was_uncordoned = node.uid in command.uncordoned_uids
-        cause = f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
-        return _roll_back(node, cause, was_uncordoned=was_uncordoned)
+        return _roll_back(node, describe_outcome(command), was_uncordoned=was_uncordoned)
     read_step = live_reads.confirm_command_gone(view, node, node.disruption, moment)
     return _roll_back(node, f"{node.disruption} does not exist") if read_step is None else read_step
 

@@ -9,7 +9,7 @@ No node, pod or Machine is written; :func:`drop_writes` enforces that for a whol
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from datetime import datetime
 from math import isfinite
 from typing import TypeVar
@@ -150,12 +150,6 @@ def _revalidate(
     ctx = DisruptionContext(
         view, moment, memory.simulator, excluded, is_observing=True, assumed_removed=earlier_nodes
     )
-    return _validate_command(ctx, command, candidates)
-
-
-def _validate_command(
-    ctx: DisruptionContext, command: Disruption, candidates: Sequence[Candidate]
-) -> str:
     if validation.can_skip_simulation(command, candidates) or ctx.simulation is None:
         return ""
     failure = validation.validate_command(ctx, command, candidates)

@@ -83,7 +83,7 @@ MAX_NODE_WRITES_PER_STEP = 1_000
 MAX_LATE_WORKLOADS = 2_000
 """Caps the tracked owners of pods that were bound after the command was created (R3)."""
 _STATUS_FIELDS = {
-    "left_out": "leftOut",
+    "excluded": "leftOut",
     "launched": "launched",
     "unschedulable": "homeless",
     "moved": "moved",
@@ -237,7 +237,7 @@ def _finish_or_exclude(
         case ExcludingNodes(verdicts):
             # Record the exclusion first; the next step uncordons the nodes.
             excluded = {v.subject.name: events.verdict_exclusion(v) for v in verdicts}
-            patch = _patch_status(command, command.phase, moment, left_out=excluded)
+            patch = _patch_status(command, command.phase, moment, excluded=excluded)
             return Step(
                 effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
             )
@@ -249,7 +249,7 @@ def _finish_or_exclude(
                 DisruptionPhase.CANCELLED,
                 moment,
                 message=verdict.message,
-                left_out=_exclude_all(command, verdict) if has_launched else {},
+                excluded=_exclude_all(command, verdict) if has_launched else {},
             )
             return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
         case Completing():
@@ -277,7 +277,7 @@ def _fail(
         DisruptionPhase.CANCELLED,
         moment,
         message=verdict.message,
-        left_out=_exclude_all(command, verdict, failed.reason),
+        excluded=_exclude_all(command, verdict, failed.reason),
         metrics=(
             replacements.wait_time_metric(command, moment),
             replacements.failure_metric(command, len(errors)),
@@ -323,7 +323,7 @@ def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Ste
         DisruptionPhase.CANCELLED,
         moment,
         message=events.describe_uncordon(nodes),
-        left_out={node.name: events.uncordon_exclusion(node) for node in nodes},
+        excluded={node.name: events.uncordon_exclusion(node) for node in nodes},
     )
     return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
 

@@ -38,12 +38,10 @@ METRIC_REASON = "replacement_not_needed"
 
 def find_replacements(view: View) -> list[Machine]:
     annotated = [machine for machine in view.all(MACHINES).values() if machine.replacement_for]
-    managed = [m for m in annotated if not m.is_deleting and _is_managed(view, m)]
+    managed = [
+        m for m in annotated if not m.is_deleting and ownership.is_managed_machine(m, view.identity)
+    ]
     return sorted(managed, key=lambda machine: machine.name)
-
-
-def _is_managed(view: View, machine: Machine) -> bool:
-    return ownership.is_managed_machine(machine, view.identity)
 
 
 def clean_up(view: View, moment: Moment) -> Step[Any]:
@@ -70,10 +68,10 @@ def _clean_up_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]
         return Step()
     if command.phase is DisruptionPhase.SUCCEEDED:
         return Step(effects=(_release(machine, f"{command.name} succeeded"),))
-    return _roll_back(view, machine, _describe_outcome(command), moment)
+    return _roll_back(view, machine, describe_outcome(command), moment)
 
 
-def _describe_outcome(command: Disruption) -> str:
+def describe_outcome(command: Disruption) -> str:
     return f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
 
 

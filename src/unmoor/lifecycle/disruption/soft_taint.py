@@ -102,7 +102,9 @@ def _select_nodes(view: View, state: Memory, running: Disruption | None, moment:
         return msgspec.structs.replace(state, command="", finished_at=finished_at)
     if running.name == state.command:
         return state
-    nodes = soft_taint.select_nodes_to_taint(view, running, moment) if _is_enabled(view) else ()
+    nodes = (
+        soft_taint.select_nodes_to_taint(view, running, moment) if view.settings.soft_taints else ()
+    )
     return msgspec.structs.replace(
         state,
         command=running.name,
@@ -111,13 +113,9 @@ def _select_nodes(view: View, state: Memory, running: Disruption | None, moment:
     )
 
 
-def _is_enabled(view: View) -> bool:
-    return view.settings.soft_taints
-
-
 def _desired_nodes(view: View, state: Memory, moment: Moment) -> dict[str, Node]:
     """Return the nodes that should have the taint now, by UID."""
-    if not _is_enabled(view):
+    if not view.settings.soft_taints:
         return {}
     if moment.mono >= _linger_until(view, state):
         return {}

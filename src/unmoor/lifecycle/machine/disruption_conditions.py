@@ -130,13 +130,9 @@ def check_emptiness(
     if provisioner.ttl_after_empty_s is None or not machine.is_initialized or len(nodes) != 1:
         return ConditionResult(MACHINE_EMPTY)
     node = nodes[0]
-    if nomination.find_nominated_pod(view, node, moment) is not None:
-        return ConditionResult(
-            MACHINE_EMPTY,
-            wake_at=moment.after(view.settings.timing.nominated_node_check_interval_s),
-        )
-    if view.unreadable_pods_on(node.name):
-        # No event signals that such a pod was fixed or deleted.
+    is_nominated = nomination.find_nominated_pod(view, node, moment) is not None
+    if is_nominated or view.unreadable_pods_on(node.name):
+        # No event signals that a nomination expired, or that an unreadable pod was fixed.
         return ConditionResult(
             MACHINE_EMPTY,
             wake_at=moment.after(view.settings.timing.nominated_node_check_interval_s),

@@ -168,7 +168,10 @@ def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
         message=f"instance {machine.provider_id} of machine {machine.name} no longer exists",
-        evidence={"provider_id": machine.provider_id, "age_s": round(_age_s(machine, moment))},
+        evidence={
+            "provider_id": machine.provider_id,
+            "age_s": round(moment.since_s(machine.metadata.creation_timestamp)),
+        },
         event="InstanceMissing",
         is_warning=True,
     )
@@ -199,10 +202,6 @@ def _report_missing_but_alive(
         for machine in still_alive[:MAX_EVENTS_PER_STEP]
     )
     return Step(verdicts=verdicts)
-
-
-def _age_s(machine: Machine, moment: Moment) -> float:
-    return moment.since_s(machine.metadata.creation_timestamp)
 
 
 def _instances_without_machine(
@@ -342,8 +341,8 @@ def _collect_instance(view: View, instance: CloudInstance, moment: Moment) -> St
         cluster = view.identity.cluster
         adopts = tuple(adopt(node, cluster, cause=msg) for node in unclaimed)
         return Step(effects=adopts, verdicts=(_instance_verdict(instance, Reason.NO_MACHINE, msg),))
-    if not all(is_managed_node(view, node) for node in nodes):
-        msg += f", but is kept because node {nodes[0].name} is not managed by unmoor"
+    if unmanaged := [node for node in nodes if not is_managed_node(view, node)]:
+        msg += f", but is kept because node {unmanaged[0].name} is not managed by unmoor"
         return Step(verdicts=(_skipped_verdict(view, instance, Reason.NOT_MANAGED, msg),))
     cluster = view.identity.cluster
     deletes = tuple(delete_node(n, cluster, cause=msg) for n in nodes if not n.is_deleting)

@@ -124,13 +124,10 @@ def registration_patch(machine: Machine, node: Node) -> Patch:
     else:
         # A linked node keeps its own annotations, but needs managed-by.
         metadata["annotations"] = {names.MANAGED_BY: machine.managed_by}
-    metrics = () if machine.linked_to else (_created_metric(machine),)
+    labels = {"provisioner": machine.provisioner_name}
+    metrics = () if machine.linked_to else (MetricSample("nodes_created", labels),)
     cause = f"registering the node of machine {machine.name}"
     return patch_if_unchanged(node, body, cause=cause, metrics=metrics)
-
-
-def _created_metric(machine: Machine) -> MetricSample:
-    return MetricSample("nodes_created", {"provisioner": machine.provisioner_name})
 
 
 def _with_finalizer(node: Node) -> list[str]:

@@ -245,7 +245,9 @@ class MachineBatch:
     def _add(self, view: View, machine: NewMachine, first_pod: Pod) -> None:
         provisioner = view.provisioner(machine.provisioner)
         assert provisioner is not None, machine.provisioner
-        name = machine_template.name_for_pod(view, provisioner.name, first_pod, self._used_names)
+        name = machine_template.generate_name(
+            view, provisioner.name, first_pod.uid, self._used_names
+        )
         self._used_names.add(name)
         self._names[machine.name] = name
         types = self._types.get(provisioner.name, {})

@@ -27,10 +27,8 @@ def find_exclusions(
     view: View, backoffs: Mapping[str, CreateBackoff], moment: Moment
 ) -> Exclusions:
     """``backoffs``: create errors by provisioner."""
-    unready_nodes, unavailable = (
-        find_overdue_nodes(view, moment),
-        offerings.get_unavailable_offerings(view, moment),
-    )
+    unready_nodes = find_overdue_nodes(view, moment)
+    unavailable = offerings.get_unavailable_offerings(view, moment)
     holds = _provisioner_holds(view, backoffs, unready_nodes, moment)
     return Exclusions(
         overdue_taint_nodes=unready_nodes,

@@ -19,7 +19,6 @@ from unmoor.lifecycle.effects import Create, MetricSample, owner_reference
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Key
-from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import MACHINES, PODS, object_ref
@@ -91,11 +90,6 @@ def create(
         ),
         metrics=(metric,),
     )
-
-
-def name_for_pod(view: View, provisioner: str, pod: Pod, used_names: Collection[str]) -> str:
-    """``used_names``: those that this plan has assigned."""
-    return generate_name(view, provisioner, pod.uid, used_names)
 
 
 def generate_name(view: View, provisioner: str, seed: str, used_names: Collection[str]) -> str:

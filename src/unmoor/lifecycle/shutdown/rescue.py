@@ -139,10 +139,8 @@ def _after_taint(
     heartbeat: power_state.LeaseHeartbeat,
     moment: Moment,
 ) -> RescueProgress:
-    taints, lost = (
-        out_of_service_taint.get_out_of_service_taints(node),
-        get_lost_node_status(view, node, moment),
-    )
+    taints = out_of_service_taint.get_out_of_service_taints(node)
+    lost = get_lost_node_status(view, node, moment)
     is_back = node.is_ready or heartbeat.is_renewing(moment)
     tainted = RescueCheck("tainted", "ok", ", ".join(map(str, taints)))
     checks = (tainted, *_check_pods_moved(view, node, lost, is_back=is_back))

@@ -237,15 +237,15 @@ def _next_patch(
     if not is_hash_current:
         cause = "static fields changed"
         return (
-            (patch_metadata(provisioner, annotations=_hash_annotation(desired), cause=cause),),
+            (
+                patch_metadata(
+                    provisioner, annotations={names.PROVISIONER_HASH: desired.hash}, cause=cause
+                ),
+            ),
             None,
             None,
         )
     return (_status_patch(provisioner, desired, moment),), None, None
-
-
-def _hash_annotation(desired: DesiredStatus) -> dict[str, str]:
-    return {names.PROVISIONER_HASH: desired.hash}
 
 
 def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Moment) -> AnyEffect:

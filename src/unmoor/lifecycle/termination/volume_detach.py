@@ -29,7 +29,7 @@ def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
     local = {
         (pod.namespace, volume.persistent_volume_claim.claim_name)
         for pod in view.pods_on(node.name)
-        if pod.is_of_its_node
+        if pod.is_daemon_or_static
         for volume in pod.spec.volumes
         if volume.persistent_volume_claim is not None
     }

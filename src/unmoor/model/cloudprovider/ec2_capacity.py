@@ -108,6 +108,7 @@ AMI_FAMILIES: Mapping[str, AmiFamily] = {
     "Ubuntu": AmiFamily(ephemeral_device="/dev/sda1"),
     "Windows2019": _WINDOWS,
     "Windows2022": _WINDOWS,
+    "Windows2025": _WINDOWS,
     "Custom": _AL2_LIKE,
 }
 

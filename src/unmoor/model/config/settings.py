@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Annotated, get_type_hints
 
 import msgspec
-from msgspec import Meta
 
 from unmoor.model import duration, names
 from unmoor.model.config import parsers
@@ -27,36 +26,65 @@ MIN_ASSUME_ROLE_S = 15 * MINUTE
 class AWSSettings(msgspec.Struct, frozen=True, kw_only=True):
     """The ``aws.*`` keys."""
 
-    assume_role_arn: Annotated[str, Meta(description="IAM role to assume")] = ""
+    assume_role_arn: Annotated[
+        str, "aws.assumeRoleARN", parsers.parse_text, "IAM role to assume"
+    ] = ""
     assume_role_duration_s: Annotated[
-        float, Meta(description="session duration of the assumed role; at least 15m")
+        float,
+        "aws.assumeRoleDuration",
+        parsers.duration_parser(MIN_ASSUME_ROLE_S),
+        "session duration of the assumed role; at least 15m",
     ] = MIN_ASSUME_ROLE_S
     cluster_ca_bundle: Annotated[
-        str, Meta(description="CA bundle for nodes that join the cluster")
+        str, "aws.clusterCABundle", parsers.parse_text, "CA bundle for nodes that join the cluster"
     ] = ""
-    cluster_name: Annotated[str, Meta(description="cluster name, used to tag instances")] = ""
+    cluster_name: Annotated[
+        str, "aws.clusterName", parsers.parse_text, "cluster name, used to tag instances"
+    ] = ""
     cluster_endpoint: Annotated[
-        str, Meta(description="API server endpoint for nodes; empty, or an absolute URL")
+        str,
+        "aws.clusterEndpoint",
+        parsers.parse_url,
+        "API server endpoint for nodes; empty, or an absolute URL",
     ] = ""
     default_instance_profile: Annotated[
-        str, Meta(description="instance profile for node templates that set none")
+        str,
+        "aws.defaultInstanceProfile",
+        parsers.parse_text,
+        "instance profile for node templates that set none",
     ] = ""
-    enable_pod_eni: Annotated[bool, Meta(description="advertise the pod ENI resource")] = False
+    enable_pod_eni: Annotated[
+        bool, "aws.enablePodENI", parsers.parse_bool, "advertise the pod ENI resource"
+    ] = False
     enable_eni_limited_pod_density: Annotated[
-        bool, Meta(description="limit pods per node by ENI addresses")
+        bool,
+        "aws.enableENILimitedPodDensity",
+        parsers.parse_bool,
+        "limit pods per node by ENI addresses",
     ] = True
-    isolated_vpc: Annotated[bool, Meta(description="do not refresh on-demand prices")] = False
+    isolated_vpc: Annotated[
+        bool, "aws.isolatedVPC", parsers.parse_bool, "do not refresh on-demand prices"
+    ] = False
     vm_memory_overhead_percent: Annotated[
-        float, Meta(description="fraction of memory lost to VM overhead")
+        float,
+        "aws.vmMemoryOverheadPercent",
+        parsers.parse_decimal,
+        "fraction of memory lost to VM overhead",
     ] = 0.075
     interruption_queue_name: Annotated[
-        str, Meta(description="SQS queue with interruption notices; empty: disabled")
+        str,
+        "aws.interruptionQueueName",
+        parsers.parse_text,
+        "SQS queue with interruption notices; empty: disabled",
     ] = ""
     tags: Annotated[
-        dict[str, str], Meta(description="tags for every instance, as a JSON object")
+        dict[str, str], "aws.tags", parsers.parse_tags, "tags for every instance, as a JSON object"
     ] = msgspec.field(default_factory=dict)
     reserved_enis: Annotated[
-        int, Meta(description="network interfaces that are not used for pods")
+        int,
+        "aws.reservedENIs",
+        parsers.int_parser(0),
+        "network interfaces that are not used for pods",
     ] = 0
 
 
@@ -80,145 +108,181 @@ _OWN_PREFIXES = ("unmoor.", "timing.", "cadence.")
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """All settings, validated. Durations are in seconds."""
+    """All settings, validated. Durations are in seconds.
+
+    Each field is annotated with its ConfigMap key, its parser and its description.
+    """
 
     batch_max_duration_s: Annotated[
-        float, Meta(description="maximum length of a pending pod batch; at least 1s")
+        float,
+        "batchMaxDuration",
+        parsers.duration_parser(MIN_BATCH_S),
+        "maximum length of a pending pod batch; at least 1s",
     ] = 10.0
     batch_idle_duration_s: Annotated[
         float,
-        Meta(description="a batch ends after this long without a new pending pod; at least 1s"),
+        "batchIdleDuration",
+        parsers.duration_parser(MIN_BATCH_S),
+        "a batch ends after this long without a new pending pod; at least 1s",
     ] = 1.0
     drift_enabled: Annotated[
         bool | None,
-        Meta(
-            description=(
-                "false: drift is off; true: includes adopted Machines; unset: only Machines that "
-                "unmoor created"
-            )
-        ),
+        "featureGates.driftEnabled",
+        parsers.parse_bool,
+        "false: drift is off; true: includes adopted Machines; unset: only Machines that unmoor "
+        "created",
     ] = None
     drain_deadline_s: Annotated[
-        float | None, Meta(description="a drain is forced after this long; off: never")
+        float | None,
+        "unmoor.drainDeadline",
+        parsers.optional_duration_parser(MIN_INTERVAL_S),
+        "a drain is forced after this long; off: never",
     ] = None
     load_balancer_wait_s: Annotated[
-        float, Meta(description="delay between load balancer exclusion and the first eviction")
+        float,
+        "unmoor.loadBalancerWait",
+        parsers.duration_parser(0.0),
+        "delay between load balancer exclusion and the first eviction",
     ] = 0.0
     returning_pods_threshold: Annotated[
-        int, Meta(description="how often pods may return to a draining node before it is reported")
+        int,
+        "unmoor.returningPodsThreshold",
+        parsers.int_parser(1),
+        "how often pods may return to a draining node before it is reported",
     ] = 3
     disruption_history_limit: Annotated[
-        int, Meta(description="number of finished Disruptions to keep as history")
+        int,
+        "unmoor.disruptionHistoryLimit",
+        parsers.int_parser(0),
+        "number of finished Disruptions to keep as history",
     ] = 100
-    paused: Annotated[
-        str,
-        Meta(description="pauses all disruption methods: by=..., until=..., reason=..., or true"),
-    ] = ""
-    observe: Annotated[
-        tuple[str, ...],
-        Meta(
-            description=(
-                "methods whose commands are recorded but not executed; comma-separated, or all"
-            )
-        ),
-    ] = ()
     startup_delay_s: Annotated[
-        float, Meta(description="disruption is on hold for this long after controller startup")
+        float,
+        "unmoor.startupDelay",
+        parsers.duration_parser(0.0),
+        "disruption is on hold for this long after controller startup",
     ] = 0.0
     max_not_ready_ratio: Annotated[
-        float, Meta(description="disruption stops while a larger fraction of nodes is NotReady")
+        float,
+        "unmoor.maxNotReadyRatio",
+        parsers.parse_ratio,
+        "disruption stops while a larger fraction of nodes is NotReady",
     ] = 0.45
     max_consecutive_failures: Annotated[
         int,
-        Meta(
-            description=(
-                "consecutive failed commands after which disruption waits for an operator; 0: never"
-            )
-        ),
+        "unmoor.maxConsecutiveFailures",
+        parsers.int_parser(0),
+        "consecutive failed commands after which disruption waits for an operator; 0: never",
     ] = 5
     max_disrupted_nodes: Annotated[
-        int | None, Meta(description="maximum number of nodes disrupted at once; off: unlimited")
+        int | None,
+        "unmoor.maxDisruptedNodes",
+        parsers.optional_int_parser(0),
+        "maximum number of nodes disrupted at once; off: unlimited",
     ] = None
     max_disrupted_nodes_per_provisioner: Annotated[
         int | None,
-        Meta(
-            description="maximum number of nodes disrupted at once per Provisioner; off: unlimited"
-        ),
+        "unmoor.maxDisruptedNodesPerProvisioner",
+        parsers.optional_int_parser(0),
+        "maximum number of nodes disrupted at once per Provisioner; off: unlimited",
     ] = None
+    paused: Annotated[
+        str,
+        "unmoor.paused",
+        parsers.parse_text,
+        "pauses all disruption methods: by=..., until=..., reason=..., or true",
+    ] = ""
+    observe: Annotated[
+        tuple[str, ...],
+        "unmoor.observe",
+        parsers.choices_parser(METHODS),
+        "methods whose commands are recorded but not executed; comma-separated, or all",
+    ] = ()
     consolidation_order: Annotated[
-        str, Meta(description="order of consolidation candidates: fewest-pods or least-cost (R8)")
+        str,
+        "unmoor.consolidationOrder",
+        parsers.choice_parser(CONSOLIDATION_ORDERS),
+        "order of consolidation candidates: fewest-pods or least-cost (R8)",
     ] = FEWEST_PODS
     apply_only: Annotated[
-        bool, Meta(description="run only the commands that unmoor apply submits")
+        bool,
+        "unmoor.applyOnly",
+        parsers.parse_bool,
+        "run only the commands that unmoor apply submits",
     ] = False
     spot_to_spot: Annotated[
-        bool, Meta(description="allow replacing a spot node with a cheaper spot node (R9)")
+        bool,
+        "unmoor.spotToSpot",
+        parsers.parse_bool,
+        "allow replacing a spot node with a cheaper spot node (R9)",
     ] = False
     min_savings_ratio: Annotated[
         float,
-        Meta(description="minimum fraction of the price that a replacement must save; 0: any"),
+        "unmoor.minSavingsRatio",
+        parsers.parse_ratio,
+        "minimum fraction of the price that a replacement must save; 0: any",
     ] = 0.1
     workload_move_cooldown_s: Annotated[
-        float, Meta(description="cooldown before a replacement may move the same workload again")
+        float,
+        "unmoor.workloadMoveCooldown",
+        parsers.duration_parser(0.0),
+        "cooldown before a replacement may move the same workload again",
     ] = 30 * MINUTE
     balanced_factor: Annotated[
         float | None,
-        Meta(
-            description=(
-                "a command's share of cost saved must be at least its share of disruption divided "
-                "by this (R9); or off"
-            )
-        ),
+        "unmoor.balanced",
+        parsers.parse_factor,
+        "a command's share of cost saved must be at least its share of disruption divided by this "
+        "(R9); or off",
     ] = None
     workload_move_cooldown_on_delete: Annotated[
-        bool, Meta(description="apply the workload cooldown to delete commands too")
+        bool,
+        "unmoor.workloadMoveCooldownOnDelete",
+        parsers.parse_bool,
+        "apply the workload cooldown to delete commands too",
     ] = False
     instance_type_cooldown_s: Annotated[
         float,
-        Meta(
-            description=(
-                "cooldown before a node may be replaced by the instance type that it replaced; 0s: "
-                "none"
-            )
-        ),
+        "unmoor.instanceTypeCooldown",
+        parsers.duration_parser(0.0),
+        "cooldown before a node may be replaced by the instance type that it replaced; 0s: none",
     ] = 6 * HOUR
     max_drifted_ratio: Annotated[
         float,
-        Meta(
-            description=(
-                "drift is on hold while a larger fraction of a Provisioner's nodes has drifted; 1: "
-                "off"
-            )
-        ),
+        "unmoor.maxDriftedRatio",
+        parsers.parse_ratio,
+        "drift is on hold while a larger fraction of a Provisioner's nodes has drifted; 1: off",
     ] = 1.0
     soft_taints: Annotated[
         bool,
-        Meta(description="soft-taint likely next candidates, so that replacement pods avoid them"),
+        "unmoor.softTaints",
+        parsers.parse_bool,
+        "soft-taint likely next candidates, so that replacement pods avoid them",
     ] = True
     simulate_drains: Annotated[
         bool,
-        Meta(
-            description=(
-                "simulate drains with kube-scheduler's default scoring; disable for a bin-packing "
-                "scheduler"
-            )
-        ),
+        "unmoor.simulateDrains",
+        parsers.parse_bool,
+        "simulate drains with kube-scheduler's default scoring; disable for a bin-packing "
+        "scheduler",
     ] = True
     instance_gc_startup_runs: Annotated[
         int,
-        Meta(
-            description="number of instance garbage collections that use the short startup interval"
-        ),
+        "unmoor.instanceGCStartupRuns",
+        parsers.int_parser(0),
+        "number of instance garbage collections that use the short startup interval",
     ] = 20
     out_of_service: Annotated[
         bool,
-        Meta(
-            description="taint an unreachable node out-of-service once it is confirmed powered off"
-        ),
+        "unmoor.outOfService",
+        parsers.parse_bool,
+        "taint an unreachable node out-of-service once it is confirmed powered off",
     ] = False
     shutdown_pod_history_limit: Annotated[
         int | None,
-        Meta(description="number of pods terminated by node shutdown to keep per owner; off: all"),
+        "unmoor.shutdownPodHistoryLimit",
+        parsers.optional_int_parser(0),
+        "number of pods terminated by node shutdown to keep per owner; off: all",
     ] = None
     aws: AWSSettings = AWSSettings()
     timing: Timing = Timing()
@@ -234,6 +298,7 @@ class Setting(msgspec.Struct, frozen=True):
     group: str
     attribute: str
     parse: Callable[[str], object]
+    description: str
 
     def value(self, settings: Settings) -> object:
         value: object = getattr(_get_group(settings, self.group), self.attribute)
@@ -271,12 +336,6 @@ class Setting(msgspec.Struct, frozen=True):
             return self.parse(OFF) is None
         except ValueError:
             return False
-
-    @property
-    def description(self) -> str:
-        hints = get_type_hints(type(_get_group(DEFAULTS, self.group)), include_extras=True)
-        meta: Meta = hints[self.attribute].__metadata__[0]
-        return meta.description or ""
 
 
 def read(
@@ -373,94 +432,18 @@ def _timing_key(attribute: str) -> str:
     return f"timing.{first}{''.join(words)}"
 
 
-SETTINGS: tuple[Setting, ...] = (
-    Setting("batchMaxDuration", "", "batch_max_duration_s", parsers.duration_parser(MIN_BATCH_S)),
-    Setting("batchIdleDuration", "", "batch_idle_duration_s", parsers.duration_parser(MIN_BATCH_S)),
-    Setting("featureGates.driftEnabled", "", "drift_enabled", parsers.parse_bool),
-    Setting(
-        "unmoor.drainDeadline",
-        "",
-        "drain_deadline_s",
-        parsers.optional_duration_parser(MIN_INTERVAL_S),
-    ),
-    Setting("unmoor.loadBalancerWait", "", "load_balancer_wait_s", parsers.duration_parser(0.0)),
-    Setting("unmoor.returningPodsThreshold", "", "returning_pods_threshold", parsers.int_parser(1)),
-    Setting("unmoor.disruptionHistoryLimit", "", "disruption_history_limit", parsers.int_parser(0)),
-    Setting("unmoor.startupDelay", "", "startup_delay_s", parsers.duration_parser(0.0)),
-    Setting("unmoor.maxNotReadyRatio", "", "max_not_ready_ratio", parsers.parse_ratio),
-    Setting("unmoor.maxConsecutiveFailures", "", "max_consecutive_failures", parsers.int_parser(0)),
-    Setting("unmoor.maxDisruptedNodes", "", "max_disrupted_nodes", parsers.optional_int_parser(0)),
-    Setting(
-        "unmoor.maxDisruptedNodesPerProvisioner",
-        "",
-        "max_disrupted_nodes_per_provisioner",
-        parsers.optional_int_parser(0),
-    ),
-    Setting("unmoor.paused", "", "paused", parsers.parse_text),
-    Setting("unmoor.observe", "", "observe", parsers.choices_parser(METHODS)),
-    Setting(
-        "unmoor.consolidationOrder",
-        "",
-        "consolidation_order",
-        parsers.choice_parser(CONSOLIDATION_ORDERS),
-    ),
-    Setting("unmoor.applyOnly", "", "apply_only", parsers.parse_bool),
-    Setting("unmoor.spotToSpot", "", "spot_to_spot", parsers.parse_bool),
-    Setting("unmoor.minSavingsRatio", "", "min_savings_ratio", parsers.parse_ratio),
-    Setting(
-        "unmoor.workloadMoveCooldown", "", "workload_move_cooldown_s", parsers.duration_parser(0.0)
-    ),
-    Setting("unmoor.balanced", "", "balanced_factor", parsers.parse_factor),
-    Setting(
-        "unmoor.workloadMoveCooldownOnDelete",
-        "",
-        "workload_move_cooldown_on_delete",
-        parsers.parse_bool,
-    ),
-    Setting(
-        "unmoor.instanceTypeCooldown", "", "instance_type_cooldown_s", parsers.duration_parser(0.0)
-    ),
-    Setting("unmoor.maxDriftedRatio", "", "max_drifted_ratio", parsers.parse_ratio),
-    Setting("unmoor.softTaints", "", "soft_taints", parsers.parse_bool),
-    Setting("unmoor.simulateDrains", "", "simulate_drains", parsers.parse_bool),
-    Setting("unmoor.instanceGCStartupRuns", "", "instance_gc_startup_runs", parsers.int_parser(0)),
-    Setting("unmoor.outOfService", "", "out_of_service", parsers.parse_bool),
-    Setting(
-        "unmoor.shutdownPodHistoryLimit",
-        "",
-        "shutdown_pod_history_limit",
-        parsers.optional_int_parser(0),
-    ),
-    Setting("aws.assumeRoleARN", "aws", "assume_role_arn", parsers.parse_text),
-    Setting(
-        "aws.assumeRoleDuration",
-        "aws",
-        "assume_role_duration_s",
-        parsers.duration_parser(MIN_ASSUME_ROLE_S),
-    ),
-    Setting("aws.clusterCABundle", "aws", "cluster_ca_bundle", parsers.parse_text),
-    Setting("aws.clusterName", "aws", "cluster_name", parsers.parse_text),
-    Setting("aws.clusterEndpoint", "aws", "cluster_endpoint", parsers.parse_url),
-    Setting("aws.defaultInstanceProfile", "aws", "default_instance_profile", parsers.parse_text),
-    Setting("aws.enablePodENI", "aws", "enable_pod_eni", parsers.parse_bool),
-    Setting(
-        "aws.enableENILimitedPodDensity",
-        "aws",
-        "enable_eni_limited_pod_density",
-        parsers.parse_bool,
-    ),
-    Setting("aws.isolatedVPC", "aws", "isolated_vpc", parsers.parse_bool),
-    Setting(
-        "aws.vmMemoryOverheadPercent", "aws", "vm_memory_overhead_percent", parsers.parse_decimal
-    ),
-    Setting("aws.interruptionQueueName", "aws", "interruption_queue_name", parsers.parse_text),
-    Setting("aws.tags", "aws", "tags", parsers.parse_tags),
-    Setting("aws.reservedENIs", "aws", "reserved_enis", parsers.int_parser(0)),
-    *(
-        Setting(_timing_key(attr), "timing", attr, parsers.duration_parser(MIN_INTERVAL_S))
-        for attr in Timing.__struct_fields__
-    ),
-)
+def _declared_settings() -> Iterator[Setting]:
+    for group, struct in (("", Settings), ("aws", AWSSettings)):
+        for attr, hint in get_type_hints(struct, include_extras=True).items():
+            if attr not in {"aws", "timing"}:
+                key, parse, description = hint.__metadata__
+                yield Setting(key, group, attr, parse, description)
+    parse = parsers.duration_parser(MIN_INTERVAL_S)
+    for attr, hint in get_type_hints(Timing, include_extras=True).items():
+        yield Setting(_timing_key(attr), "timing", attr, parse, *hint.__metadata__)
+
+
+SETTINGS = tuple(_declared_settings())
 """Every key, in the order of the reference page."""
 
 BY_KEY = {setting.key: setting for setting in SETTINGS}

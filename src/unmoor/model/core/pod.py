@@ -101,9 +101,11 @@ class Pod(Object):
         return False
 
     @property
-    def is_of_its_node(self) -> bool:
+    def is_daemon_or_static(self) -> bool:
         """A DaemonSet or static pod, which exists only as long as its node."""
         return self.is_daemon or self.is_static
+
+    is_of_its_node = is_daemon_or_static  # the name in release 0.1.0
 
     @property
     def is_terminal(self) -> bool:

@@ -9,7 +9,7 @@ from msgspec import field
 from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta, Struct
 from unmoor.model.core.node_selector import NodeSelector
-from unmoor.model.core.pod_spec import ClaimSpec
+from unmoor.model.core.pod_spec import ClaimSpec, EBSDisk
 
 
 class PersistentVolumeClaim(Object):
@@ -35,12 +35,6 @@ class CSIVolume(Struct):
     volume_handle: str = ""
 
 
-class DiskSource(Struct):
-    """A volume of a legacy in-tree plugin."""
-
-    volume_id: str = field(default="", name="volumeID")
-
-
 class PersistentVolumeSpec(Struct):
     """API reference: v1.PersistentVolumeSpec."""
 
@@ -48,7 +42,7 @@ class PersistentVolumeSpec(Struct):
     access_modes: tuple[str, ...] = ()
     node_affinity: VolumeNodeAffinity | None = None
     csi: CSIVolume | None = None
-    aws_elastic_block_store: DiskSource | None = None
+    aws_elastic_block_store: EBSDisk | None = None
 
 
 class PersistentVolume(Object):

@@ -5,31 +5,31 @@ from __future__ import annotations
 from unmoor.model.core.meta import JSON
 
 
+def _described(result: JSON, description: str) -> JSON:
+    return result | {"description": description} if description else result
+
+
 def object_type(
     description: str = "", *, required: tuple[str, ...] = (), **properties: JSON
 ) -> JSON:
-    result: JSON = {"type": "object"}
-    if description:
-        result["description"] = description
+    result = _described({"type": "object"}, description)
     if required:
         result["required"] = list(required)
     return result | {"properties": properties}
 
 
 def string(description: str = "") -> JSON:
-    return {"type": "string"} | ({"description": description} if description else {})
+    return _described({"type": "string"}, description)
 
 
 def boolean(description: str = "") -> JSON:
-    return {"type": "boolean"} | ({"description": description} if description else {})
+    return _described({"type": "boolean"}, description)
 
 
 def integer(
     description: str = "", *, bits: int = 64, minimum: int | None = None, maximum: int | None = None
 ) -> JSON:
-    result: JSON = {"type": "integer", "format": f"int{bits}"}
-    if description:
-        result["description"] = description
+    result = _described({"type": "integer", "format": f"int{bits}"}, description)
     if minimum is not None:
         result["minimum"] = minimum
     if maximum is not None:
@@ -38,13 +38,11 @@ def integer(
 
 
 def array_type(items: JSON, description: str = "") -> JSON:
-    result: JSON = {"type": "array", "items": items}
-    return result | ({"description": description} if description else {})
+    return _described({"type": "array", "items": items}, description)
 
 
 def map_type(values: JSON, description: str = "") -> JSON:
-    result: JSON = {"type": "object", "additionalProperties": values}
-    return result | ({"description": description} if description else {})
+    return _described({"type": "object", "additionalProperties": values}, description)
 
 
 def free_form(description: str) -> JSON:
@@ -56,8 +54,7 @@ def free_form(description: str) -> JSON:
 
 
 def time(description: str = "") -> JSON:
-    result = {"type": "string", "format": "date-time"}
-    return result | ({"description": description} if description else {})
+    return _described({"type": "string", "format": "date-time"}, description)
 
 
 def quantity() -> JSON:

@@ -102,10 +102,8 @@ def _cel_unrestricted(key: str, *, allowed: tuple[str, ...]) -> str:
     """Return the CEL equivalent of ``names.check_restricted_label``."""
     restricted = "|".join(domain.replace(".", r"\.") for domain in names.RESTRICTED_DOMAINS)
     exempt = "|".join(d.replace(".", r"\.") for d in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS))
-    restricted_re, exempt_re = (
-        _cel_string(rf"^([^/]*\.)?({restricted})/"),
-        _cel_string(f"^({exempt})/"),
-    )
+    restricted_re = _cel_string(rf"^([^/]*\.)?({restricted})/")
+    exempt_re = _cel_string(f"^({exempt})/")
     return (
         f"{key} in {_cel_list(allowed)} || !{key}.matches({restricted_re}) || "
         f"{key}.matches({exempt_re})"

@@ -72,7 +72,3 @@ FIELDS: tuple[DriftField, ...] = (
     DriftField(NODE_TEMPLATE, "launchTemplate", _B),
 )
 """Every field of the two objects."""
-
-
-def field_names(kind: str, drift_class: DriftClass) -> tuple[str, ...]:
-    return tuple(f.name for f in FIELDS if (f.kind, f.drift_class) == (kind, drift_class))

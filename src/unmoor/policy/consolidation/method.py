@@ -80,9 +80,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return the first command that a search finds, or a verdict for each node."""
     full_scan = _relabel_pdb_verdicts(
-        candidates.scan_nodes(
-            ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment, ctx.candidate_cache
-        )
+        candidates.scan_pass(ctx, Method.CONSOLIDATION, should_disrupt)
     )
     order = ctx.view.settings.consolidation_order
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)

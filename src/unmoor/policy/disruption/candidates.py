@@ -26,6 +26,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pause, pods
 from unmoor.policy.disruption import backoff, do_not_disrupt, pdb_deadlock
 from unmoor.policy.disruption.candidate_cache import CandidateCache
+from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
     Candidate,
     CandidateResult,
@@ -56,6 +57,13 @@ def scan_nodes(
     node_cache = cache or CandidateCache(view, moment, index_pods=True)
     results = (_evaluate(node_cache, node, method, should_disrupt) for node in node_cache.nodes)
     return CandidateScan(method, tuple(results))
+
+
+def scan_pass(
+    ctx: DisruptionContext, method: Method, should_disrupt: ShouldDisrupt
+) -> CandidateScan:
+    """Like ``scan_nodes``, with the view, moment and cache of a disruption pass."""
+    return scan_nodes(ctx.view, method, should_disrupt, ctx.moment, ctx.candidate_cache)
 
 
 def evaluate_node(

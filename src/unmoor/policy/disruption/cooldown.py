@@ -106,10 +106,8 @@ def get_workload_cooldowns(ctx: DisruptionContext) -> tuple[WorkloadCooldown, ..
 
 def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
     settings = ctx.view.settings
-    cooldown_s, is_strict = (
-        settings.workload_move_cooldown_s,
-        settings.workload_move_cooldown_on_delete,
-    )
+    cooldown_s = settings.workload_move_cooldown_s
+    is_strict = settings.workload_move_cooldown_on_delete
     for command in ctx.view.sorted(DISRUPTIONS):
         finished_at = command.status.finished_at
         if finished_at is None or not ctx.moment.is_recent(finished_at, cooldown_s):

@@ -75,7 +75,7 @@ def find_protected_pods(
     if origin == names.FROM_NODE_POOL:
         for pod in view.pods_on(candidate.node.name):
             protected = _check_do_not_disrupt(pod, moment)
-            if protected and pod.is_of_its_node and not (pod.is_terminal or pod.is_deleting):
+            if protected and pod.is_daemon_or_static and not (pod.is_terminal or pod.is_deleting):
                 yield protected
 
 

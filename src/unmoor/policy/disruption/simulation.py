@@ -385,7 +385,7 @@ def _create_or_update(
 
 def is_reschedulable(pod: Pod) -> bool:
     """Return whether eviction creates a replacement pod. Bare pods get none (R7)."""
-    return not (pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_unmanaged)
+    return not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged)
 
 
 def _with_nominated_pods(

@@ -171,9 +171,8 @@ def _check_replacement_drifted(
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.machine)]
-    if not _strip_names(command.spec.reason, old_names).startswith(
-        f"{_get_drift_signature(candidate)}; "
-    ):
+    reason = _strip_names(command.spec.reason, old_names)
+    if not rolling_replacement.has_cause(reason, _get_drift_signature(candidate)):
         return None
     until = rfc3339(add_seconds(created_at, backoff_s))
     message = (

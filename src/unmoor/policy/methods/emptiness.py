@@ -25,9 +25,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 def propose(ctx: DisruptionContext) -> Proposal:
     """Return one command for all nodes whose TTL has expired, and verdicts for the others."""
-    scan = candidates.scan_nodes(
-        ctx.view, Method.EMPTINESS, should_disrupt, ctx.moment, ctx.candidate_cache
-    )
+    scan = candidates.scan_pass(ctx, Method.EMPTINESS, should_disrupt)
     scan, chosen = budget_accounting.select_within_budgets(
         ctx, scan, scan.candidates, budgets.EMPTY
     )

@@ -45,9 +45,7 @@ def find_due_nodes(
 ) -> list[Node]:
     """Return the nodes that a method should disrupt and that are at most briefly blocked."""
     view, nodes = ctx.view, []
-    for result in candidates.scan_nodes(
-        view, method, should_disrupt, ctx.moment, ctx.candidate_cache
-    ).results:
+    for result in candidates.scan_pass(ctx, method, should_disrupt).results:
         if result.candidate is None and any(
             verdict.reason not in TRANSIENT_BLOCKERS for verdict in result.verdicts
         ):
@@ -114,6 +112,16 @@ def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict
     return _to_event_verdict(candidate, spec.method, Reason.MARKED_BY_OTHERS, message)
 
 
+def format_reason(cause: str, work: str) -> str:
+    """Join the parts of ``spec.reason``. Stored Disruptions have this format: do not change it."""
+    return f"{cause}; {work}"
+
+
+def has_cause(reason: str, cause: str) -> bool:
+    """Check whether ``format_reason`` built ``reason`` from ``cause`` (R54)."""
+    return reason.startswith(format_reason(cause, ""))
+
+
 def propose(
     ctx: DisruptionContext,
     spec: RollingMethod,
@@ -156,9 +164,8 @@ def propose(
                 for option in alternatives
                 if option is default or not _check_blocked(ctx, spec, candidate, option)
             )
-            reason = (
-                f"{reasons[candidate.node.uid]}; {_describe_work(candidate, len(outcome.machines))}"
-            )
+            work = _describe_work(candidate, len(outcome.machines))
+            reason = format_reason(reasons[candidate.node.uid], work)
             return build_proposal(scan.with_verdicts(rejections), [candidate], reason, outcome.plan)
         rejections[candidate.node.uid] = _unschedulable_verdict(
             candidate, spec, ctx.explain_unschedulable(outcome)
@@ -199,9 +206,7 @@ def _unschedulable_verdict(candidate: Candidate, spec: RollingMethod, details: s
 def scan_candidates(
     ctx: DisruptionContext, spec: RollingMethod, should_disrupt: candidates.ShouldDisrupt
 ) -> CandidateScan:
-    return candidates.scan_nodes(
-        ctx.view, spec.method, should_disrupt, ctx.moment, ctx.candidate_cache
-    )
+    return candidates.scan_pass(ctx, spec.method, should_disrupt)
 
 
 def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:

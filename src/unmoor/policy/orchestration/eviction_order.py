@@ -56,10 +56,8 @@ def apply_eviction_order(
         return plan
     if drain.is_deadline_near(view, view.pods_on(node.name), left_s):
         return plan
-    priority_owner, get_group = (
-        _get_priority_owner(view, command, moment),
-        make_group_lookup(command.status.evict_first),
-    )
+    priority_owner = _get_priority_owner(view, command, moment)
+    get_group = make_group_lookup(command.status.evict_first)
     group = inf if priority_owner is None else priority_owner.batch
     due = [pod for pod in plan.to_evict if get_group(pod) <= group]
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
@@ -224,7 +222,7 @@ def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Itera
 
 def _is_workload(pod: Pod) -> bool:
     """Return whether the pod is non-critical and is recreated after eviction."""
-    return not (pod.is_of_its_node or pod.is_terminal or pod.is_unmanaged or get_tier(pod))
+    return not (pod.is_daemon_or_static or pod.is_terminal or pod.is_unmanaged or get_tier(pod))
 
 
 def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:

@@ -24,6 +24,7 @@ from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import MethodSpec
+from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 
 MAX_UTILIZATION = 0.5
 """A fuller node is unlikely to be consolidated next."""
@@ -33,7 +34,6 @@ MAX_TAINTED_NODES = 50
 """Caps the tainted nodes, since each one costs two API writes."""
 MAX_TAINTED_RATIO = 0.25
 """Caps the tainted fraction of candidates. Tainting all of them would have no effect."""
-NODE_PREFIX = f"{NODES.kind.lower()}/"
 
 
 def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
@@ -67,9 +67,7 @@ def _list_rolling_nodes(
 def _list_likely_nodes(
     ctx: DisruptionContext, spec: MethodSpec, disrupting: set[str], excluded: set[str]
 ) -> list[Node]:
-    scan = candidates.scan_nodes(
-        ctx.view, spec.method, spec.should_disrupt, ctx.moment, ctx.candidate_cache
-    )
+    scan = candidates.scan_pass(ctx, spec.method, spec.should_disrupt)
     eligible = [
         candidate
         for candidate in scan.candidates

@@ -63,7 +63,7 @@ def check_provisionable(view: View, pod: Pod) -> str:
         return f"it has the scheduling gate {gates}"
     if pod.is_deleting or pod.is_terminal:
         return "it is deleted or finished"
-    if pod.is_of_its_node:
+    if pod.is_daemon_or_static:
         return "it is a DaemonSet or static pod"
     if _is_nominated(view, pod):
         return f"the scheduler nominated it to node {pod.nominated_to}"

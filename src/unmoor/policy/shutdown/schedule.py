@@ -135,10 +135,8 @@ def build_schedule(
 
 
 def _schedule_pod(pod: Pod, period_s: int, left_s: float | None) -> ScheduledPod:
-    own_s, granted_s = (
-        pod.spec.termination_grace_period_seconds,
-        get_grace_override_s(pod, period_s),
-    )
+    own_s = pod.spec.termination_grace_period_seconds
+    granted_s = get_grace_override_s(pod, period_s)
     return ScheduledPod(
         namespace=pod.namespace,
         name=pod.name,

@@ -48,10 +48,8 @@ def build_eviction_waves(
 
     ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
     """
-    nodes, get_group = (
-        {name: index for index, name in enumerate(node_names)},
-        make_group_lookup(priorities),
-    )
+    nodes = {name: index for index, name in enumerate(node_names)}
+    get_group = make_group_lookup(priorities)
     pods = [view.all(kinds.PODS)[key] for key in moved]
     requests = RequestsCache()
     order = {

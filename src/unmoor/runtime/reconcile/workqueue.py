@@ -14,6 +14,7 @@ import math
 from collections import OrderedDict
 from itertools import count
 
+from unmoor.model.moment import exponential_delay_s
 from unmoor.model.state.observations import MAX_RETRY_AFTER_S
 from unmoor.runtime.reconcile.reconciler import Key
 
@@ -108,7 +109,7 @@ class WorkQueue:
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        delay_s: float = min(MIN_BACKOFF_S * 2 ** min(failures, 20), MAX_BACKOFF_S)
+        delay_s = exponential_delay_s(MIN_BACKOFF_S, failures, MAX_BACKOFF_S)
         delay_s = max(delay_s, min(retry_after_s, MAX_RETRY_AFTER_S))
         self._finish(key)
         self.add_at(key, now + delay_s)

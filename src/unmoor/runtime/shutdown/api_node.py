@@ -196,10 +196,8 @@ class ApiNode:
 
     async def _clear_reason(self, pod: Pod) -> None:
         """Conditional on the resourceVersion, since the pod may have been deleted meanwhile."""
-        ref, version = (
-            object_ref(pod),
-            {"uid": pod.uid, "resourceVersion": pod.metadata.resource_version},
-        )
+        ref = object_ref(pod)
+        version = {"uid": pod.uid, "resourceVersion": pod.metadata.resource_version}
         body = status.undisrupted() | {"metadata": version}
         try:
             await self._api.patch(ref, body, patch_type="strategic", subresource="status")

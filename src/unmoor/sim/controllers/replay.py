@@ -34,7 +34,7 @@ _NOT_COPIED = ("nodeName", "schedulerName", "ephemeralContainers")
 def workload_uid(pod: Pod) -> str:
     """Return the UID of the controller that would recreate the pod elsewhere, or ""."""
     owner = pod.metadata.controller
-    return "" if owner is None or pod.is_of_its_node else owner.uid
+    return "" if owner is None or pod.is_daemon_or_static else owner.uid
 
 
 def _keeps_name(pod: Pod) -> bool:
