@@ -52,6 +52,7 @@ from unmoor.model.disruption import (
 from unmoor.model.karpenter.machine import MACHINE_EMPTY
 from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption import budgets
+from unmoor.policy.methods.registry import METHODS
 
 
 def explain_node_a(*objects: Any, **overrides: Any) -> Explanation:
@@ -149,20 +150,18 @@ def test_controller_acts_exactly_at_reported_time(reason: str) -> None:
 
 
 @pytest.mark.parametrize("reason", EXPIRING_BLOCKERS)
-def test_times_do_not_depend_on_wording(reason: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    def get_times() -> list[Any]:
-        because = explain_node_a(*EXPIRING_BLOCKERS[reason]).because
-        return [(gate.since, gate.until) for gate in because if gate.reason == reason]
+def test_times_do_not_depend_on_wording(reason: str) -> None:
+    objects = EXPIRING_BLOCKERS[reason]
+    [expected] = [gate for gate in explain_node_a(*objects).because if gate.reason == reason]
+    ctx = make_context(*objects)
+    verdicts = [verdict for spec in METHODS for verdict in spec.propose(ctx).verdicts]
+    verdict = next(verdict for verdict in verdicts if verdict.reason == reason)
+    reworded = replace_fields(verdict, message="until 1999-01-01T00:00:00Z", cause="")
 
-    def build_reworded(ctx: Any, node_obj: Any, name: str, verdict: Any) -> Any:
-        reworded = replace_fields(verdict, message="until 1999-01-01T00:00:00Z", cause="")
-        return build_gate(ctx, node_obj, name, reworded)
+    gate = gates.build_gate(ctx, ctx.view.node("a"), "", reworded)
 
-    build_gate, [(since, until)] = gates.build_gate, get_times()
-    monkeypatch.setattr(gates, "build_gate", build_reworded)
-
-    assert until is not None
-    assert get_times() == [(since, until)]
+    assert gate.until is not None
+    assert (gate.since, gate.until) == (expected.since, expected.until)
 
 
 @pytest.mark.parametrize(

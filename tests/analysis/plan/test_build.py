@@ -20,7 +20,8 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.analysis.plan import blockers
 from unmoor.analysis.plan.build import build_plan
-from unmoor.analysis.plan.planner import PlanScope
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanDocument, PlanMove
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
@@ -251,20 +252,20 @@ def test_blocker_saving_is_the_gain_from_removing_it(
     ],
 )
 def test_blocking_setting_does_not_depend_on_wording(
-    objects: Any, settings: Settings, key: str, monkeypatch: pytest.MonkeyPatch
+    objects: Any, settings: Settings, key: str
 ) -> None:
-    rank_blockers = blockers.rank_blockers
+    ctx = make_context(*objects, settings=settings)
+    initial = Projection(ctx.view, ctx.moment)
+    planner = Planner(Projection(initial, ctx.moment), PlanScope())
+    assert list(planner) == []
+    planner.verdicts = tuple(
+        replace_fields(verdict, message="unmoor.instanceTypeCooldown")
+        for verdict in planner.verdicts
+    )
 
-    def rank_reworded(initial: Any, planner: Any, progress: Any) -> Any:
-        planner.verdicts = tuple(
-            replace_fields(verdict, message="unmoor.instanceTypeCooldown")
-            for verdict in planner.verdicts
-        )
-        return rank_blockers(initial, planner, progress)
+    ranked = blockers.rank_blockers(initial, planner, lambda _: None)
 
-    monkeypatch.setattr(blockers, "rank_blockers", rank_reworded)
-
-    assert [blocker.name for blocker in make_plan(*objects, settings=settings).blockers] == [key]
+    assert [blocker.name for blocker in ranked] == [key]
 
 
 def test_blockers_rank_by_saving_and_shared_node_saves_nothing() -> None:
