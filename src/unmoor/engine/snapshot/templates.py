@@ -7,6 +7,7 @@ gets a template with a ``problem``.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -285,24 +286,20 @@ def _build_template(
     excluded: _ExcludedOfferings,
 ) -> MachineTemplate:
     """Build the template, without limits."""
-    errors = validate(provisioner)
-    if errors:
+    build = partial(
+        MachineTemplate,
+        provisioner=provisioner.name,
+        weight=provisioner.weight,
+        terms=provisioner.terms,
+    )
+    if errors := validate(provisioner):
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
-        return MachineTemplate(
-            provisioner=provisioner.name,
-            terms=provisioner.terms,
-            weight=provisioner.weight,
-            requirements=Requirements({}),
-            problem=f"{errors[0]}{more}",
-        )
+        return build(requirements=Requirements({}), problem=f"{errors[0]}{more}")
     requirements, types = node_requirements(provisioner), pool.types
     if problem := pool.pool_class.explain_unusable(types, pool.base):
-        return MachineTemplate(
-            provisioner=provisioner.name,
-            weight=provisioner.weight,
+        return build(
             requirements=requirements,
             taints=provisioner.spec.taints,
-            terms=provisioner.terms,
             problem=f"{provisioner.display_ref}: {problem[0]}; {problem[1]}",
             cause=problem[0],
             remedy=problem[1],
@@ -320,9 +317,7 @@ def _build_template(
         )
         cause = f"{provisioner.terms.requirements}: {cause}"
     overhead, exclusive = compute_overhead(daemons, requirements, provisioner.spec.taints)
-    return MachineTemplate(
-        provisioner=provisioner.name,
-        weight=provisioner.weight,
+    return build(
         requirements=requirements,
         taints=provisioner.spec.taints,
         types=available,
@@ -330,7 +325,6 @@ def _build_template(
         exclusive_resources=exclusive,
         defaults=provisioner.defaulted_keys,
         excluded_types=_excluded_by_defaults(provisioner, requirements, types, available),
-        terms=provisioner.terms,
         problem=cause and f"{provisioner.display_ref}: {cause}",
         cause=cause,
         retry_at=retry_at,
