@@ -68,8 +68,8 @@ MUTATIONS = {
     ),
     "removes a user's taint": Mutation(
         "lifecycle/shutdown/out_of_service.py",
-        "out_of_service_taint.get_managed_taint(view, node)",
-        "next((t for t in node.spec.taints if t.key.endswith('/out-of-service')), None)",
+        ":= out_of_service_taint.get_managed_taint(view, node)",
+        ":= next(iter(out_of_service_taint.get_out_of_service_taints(node)), None)",
         "a-taint-of-a-person-stays",
         4,
     ),
