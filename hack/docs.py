@@ -146,7 +146,10 @@ def effects_lines() -> Iterator[str]:
     kinds = [kind for kind in classes if issubclass(kind, Effect) and kind is not Effect]
     yield from table(
         ("effect", "description", "fields"),
-        ((code(kind.__name__), plain(kind.__doc__), format_fields(kind)) for kind in kinds),
+        (
+            (code(str(kind.__struct_config__.tag)), plain(kind.__doc__), format_fields(kind))
+            for kind in kinds
+        ),
     )
     yield ""
     yield f"Every effect also has: {', '.join(map(code, Effect.__struct_fields__))}."

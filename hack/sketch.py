@@ -351,7 +351,7 @@ def make_pdb(key: str, spec: dict[str, int], pods: int) -> JSON:
 
 
 def _volume(namespace: str, claim: str, zone: str) -> Iterator[JSON]:
-    uid = objects.stable_uid(kinds.CLAIMS, claim, namespace)
+    uid = objects.stable_uid(kinds.PVCS, claim, namespace)
     term = {"matchExpressions": [objects.expression(names.ZONE, "In", zone)]}
     volume = DISK | {
         "capacity": CLAIM["resources"]["requests"],
@@ -362,4 +362,4 @@ def _volume(namespace: str, claim: str, zone: str) -> Iterator[JSON]:
     bound, done = {"status": {"phase": "Bound"}}, {names.BIND_COMPLETED: "yes"}
     yield make_object(kinds.VOLUMES, f"pvc-{uid}", volume) | bound
     spec = CLAIM | {"volumeName": f"pvc-{uid}"}
-    yield make_object(kinds.CLAIMS, f"{namespace}/{claim}", spec, annotations=done) | bound
+    yield make_object(kinds.PVCS, f"{namespace}/{claim}", spec, annotations=done) | bound

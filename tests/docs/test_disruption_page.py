@@ -79,7 +79,7 @@ def render_lines(proposal: Proposal) -> list[str]:
 
 
 def _describe(command: Command) -> str:
-    return record.commit(View(), command, moment()).cause
+    return record.build_create_effect(View(), command, moment()).cause
 
 
 @pytest.mark.parametrize("example", EXAMPLES)

@@ -166,6 +166,6 @@ async def test_sample_is_readable(
 
 async def test_scale_up_node_is_shown_without_commands(browser: Browser, tmp_path: Path) -> None:
     plan = halving_plan(4)
-    plan = replace(plan, commands=(), nodes=(replace(plan.nodes[1], arrives_before=0),))
+    plan = replace(plan, commands=(), nodes=(replace(plan.nodes[1], launched_before_command=0),))
     async with open_page(browser, render_page(plan), tmp_path) as page:
         await expect(page.locator(TILES)).to_contain_text("scale-up")

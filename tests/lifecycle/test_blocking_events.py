@@ -257,7 +257,7 @@ def _blocking_verdicts_without_event() -> list[str]:
         for call in ast.walk(ast.parse(path.read_text())):
             if isinstance(call, ast.Call) and ast.unparse(call.func) == "Verdict":
                 keywords = {keyword.arg: ast.unparse(keyword.value) for keyword in call.keywords}
-                if keywords.get("is_refusal") != "False" and "event" not in keywords:
+                if keywords.get("is_blocking") != "False" and "event" not in keywords:
                     calls.append(f"{path.name} {keywords['reason']}")
     return calls
 

@@ -106,7 +106,7 @@ def test_failed_list_blocks_termination_and_is_reported(kind: ProblemKind) -> No
     assert env.names("Node") == ["a"]
     assert 50 <= len(listed_nodes(env)) <= 60  # once a second
 
-    (verdict,) = termination_verdicts(env, Reason.NOT_CONFIRMED)
+    (verdict,) = termination_verdicts(env, Reason.AWAITING_CONFIRMATION)
     assert verdict.message.startswith("node/a: ")
     assert "while listing the node's pods" in verdict.message
     assert f"({kind}): etcd is down" in verdict.message

@@ -103,7 +103,7 @@ def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
     ("make", "reason", "expected_text"),
     [
         (machine_gone, Reason.MACHINE_GONE, "sim:///a of node a no longer exists"),
-        (termination_refused, Reason.TERMINATION_REFUSED, "sim:///a (unknown): timeout"),
+        (termination_refused, Reason.TERMINATION_FAILED, "sim:///a (unknown): timeout"),
         (
             insufficient_capacity,
             Reason.INSUFFICIENT_CAPACITY,
@@ -112,7 +112,7 @@ def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
         (launch_failed, Reason.LAUNCH_FAILED, "failed to launch machine m-a (failed): quota"),
         (never_registered, Reason.NEVER_REGISTERED, "machine m-a: no node registered within 15m"),
         (instance_missing, Reason.INSTANCE_MISSING, "sim:///a of machine m-a no longer exists"),
-        (nodes_left, Reason.NODES_LEFT, "waiting for its nodes to drain: a"),
+        (nodes_left, Reason.NODES_REMAINING, "waiting for its nodes to drain: a"),
         (no_machine, Reason.NO_MACHINE, "instance sim:///a has no machine"),
         (inconsistent, Reason.INCONSISTENT, "6.2% of the cpu"),
         (recovery_abandoned, Reason.RECOVERY_ABANDONED, "pod shop/web-2 is unschedulable"),

@@ -39,7 +39,7 @@ CORDON = Patch(ref=NODE, body={"spec": {"unschedulable": True}}, cause="draining
 
 
 def verdict(message: str) -> Verdict:
-    return Verdict(subject=NODE, method=Method.DRAIN, reason=Reason.PODS_LEFT, message=message)
+    return Verdict(subject=NODE, method=Method.DRAIN, reason=Reason.PODS_REMAINING, message=message)
 
 
 def record(key: str = "a", after_s: float = 0.0, **fields: object) -> StepRecord:

@@ -72,7 +72,7 @@ def describe_shortfall(pod: ScheduledPod) -> str:
     if pod.is_cut_off:
         return f"logind's limit may expire before its {pod.grace_s}s grace period ends"
     return (
-        f"its grace period is shortened from {pod.own_grace_s}s to {pod.grace_s}s"
+        f"its grace period is shortened from {pod.requested_grace_s}s to {pod.grace_s}s"
         if pod.is_shortened
         else ""
     )

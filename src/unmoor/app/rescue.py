@@ -37,7 +37,7 @@ WATCHED: tuple[Resource[Any], ...] = (
     kinds.NODES,
     kinds.PODS,
     kinds.ATTACHMENTS,
-    kinds.CLAIMS,
+    kinds.PVCS,
     kinds.REPLICA_SETS,
     kinds.STATEFUL_SETS,
 )

@@ -22,13 +22,13 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
-from unmoor.model.kinds import ATTACHMENTS, CLAIMS, KINDS, NAMESPACES, STORAGE_CLASSES, VOLUMES
+from unmoor.model.kinds import ATTACHMENTS, KINDS, NAMESPACES, PVCS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 
-VIEW_KINDS = (NAMESPACES.kind, CLAIMS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
+VIEW_KINDS = (NAMESPACES.kind, PVCS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
 """The kinds that a simulation reads from the view; everything else is in the state."""
 
 

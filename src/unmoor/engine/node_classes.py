@@ -28,7 +28,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 
 
-class PoolClass(msgspec.Struct, frozen=True):
+class ResolvedNodeClass(msgspec.Struct, frozen=True):
     """A node class with its discovery result. With a ``problem`` the pool launches nothing."""
 
     node_class: NodeClass
@@ -120,7 +120,7 @@ def find_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | Non
     return view.get(NODE_TEMPLATES, name) if name else node_class.inline_template(provisioner)
 
 
-def for_provisioner(view: View, provisioner: Provisioner) -> PoolClass:
+def for_provisioner(view: View, provisioner: Provisioner) -> ResolvedNodeClass:
     """Return the class of the pool's next node."""
     template = find_template(view, provisioner)
     converted = node_class.from_provisioner(provisioner, template)
@@ -136,17 +136,19 @@ def for_provisioner(view: View, provisioner: Provisioner) -> PoolClass:
         subject = "spec.provider" if is_inline else f"awsnodetemplate/{template.name}"
         problem, remedy = _check_template(view, template, selection)
         problem = problem and f"{subject}: {problem}"
-    return PoolClass(converted, view.settings.aws, selection, problem, remedy)
+    return ResolvedNodeClass(converted, view.settings.aws, selection, problem, remedy)
 
 
-def for_machine(view: View, machine: Machine, pool: PoolClass | None = None) -> PoolClass:
+def for_machine(
+    view: View, machine: Machine, pool: ResolvedNodeClass | None = None
+) -> ResolvedNodeClass:
     """Return a Machine's node class. ``pool`` is its Provisioner's, if already known.
 
     A Machine has its own copy of the kubelet configuration; a converted NodeClaim may have none.
     """
     if pool is None:
         provisioner = view.provisioner(machine.provisioner_name)
-        bare = PoolClass(NodeClass(), view.settings.aws)
+        bare = ResolvedNodeClass(NodeClass(), view.settings.aws)
         pool = bare if provisioner is None else for_provisioner(view, provisioner)
     inherited = pool.node_class if machine.converted_from else NodeClass()
     kubelet = machine.spec.kubelet or inherited.kubelet

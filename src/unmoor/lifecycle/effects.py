@@ -39,7 +39,10 @@ class MetricSample(msgspec.Struct, frozen=True):
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Base class. ``cause`` is a short clause for logs; ``metrics`` are recorded on success."""
+    """Base class. ``cause`` is a short clause for logs; ``metrics`` are recorded on success.
+
+    Logs name an effect by its msgspec tag, which defaults to the class name.
+    """
 
     cause: str = msgspec.field(default="", name="why")
     metrics: tuple[MetricSample, ...] = msgspec.field(default=(), name="facts")
@@ -137,7 +140,7 @@ class Nominate(Effect, frozen=True, kw_only=True):
     destinations: dict[str, Ref] = {}
 
 
-class Avoid(Effect, frozen=True, kw_only=True):
+class MarkUnavailable(Effect, frozen=True, kw_only=True, tag="Avoid"):
     """Mark an offering as unavailable in the view. Not persisted.
 
     ``kind`` distinguishes a provisioner's registration failures from insufficient capacity.
@@ -158,7 +161,7 @@ class Acknowledge(Effect, frozen=True, kw_only=True):
     notice: Interruption
 
 
-class Suppose(Effect, frozen=True, kw_only=True):
+class AssumeConditions(Effect, frozen=True, kw_only=True, tag="Suppose"):
     """Record in the view, without writing them, the conditions that a Machine would have."""
 
     machine: Ref
@@ -175,8 +178,8 @@ AnyEffect: TypeAlias = (
     | Observe
     | Publish
     | Nominate
-    | Avoid
-    | Suppose
+    | MarkUnavailable
+    | AssumeConditions
     | Acknowledge
 )
 
@@ -362,7 +365,7 @@ def publish(verdict: Verdict) -> tuple[Publish, ...]:
             message=verdict.message,
             is_warning=verdict.is_warning,
         )
-        for ref in (verdict.subject, *verdict.also_on)
+        for ref in (verdict.subject, *verdict.also_publish_on)
     )
 
 

@@ -131,7 +131,7 @@ def termination_error_verdict(
     return Verdict(
         subject=subject,
         method=method,
-        reason=Reason.TERMINATION_REFUSED,
+        reason=Reason.TERMINATION_FAILED,
         message=(
             f"failed to terminate instance {provider_id} ({observation.problem.kind}): "
             f"{observation.problem.message}; retrying{hint}"

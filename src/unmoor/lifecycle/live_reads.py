@@ -182,7 +182,7 @@ def read_error_verdict(subject: Ref, method: Method, query: Observe, problem: Pr
     return Verdict(
         subject=subject,
         method=method,
-        reason=Reason.NOT_CONFIRMED,
+        reason=Reason.AWAITING_CONFIRMATION,
         message=(
             f"{subject}: a read from {source} failed while {query.cause} ({problem.kind}): "
             f"{problem.message}; retrying before deleting anything"

@@ -59,7 +59,7 @@ PODS = Resource("Pod", "pods", "", "v1", True, pod.Pod)
 NAMESPACES = Resource("Namespace", "namespaces", "", "v1", False, cluster.Namespace)
 CONFIG_MAPS = Resource("ConfigMap", "configmaps", "", "v1", True, cluster.ConfigMap)
 EVENTS = Resource("Event", "events", "", "v1", True, cluster.Event)
-CLAIMS = Resource(
+PVCS = Resource(
     "PersistentVolumeClaim", "persistentvolumeclaims", "", "v1", True, storage.PersistentVolumeClaim
 )
 VOLUMES = Resource(

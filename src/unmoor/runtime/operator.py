@@ -59,7 +59,7 @@ WATCHED_KINDS: tuple[Resource[Any], ...] = (
     kinds.DAEMON_SETS,
     kinds.JOBS,
     kinds.ATTACHMENTS,
-    kinds.CLAIMS,
+    kinds.PVCS,
     kinds.VOLUMES,
     kinds.STORAGE_CLASSES,
     kinds.CSI_NODES,

@@ -15,16 +15,16 @@ import msgspec
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
-    Avoid,
+    AssumeConditions,
     Create,
     Delete,
     Evict,
     Launch,
+    MarkUnavailable,
     Nominate,
     Observe,
     Patch,
     Publish,
-    Suppose,
     Terminate,
 )
 from unmoor.lifecycle.step import Step
@@ -163,11 +163,11 @@ def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each
                 f"nominate {pluralize(len(effect.nominations), 'node')} for "
                 f"{pluralize(pods, 'pod')}"
             )
-        case Avoid():
+        case MarkUnavailable():
             return f"avoid {effect.subject}: {pluralize(effect.count, 'consecutive failure')}"
         case Acknowledge():
             return f"acknowledge {effect.notice.kind} notice {effect.notice.id}"
-        case Suppose():
+        case AssumeConditions():
             return f"assume conditions of {effect.machine}"
         case Publish():
             return f"publish {effect.reason} on {effect.regarding}: {effect.message}"

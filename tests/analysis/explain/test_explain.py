@@ -342,7 +342,7 @@ def render_reports(*objects: Any) -> str:
     )
     findings = [(item.object, item.why, item.cost, item.fix) for item in run_checks(view, moment)]
     reasons = [command.reason for command in plan.commands]
-    return repr((explanations, findings, reasons, [entry.stays for entry in plan.nodes]))
+    return repr((explanations, findings, reasons, [entry.skip_reasons for entry in plan.nodes]))
 
 
 NO_SUCH_TYPE = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["missing"]}]

@@ -49,7 +49,7 @@ def test_ready_node_is_initialized_before_first_command(tmp_path: Path) -> None:
     )
     comparison = trial.compare(PlanScope(steps=1))
     assert comparison.run == comparison.planned
-    assert comparison.run[0].nodes == set(trial.arrivals[0].started)
+    assert comparison.run[0].nodes == set(trial.scale_ups[0].started)
 
 
 @pytest.mark.parametrize("seed", [540, 1244])

@@ -77,7 +77,7 @@ def get_block_message(directory: Path, *objects: JSON) -> str:
     return "".join(
         verdict.message
         for verdict in proposal.verdicts
-        if verdict.subject.name == "old" and verdict.is_refusal
+        if verdict.subject.name == "old" and verdict.is_blocking
     )
 
 

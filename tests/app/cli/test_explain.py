@@ -62,11 +62,13 @@ def check_explanations(view: Projection) -> Any:
             )
         assert candidates or explanation.outcome != "removable", explanation
         # A node that only waits for this command could be removed on its own.
-        deferred_reasons = {Reason.NEXT_COMMAND, Reason.BUDGET_EXHAUSTED} if candidates else set()
+        deferred_reasons = (
+            {Reason.AWAITING_NEXT_COMMAND, Reason.BUDGET_EXHAUSTED} if candidates else set()
+        )
         for verdict in proposal.verdicts:
             if (
                 verdict.subject.name == node.name
-                and verdict.is_refusal
+                and verdict.is_blocking
                 and verdict.reason not in deferred_reasons
             ):
                 sections = (

@@ -71,7 +71,7 @@ async def test_generated_cluster_can_be_loaded(args: tuple[str, ...], tmp_path: 
     assert cluster == "sim"
     assert not replaced
     expected = Counter(ref.kind for ref, _ in objects)
-    for resource in (kinds.NODES, kinds.PODS, kinds.MACHINES, kinds.REPLICA_SETS, kinds.CLAIMS):
+    for resource in (kinds.NODES, kinds.PODS, kinds.MACHINES, kinds.REPLICA_SETS, kinds.PVCS):
         assert len(server.list(resource).items) == expected[resource.kind]
     launched = sum("providerID" in body["status"] for ref, body in objects if ref.kind == "Machine")
     assert len(server.list(kinds.INSTANCES).items) == launched

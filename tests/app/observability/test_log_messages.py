@@ -10,7 +10,7 @@ from tests.support.app.metrics import FakeClock
 from tests.support.app.observability_logging import WALL, logged_lines, record
 from unmoor.app.observability.log_messages import QUEUE_DEPTH
 from unmoor.app.observability.logging import LogObserver, configure_logging
-from unmoor.lifecycle.effects import Avoid, MetricSample
+from unmoor.lifecycle.effects import MarkUnavailable, MetricSample
 from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.runtime.trace import EffectOutcome, StepRecord
@@ -51,7 +51,9 @@ def test_pending_pod_count_is_logged_on_change(stream: io.StringIO) -> None:
 
 
 def test_excluded_offering_is_logged(stream: io.StringIO) -> None:
-    avoid = Avoid(subject="uid m5.large z1 spot", count=2, cause="its node never registered")
+    avoid = MarkUnavailable(
+        subject="uid m5.large z1 spot", count=2, cause="its node never registered"
+    )
     LogObserver(FakeClock())(record(EffectOutcome(avoid)))
 
     (line,) = logged_lines(stream)

@@ -50,7 +50,11 @@ def stream() -> io.StringIO:
 
 def waiting_verdict(message: str = "3 pods left", **kwargs: Any) -> Verdict:
     return Verdict(
-        subject=NODE, method=Method.TERMINATION, reason=Reason.PODS_LEFT, message=message, **kwargs
+        subject=NODE,
+        method=Method.TERMINATION,
+        reason=Reason.PODS_REMAINING,
+        message=message,
+        **kwargs,
     )
 
 
@@ -252,7 +256,7 @@ def test_warnings_and_decisions_log_above_debug(stream: io.StringIO) -> None:
 
     observer(record(verdicts=(waiting_verdict("a"),)))
     observer(record(verdicts=(waiting_verdict("b", is_warning=True),)))
-    observer(record(verdicts=(waiting_verdict("c", is_refusal=False),)))
+    observer(record(verdicts=(waiting_verdict("c", is_blocking=False),)))
 
     assert [(line["level"], line["message"]) for line in logged_lines(stream)] == [
         ("debug", "waiting"),

@@ -19,7 +19,7 @@ CANDIDATES = (DisruptedNode(name="a", uid="uid-node-a"),)
 
 
 def to_disruption(command: Command, *objects: object) -> Disruption:
-    effect = record.commit(make_context(*objects).view, command, builders.moment())  # type: ignore[arg-type]
+    effect = record.build_create_effect(make_context(*objects).view, command, builders.moment())  # type: ignore[arg-type]
     return msgspec.convert(effect.body, Disruption, strict=False)
 
 
@@ -76,7 +76,7 @@ def test_largest_command_fits_into_one_object() -> None:
     plan = SchedulingResult(placements={moved_pod.key: "a-node-that-stays" for moved_pod in pods})
     largest = Command(method=Method.CONSOLIDATION, reason="a test", nodes=nodes, plan=plan)
 
-    effect = record.commit(make_context(*pods).view, largest, builders.moment())
+    effect = record.build_create_effect(make_context(*pods).view, largest, builders.moment())
 
     assert len(effect.body["spec"]["moved"]) == record.MAX_TRACKED_WORKLOADS
     assert len(msgspec.json.encode(effect.body)) < 1_000_000

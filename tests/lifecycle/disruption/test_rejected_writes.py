@@ -53,7 +53,7 @@ def test_sole_node_cancels_command_and_starts_cooldown() -> None:
     env = unpatchable_env("a")
     env.run(*WITH_CONDITIONS, for_s=100)
     assert only_command(env).phase is DisruptionPhase.CANCELLED
-    assert Reason.WRITE_REFUSED in verdict_reasons(env)
+    assert Reason.NODE_UPDATE_REJECTED in verdict_reasons(env)
     assert any(REFUSED in event.message for event in env.events("DeprovisioningBlocked"))
     assert len(env.names("Disruption")) == 1
 

@@ -36,7 +36,7 @@ READY = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]
 def committed_env(*others: Any) -> FakeEnvironment:
     """A validated command whose node is cordoned."""
     env = FakeEnvironment(provisioner(), node(), machine(), *others, instances=[instance()])
-    env.apply(record.commit(env.view, COMMAND, env.moment))
+    env.apply(record.build_create_effect(env.view, COMMAND, env.moment))
     env.change(only_command(env), status__phase=DisruptionPhase.DELETING)
     env.put(node(disruption=only_command(env).name))
     return env
@@ -68,7 +68,7 @@ def test_r3_pods_bound_after_commit_are_awaited_too() -> None:
     env = FakeEnvironment(
         provisioner(), node(), machine(), web(1), pod("web-1"), instances=[instance()]
     )
-    env.apply(record.commit(env.view, COMMAND, env.moment))
+    env.apply(record.build_create_effect(env.view, COMMAND, env.moment))
     api = builders.owner("ReplicaSet", "api")
     env.put(pod("api-1", owners=(api,)))
     env.put(pod("api-2", on="b", owners=(api,)))

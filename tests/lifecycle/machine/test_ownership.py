@@ -59,5 +59,5 @@ def test_verdict_gives_the_reason(
     [verdict] = env.step(MACHINE, "m-a").verdicts
 
     assert verdict.reason is reason
-    assert verdict.is_refusal
+    assert verdict.is_blocking
     assert bool(env.events()) == is_reported

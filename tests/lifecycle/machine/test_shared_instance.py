@@ -124,7 +124,7 @@ def test_duplicate_claim_only_warns() -> None:
     verdicts = [
         verdict
         for verdict in env.step(MACHINE, "m-b").verdicts
-        if verdict.reason is Reason.CLAIMED_TWICE
+        if verdict.reason is Reason.DUPLICATE_PROVIDER_ID
     ]
 
     assert (

@@ -170,7 +170,7 @@ def test_created_machines_are_summarized() -> None:
 
     assert verdict.message == "provisioner default is creating 1 machine for 2 unschedulable pods"
     assert verdict.evidence == {"pods": 2, "machines": 1}
-    assert not verdict.is_refusal
+    assert not verdict.is_blocking
 
 
 def test_summary_counts_pods_still_to_be_evicted() -> None:
@@ -213,7 +213,7 @@ def test_preference_that_may_block_consolidation_is_logged() -> None:
         provisioned_env(pending_pod(spec=preference())), Reason.MAY_HINDER_CONSOLIDATION
     )
 
-    assert not verdict.is_refusal
+    assert not verdict.is_blocking
     assert verdict.event == ""
     assert "pod shop/web-1 has preferred pod anti-affinity" in verdict.message
 
@@ -226,7 +226,7 @@ def test_relaxed_preference_is_reported() -> None:
     }
     [verdict] = next_verdicts(provisioned_env(pending_pod(spec=spec)), Reason.PREFERENCE_RELAXED)
 
-    assert verdict.is_refusal
+    assert verdict.is_blocking
     assert "relaxed a scheduling preference of pod shop/web-1" in verdict.message
 
 

@@ -135,5 +135,5 @@ def test_a_failed_discovery_keeps_the_last_result_or_the_status():
         make_view(template(), observation=replace(failed, previous=SELECTION)),
         make_view(template(stored), observation=failed),
     ):
-        pool_class = node_classes.for_provisioner(view, pool())
-        assert (pool_class.problem, pool_class.selection) == ("", SELECTION)
+        resolved_class = node_classes.for_provisioner(view, pool())
+        assert (resolved_class.problem, resolved_class.selection) == ("", SELECTION)

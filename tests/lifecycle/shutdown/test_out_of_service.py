@@ -173,7 +173,7 @@ def test_paused_or_observing_only_reports(obj: Object, overrides: dict[str, Any]
     env.settle(RECONCILER)
 
     assert not env.effects_by_type(Patch)
-    assert verdict_reasons(env) == [Reason.OUT_OF_SERVICE_HELD]
+    assert verdict_reasons(env) == [Reason.OUT_OF_SERVICE_BLOCKED]
 
 
 @pytest.mark.parametrize("settings", [ON, Settings(), replace_fields(ON, paused="true")])

@@ -20,7 +20,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod_spec import ClaimSource, Volume
-from unmoor.model.kinds import CLAIMS, PODS, Resource
+from unmoor.model.kinds import PODS, PVCS, Resource
 from unmoor.model.state.snapshot import View
 from unmoor.policy.termination.drain import DrainDeadline
 from unmoor.policy.verdict import Method, Reason
@@ -82,7 +82,7 @@ def test_pods_remaining_at_deadline_are_reported() -> None:
     env.stuck_pods.add("web-1")
     env.run(reconciler, for_s=25)
 
-    assert verdict_reasons(env, reconciler) == {Reason.CUT_OFF}
+    assert verdict_reasons(env, reconciler) == {Reason.DRAIN_DEADLINE}
     assert any(
         "cut off at its deadline with 1 pod remaining: shop/web-1" in event.message
         for event in env.events()
@@ -154,7 +154,7 @@ def test_drain_waits_are_configurable() -> None:
     env = FakeEnvironment(node(), pod(), pdb(), settings=Settings(timing=quick))
     env.stuck_pods.add("web-1")
     env.run(reconciler, for_s=13)
-    assert verdict_reasons(env, reconciler) == {Reason.CUT_OFF}
+    assert verdict_reasons(env, reconciler) == {Reason.DRAIN_DEADLINE}
 
 
 # Volumes
@@ -188,7 +188,7 @@ class NoClaimScanView(View):
     """A view that forbids listing all PVCs, of which there may be tens of thousands."""
 
     def all(self, resource: Resource[Any]) -> Mapping[Key, Any]:
-        assert resource is not CLAIMS
+        assert resource is not PVCS
         return super().all(resource)
 
 
@@ -261,7 +261,7 @@ def test_eviction_error_without_pdb_is_quoted() -> None:
     env.fails = lambda effect: isinstance(effect, Evict)
     env.run(reconciler, for_s=3)
 
-    assert Reason.EVICTION_REFUSED in verdict_reasons(env, reconciler)
+    assert Reason.EVICTION_REJECTED in verdict_reasons(env, reconciler)
     assert any("(unknown): timeout" in event.message for event in env.events())
 
 

@@ -93,7 +93,7 @@ def test_pdb_is_reported_only_while_it_blocks() -> None:
         env.view._objects["PodDisruptionBudget"]["shop", "web"], status__disruptions_allowed=1
     )
     step = env.step(TERMINATION, "a")
-    assert {verdict.reason for verdict in step.verdicts} == {Reason.PODS_LEFT}
+    assert {verdict.reason for verdict in step.verdicts} == {Reason.PODS_REMAINING}
 
 
 def test_rejection_despite_permissive_pdb_is_quoted() -> None:
@@ -102,9 +102,11 @@ def test_rejection_despite_permissive_pdb_is_quoted() -> None:
     lag = "still being processed by the server"
     env.eviction_problem = Problem(ProblemKind.TOO_MANY_REQUESTS, lag, 429, 10.0)
     env.run(TERMINATION, for_s=3)
-    verdicts = [verdict for verdict in env.step(TERMINATION, "a").verdicts if verdict.also_on]
+    verdicts = [
+        verdict for verdict in env.step(TERMINATION, "a").verdicts if verdict.also_publish_on
+    ]
 
-    assert [verdict.reason for verdict in verdicts] == [Reason.EVICTION_REFUSED]
+    assert [verdict.reason for verdict in verdicts] == [Reason.EVICTION_REJECTED]
     assert f"{lag}; retrying" in verdicts[0].message
 
 

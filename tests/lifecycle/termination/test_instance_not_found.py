@@ -71,7 +71,7 @@ def test_warning_is_published_periodically() -> None:
     ]
     events = env.events("MachineDisputed")
 
-    assert [verdict.reason for verdict in verdicts] == [Reason.MACHINE_DISPUTED]
+    assert [verdict.reason for verdict in verdicts] == [Reason.INSTANCE_MISSING_NODE_ALIVE]
     assert "credentials are for the instance's account and region" in verdicts[0].message
     assert {(event.regarding.name, event.is_warning) for event in events} == {("a", True)}
     assert len(events) == 3  # each second would be too often

@@ -60,7 +60,7 @@ def test_t009_exhausted_pdb_blocks_node() -> None:
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.event) == (Reason.PDB_BLOCKED, "Unconsolidatable")  # R10
     assert verdict.message == "pdb shop/held prevents pod evictions"
-    assert [ref.kind for ref in verdict.also_on] == ["Machine"]
+    assert [ref.kind for ref in verdict.also_publish_on] == ["Machine"]
 
 
 def test_t011_pdb_in_other_namespace_does_not_block() -> None:
@@ -415,6 +415,6 @@ def test_multiple_replacements_are_rejected() -> None:
     assert disrupted_nodes(proposal) == []
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.message) == (
-        Reason.NEEDS_MACHINES,
+        Reason.TOO_MANY_REPLACEMENTS,
         "can't remove without creating 3 nodes",
     )

@@ -68,7 +68,7 @@ def test_v203_node_with_many_pods_needs_a_high_factor(
     assert disrupted_nodes(proposal) == expected
     if not expected:
         verdict = get_verdict(proposal, "a")
-        assert verdict.reason is Reason.NOT_WORTH_IT
+        assert verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN
         assert (
             "would save 10.0% of the cost of provisioner default and disrupt 35.7%"
             in verdict.message

@@ -183,7 +183,9 @@ def test_settings_limit_concurrent_disruptions(
     )
 
     assert len(disrupted_nodes(proposal)) == count
-    blocked = [verdict for verdict in proposal.verdicts if verdict.reason is Reason.AT_LIMIT]
+    blocked = [
+        verdict for verdict in proposal.verdicts if verdict.reason is Reason.CONCURRENCY_LIMIT
+    ]
     assert len(blocked) == 6 - count
     assert message in " | ".join(verdict.message for verdict in blocked)
 

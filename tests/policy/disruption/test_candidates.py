@@ -58,7 +58,7 @@ def evaluate(*objects: Object, after_s: float = 0.0, **overrides: Any) -> Candid
 def blocking_verdict(*objects: Object, after_s: float = 0.0, **overrides: Any) -> Verdict:
     result = evaluate(*objects, after_s=after_s, **overrides)
     assert result.candidate is None
-    assert result.verdict.is_refusal
+    assert result.verdict.is_blocking
     return result.verdict
 
 
@@ -141,7 +141,7 @@ def test_missing_required_label_blocks_node(label: str) -> None:
 
     assert verdict.reason is Reason.LABEL_MISSING
     assert f'"{label}"' in verdict.message
-    assert [ref.kind for ref in (verdict.subject, *verdict.also_on)] == ["Node", "Machine"]
+    assert [ref.kind for ref in (verdict.subject, *verdict.also_publish_on)] == ["Node", "Machine"]
 
 
 def test_blockers_are_reported_only_if_method_would_disrupt() -> None:
@@ -263,7 +263,9 @@ def test_all_blockers_are_reported() -> None:
         Reason.DO_NOT_EVICT,
     ]
     assert {verdict.event for verdict in result.verdicts} == {BLOCKED}
-    assert {ref.kind for verdict in result.verdicts for ref in verdict.also_on} == {"Machine"}
+    assert {ref.kind for verdict in result.verdicts for ref in verdict.also_publish_on} == {
+        "Machine"
+    }
 
 
 def test_each_pdb_is_reported_once_and_pod_verdicts_are_capped() -> None:
@@ -354,8 +356,8 @@ def test_other_candidates_wait_for_next_command() -> None:
     assert proposed.eligible == {METHOD: 4}
     assert [verdict.reason for verdict in proposed.verdicts[:3]] == [Reason.EMPTY_FOR_TTL] * 3
     waiting = proposed.verdicts[3]
-    assert (waiting.reason, waiting.is_refusal, waiting.subject.name) == (
-        Reason.NEXT_COMMAND,
+    assert (waiting.reason, waiting.is_blocking, waiting.subject.name) == (
+        Reason.AWAITING_NEXT_COMMAND,
         True,
         "d",
     )

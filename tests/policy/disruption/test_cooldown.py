@@ -80,7 +80,7 @@ def test_instance_type_cooldown_expires(
     assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
     if not is_disrupted:
         verdict = get_verdict(proposal, "a")
-        assert verdict.reason is Reason.NOT_WORTH_IT
+        assert verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN
         assert "node a replaced a node of type small" in verdict.message
 
 
@@ -163,7 +163,7 @@ def test_message_names_unschedulable_pod() -> None:
 
     assert disrupted_nodes(proposal) == []
     verdict = get_verdict(proposal, "a")
-    assert verdict.reason is Reason.NOT_WORTH_IT
+    assert verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN
     assert (
         "its pod shop/web-7 was unschedulable; consolidation cannot move it again"
         in verdict.message

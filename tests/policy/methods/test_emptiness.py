@@ -61,7 +61,7 @@ def test_t051_node_is_deleted_after_ttl() -> None:
     assert [ref.uid for ref in proposal.command.nodes] == ["uid-node-a"]
     assert proposal.command.nodes[0].machine_uid == "uid-machine-m-a"
     assert [verdict.reason for verdict in proposal.verdicts] == [Reason.EMPTY_FOR_TTL]
-    assert [verdict.is_refusal for verdict in proposal.verdicts] == [False]
+    assert [verdict.is_blocking for verdict in proposal.verdicts] == [False]
     assert proposal.eligible == {Method.EMPTINESS: 1}
 
 
@@ -74,7 +74,7 @@ def test_t051_node_is_deleted_after_ttl() -> None:
             Reason.NOT_EMPTY,
             "",
         ),  # T053
-        ([node(), empty_machine(-29)], Reason.TTL_RUNNING, ""),
+        ([node(), empty_machine(-29)], Reason.TTL_NOT_EXPIRED, ""),
         ([node(), empty_machine(), pod()], Reason.NOT_EMPTY, ""),
         ([node(), empty_machine(), pod(gone_by=at(20))], Reason.NOT_EMPTY, ""),  # R5
         (
@@ -94,7 +94,7 @@ def test_blocking_reason_and_event(objects: list[Object], reason: Reason, event:
 def test_blockers_are_reported_only_after_ttl() -> None:
     blocked = node(annotations={names.DO_NOT_DISRUPT: "true"})
 
-    assert first_verdict(blocked, empty_machine(-1)).reason is Reason.TTL_RUNNING
+    assert first_verdict(blocked, empty_machine(-1)).reason is Reason.TTL_NOT_EXPIRED
     assert first_verdict(blocked, empty_machine(), ttl_s=None).reason is Reason.NOT_CONFIGURED
 
 
@@ -141,7 +141,9 @@ def test_empty_nodes_are_batched_up_to_command_limit() -> None:
     assert [ref.name for ref in proposal.command.nodes] == node_names[:MAX_COMMAND_NODES]
     assert proposal.eligible == {Method.EMPTINESS: MAX_COMMAND_NODES + 5}
     reasons = [verdict.reason for verdict in proposal.verdicts]
-    assert reasons == [Reason.EMPTY_FOR_TTL] * MAX_COMMAND_NODES + [Reason.NEXT_COMMAND] * 5
+    assert (
+        reasons == [Reason.EMPTY_FOR_TTL] * MAX_COMMAND_NODES + [Reason.AWAITING_NEXT_COMMAND] * 5
+    )
 
 
 @pytest.mark.parametrize("ttl_s", [10**12, 2**63 - 1])

@@ -60,7 +60,7 @@ def test_empty_nodes_go_before_older_non_empty_node(method: Method) -> None:
     )
 
     assert disrupted_nodes(proposal) == ["b"]
-    assert get_verdict(proposal, "a").reason is Reason.NEXT_COMMAND
+    assert get_verdict(proposal, "a").reason is Reason.AWAITING_NEXT_COMMAND
 
 
 # T045
@@ -84,7 +84,7 @@ def test_t048_t063_node_with_pod_is_replaced(method: Method) -> None:
     assert proposal.command is not None
     assert proposal.command.action == f"{method}/replace"
     assert proposal.command.reason.endswith("launching 1 replacement, then evicting 1 pod")
-    assert get_verdict(proposal, "a").is_refusal is False
+    assert get_verdict(proposal, "a").is_blocking is False
 
 
 # T065
@@ -120,7 +120,7 @@ def test_t043_t058_node_with_unschedulable_pod_is_skipped(method: Method) -> Non
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.event) == (Reason.PODS_UNSCHEDULABLE, "DeprovisioningBlocked")
     assert "pod shop/web-1" in verdict.message
-    assert [ref.kind for ref in verdict.also_on] == ["Machine"]
+    assert [ref.kind for ref in verdict.also_publish_on] == ["Machine"]
 
 
 # T062
@@ -130,7 +130,7 @@ def test_t050_t062_oldest_condition_goes_first(method: Method) -> None:
     proposal = propose(method, *objects, pod("web-2", "b", cpu="30"))
 
     assert disrupted_nodes(proposal) == ["b"]
-    assert get_verdict(proposal, "a").reason is Reason.NEXT_COMMAND
+    assert get_verdict(proposal, "a").reason is Reason.AWAITING_NEXT_COMMAND
 
 
 @EACH_METHOD
@@ -177,7 +177,7 @@ def test_r14_node_annotated_by_other_controller_is_skipped(method: Method) -> No
 
     assert proposal.command is None
     verdict = get_verdict(proposal, "a")
-    assert (verdict.reason, verdict.event) == (Reason.MARKED_BY_OTHERS, "DeprovisioningBlocked")
+    assert (verdict.reason, verdict.event) == (Reason.OTHER_CONTROLLER, "DeprovisioningBlocked")
     assert '"rebooting"' in verdict.message
     for value in ("expired", "drifted"):
         annotated = due_node("a", method, annotations={names.VOLUNTARY_DISRUPTION: value})

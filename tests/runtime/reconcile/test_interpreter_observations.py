@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.support.runtime.interpreter_harness import REQUEST, InterpreterHarness, ScriptedCloud
-from unmoor.lifecycle.effects import Avoid, Launch, Nominate, Observe
+from unmoor.lifecycle.effects import Launch, MarkUnavailable, Nominate, Observe
 from unmoor.model.cloudprovider.types import OfferingName
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.state.observations import ProblemKind, QueryKind
@@ -70,7 +70,7 @@ def test_registration_failures_are_recorded_locally() -> None:
     env = InterpreterHarness()
     calls = list(env.api.calls)
 
-    assert env.problem_kind(Avoid(subject="default m5.large z1 spot", count=2)) is None
+    assert env.problem_kind(MarkUnavailable(subject="default m5.large z1 spot", count=2)) is None
     assert env.api.calls == calls
     observation = env.store.observation(QueryKind.REGISTRATION_FAILURES, "default m5.large z1 spot")
     assert observation is not None

@@ -258,7 +258,7 @@ def test_volumes_can_be_reached_and_attached() -> None:
     checked = 0
     for objects in clusters():
         nodes = {node.name: node for node in decode_objects(objects, kinds.NODES)}
-        claims = {claim.key: claim for claim in decode_objects(objects, kinds.CLAIMS)}
+        claims = {claim.key: claim for claim in decode_objects(objects, kinds.PVCS)}
         volumes = {volume.name: volume for volume in decode_objects(objects, kinds.VOLUMES)}
         volume_limits = {
             csi_node.name: csi_node.spec.drivers[0].allocatable

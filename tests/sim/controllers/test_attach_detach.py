@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.sim.cluster import in_virtual_time
 from tests.support.sim.storage import RecordedCluster, add_node, add_volume, set_taint
-from unmoor.model.kinds import ATTACHMENTS, CLAIMS, NODES, PODS
+from unmoor.model.kinds import ATTACHMENTS, NODES, PODS, PVCS
 from unmoor.policy.shutdown.attach_detach import FORCED_DETACHES_METRIC as FORCED
 from unmoor.policy.shutdown.pod_gc import DELETIONS_METRIC
 from unmoor.sim.controller import ControllerContext
@@ -322,8 +322,8 @@ async def test_a_second_node_gets_one_multi_attach_warning() -> None:
 @in_virtual_time
 async def test_a_deleted_claim_does_not_take_the_volume_from_its_pod() -> None:
     async with mounted() as harness:
-        await harness.patch(CLAIMS.ref("data", "default"), {"metadata": {"finalizers": None}})
-        await harness.delete(CLAIMS.ref("data", "default"))
+        await harness.patch(PVCS.ref("data", "default"), {"metadata": {"finalizers": None}})
+        await harness.delete(PVCS.ref("data", "default"))
         await harness.set_volumes_in_use()
         assert await harness.detaches_after(10) == 0
 

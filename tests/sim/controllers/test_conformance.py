@@ -143,7 +143,7 @@ async def stateful_pods_get_their_claims(harness: Harness) -> None:
     async def observed() -> tuple[Any, ...]:
         claims, pods = [
             (await harness.api.list(kind.raw(), Query(harness.namespace))).items
-            for kind in (kinds.CLAIMS, kinds.PODS)
+            for kind in (kinds.PVCS, kinds.PODS)
         ]
         volumes = [volume for pod in pods for volume in pod["spec"].get("volumes", ())]
         claims_by_volume = {

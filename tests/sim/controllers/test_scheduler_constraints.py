@@ -13,7 +13,7 @@ from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.score import ScorePlugin
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON
-from unmoor.model.kinds import CLAIMS, NODES, PODS, REPLICA_SETS, STORAGE_CLASSES, VOLUMES
+from unmoor.model.kinds import NODES, PODS, PVCS, REPLICA_SETS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.names import HOSTNAME, ZONE
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.controllers.deployment import ReplicaSetController
@@ -234,7 +234,7 @@ async def test_volume_is_pinned_to_the_host_without_zones() -> None:
         await cluster.add_pod("db", volumes=DATA)
         await cluster.wait(3)
 
-        claim = cluster.find(CLAIMS.ref("data", "default")) or {}
+        claim = cluster.find(PVCS.ref("data", "default")) or {}
         assert volume_topology(cluster, claim) == {
             "key": HOSTNAME,
             "operator": "In",
@@ -252,7 +252,7 @@ async def test_wait_for_first_consumer_volume_is_provisioned_in_the_pods_zone() 
         await cluster.add_pod("db", volumes=DATA)
         await cluster.wait(3)
         assert placements(cluster, "db") == "b"
-        claim = cluster.find(CLAIMS.ref("data", "default")) or {}
+        claim = cluster.find(PVCS.ref("data", "default")) or {}
         volume = cluster.find(VOLUMES.ref(claim["spec"]["volumeName"])) or {}
         capacity = volume["spec"]["capacity"]
         assert claim["status"] == {
@@ -300,7 +300,7 @@ async def test_ephemeral_volume_gets_a_claim_and_a_volume() -> None:
         await cluster.wait(5)
 
         assert placements(cluster) == "a"
-        claim = cluster.find(CLAIMS.ref("db-scratch", "default")) or {}
+        claim = cluster.find(PVCS.ref("db-scratch", "default")) or {}
         assert claim["metadata"]["ownerReferences"][0]["name"] == "db"
 
 
@@ -318,7 +318,7 @@ async def test_ephemeral_volume_waits_for_a_stale_claim_to_be_deleted() -> None:
             in scheduled_condition(cluster, "db")["message"]
         )
 
-        await cluster.delete(CLAIMS.ref("db-scratch", "default"))
+        await cluster.delete(PVCS.ref("db-scratch", "default"))
         await cluster.wait(5)
         assert placements(cluster) == "a"
 
@@ -362,7 +362,7 @@ async def test_a_claim_that_names_its_volume_is_bound_once_there_is_one() -> Non
     cluster = Cluster()
     async with cluster.run_controllers(SimScheduler(cluster.ctx), VolumeProvisioner(cluster.ctx)):
         await add_nodes(cluster, a="z1")
-        await cluster.create(CLAIMS, "data", {"storageClassName": "", "volumeName": "disk-1"})
+        await cluster.create(PVCS, "data", {"storageClassName": "", "volumeName": "disk-1"})
         await cluster.add_pod("db", volumes=DATA)
         await cluster.wait(2)
         assert "not yet bound to volume disk-1" in scheduled_condition(cluster, "db")["message"]
@@ -371,7 +371,7 @@ async def test_a_claim_that_names_its_volume_is_bound_once_there_is_one() -> Non
         await cluster.create(VOLUMES, "disk-1", disk)
         await cluster.wait(3)
         assert placements(cluster) == "a"
-        claim = cluster.find(CLAIMS.ref("data", "default")) or {}
+        claim = cluster.find(PVCS.ref("data", "default")) or {}
         assert claim["status"] == {"phase": "Bound", "capacity": {"storage": "9Gi"}}
         volume = cluster.find(VOLUMES.ref("disk-1")) or {}
         assert volume["status"]["phase"] == "Bound"
@@ -411,4 +411,4 @@ async def add_claim(cluster: Cluster, name: str, binding: str) -> None:
     await add_class(cluster, binding)
     requests = {"requests": {"storage": "2Gi"}}
     spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": "disk", "resources": requests}
-    await cluster.create(CLAIMS, name, spec)
+    await cluster.create(PVCS, name, spec)

@@ -8,12 +8,12 @@ from tests.support.sim.cluster import (
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import (
-    CLAIMS,
     DAEMON_SETS,
     DEPLOYMENTS,
     JOBS,
     NODES,
     PODS,
+    PVCS,
     REPLICA_SETS,
     STATEFUL_SETS,
     STORAGE_CLASSES,
@@ -224,9 +224,7 @@ async def test_recreated_stateful_pod_keeps_its_volume() -> None:
         await cluster.until(lambda: len(cluster.running("db")) == 2)
         first = cluster.pod("db-0")
         assert first is not None
-        volumes = {
-            claim.name: claim.spec.volume_name for claim in await cluster.list_objects(CLAIMS)
-        }
+        volumes = {claim.name: claim.spec.volume_name for claim in await cluster.list_objects(PVCS)}
         assert list(volumes) == ["data-db-0", "data-db-1"]
 
         await cluster.patch(NODES.ref(first.node_name), {"spec": {"unschedulable": True}})
@@ -237,7 +235,7 @@ async def test_recreated_stateful_pod_keeps_its_volume() -> None:
         await cluster.patch(NODES.ref(first.node_name), {"spec": {"unschedulable": None}})
         await cluster.until(lambda: len(cluster.running("db")) == 2)
         volumes_after = {
-            claim.name: claim.spec.volume_name for claim in await cluster.list_objects(CLAIMS)
+            claim.name: claim.spec.volume_name for claim in await cluster.list_objects(PVCS)
         }
         assert volumes_after == volumes
 

@@ -118,7 +118,7 @@ class PlanTrial:
             seed,
         )
         self.plan: list[PlanCommand] = []
-        self.arrivals: list[PlanScaleUp] = []
+        self.scale_ups: list[PlanScaleUp] = []
         self.commands: dict[str, Disruption] = {}
         self._node_by_machine: dict[str, str] = {}
         self._nodes: dict[str, Node] = {}
@@ -144,7 +144,7 @@ class PlanTrial:
             projection = Projection(snapshot.store, snapshot.moment)
             projection.advance_time(1 if self.is_warm else 0)  # to the controller's next pass
             planner = Planner(projection, scope)
-            self.plan, self.arrivals = list(planner), planner.scale_up.arrivals
+            self.plan, self.scale_ups = list(planner), planner.scale_up.scale_ups
             if not self.is_warm:
                 await unmoor.start()
             await self._until_idle(scope)
@@ -194,7 +194,7 @@ class PlanTrial:
         real = (new.name for item in self.commands.values() for new in item.spec.replacements)
         nodes = {a: self._node_by_machine.get(b, b) for a, b in zip(planned, real, strict=False)}
         others = [item for item in self._nodes.values() if item.name not in nodes.values()]
-        for new in (launched for item in self.arrivals for launched in item.launched):
+        for new in (launched for item in self.scale_ups for launched in item.launched):
             offering = {new.instance_types[0], new.zone, new.capacity_type, new.provisioner}
             for node in [item for item in others if offering <= {*item.metadata.labels.values()}][
                 :1
@@ -207,7 +207,7 @@ class PlanTrial:
         """Return the planned targets of this pod, then of its ReplicaSet's other pods."""
         origin, number = self.env.successors.origin, len(self.commands)
         moves = [move for item in self.plan[number - 1 : number] for move in item.moves]
-        bound = (binding for item in self.arrivals for binding in item.bound)
+        bound = (binding for item in self.scale_ups for binding in item.bound)
         own = [
             item
             for item in moves

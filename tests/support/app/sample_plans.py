@@ -66,7 +66,7 @@ def _node(number: int, pods: int) -> plan_schema.PlanNode:
             for n in range(pods)
         ),
         removed_by=None if number % 2 else number // 2,
-        stays=(
+        skip_reasons=(
             plan_schema.PlanSkipReason("drift", "not-drifted", "it has not drifted"),
             plan_schema.PlanSkipReason(
                 "consolidation", "not-cheaper", "can't replace with a cheaper node"

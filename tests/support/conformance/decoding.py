@@ -13,7 +13,7 @@ import msgspec
 
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import CLAIMS, KINDS, PODS
+from unmoor.model.kinds import KINDS, PODS, PVCS
 from unmoor.model.state.snapshot import View
 
 NAME_LABEL = "kubernetes.io/metadata.name"
@@ -74,7 +74,7 @@ def is_controlled_by(claim: JSON, pod: JSON) -> bool:
 def _missing_claims(watched: Iterable[JSON], incoming: Iterable[JSON]) -> Iterator[JSON]:
     """Yield the ephemeral claims that their controller would create."""
     watched = list(watched)
-    existing = {_key(body) for body in watched if body["kind"] == CLAIMS.kind}
+    existing = {_key(body) for body in watched if body["kind"] == PVCS.kind}
     for body in (*watched, *incoming):
         if body["kind"] == PODS.kind:
             yield from (claim for claim in ephemeral_claims(body) if _key(claim) not in existing)

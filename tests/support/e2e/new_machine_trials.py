@@ -29,7 +29,7 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import CLAIMS, NODES, PODS, VOLUMES
+from unmoor.model.kinds import NODES, PODS, PVCS, VOLUMES
 from unmoor.model.state.snapshot import View
 
 REMOVE_ONE_IN = 3
@@ -69,7 +69,7 @@ def build_trial(
 def _with_new_volumes(objects: Objects, view: View, moving: Collection[Pod]) -> Objects:
     """Drop the zone of ephemeral volumes, since they are recreated where the pod lands."""
     claims = (
-        view.get(CLAIMS, f"{pod.name}-{volume.name}", pod.namespace)
+        view.get(PVCS, f"{pod.name}-{volume.name}", pod.namespace)
         for pod in moving
         for volume in pod.spec.volumes
         if pod.node_name and volume.ephemeral is not None

@@ -164,7 +164,7 @@ def random_affinity(rng: ByteChooser) -> dict[str, Any]:
     return result
 
 
-CLAIMS: tuple[dict[str, Any], ...] = (
+PVCS: tuple[dict[str, Any], ...] = (
     *(
         {"persistentVolumeClaim": {"claimName": name}}
         for name in ("bound", "waiting", "second", "mine", "unbound", "missing")
@@ -195,7 +195,7 @@ def _container(**resources: dict[str, str]) -> dict[str, Any]:
 RARE_FIELDS: tuple[tuple[int, str, Sequence[Any]], ...] = (
     (6, "tolerations", [[{"key": key, "operator": "Exists"}] for key in ("dedicated", "")]),
     (6, "nodeSelector", [{"disk": "ssd"}, {names.ZONE: ZONES[0]}, {names.OS: "linux"}]),
-    (3, "volumes", [[{"name": "v", **source}] for source in (*CLAIMS[:3], *CLAIMS, *DISKS)]),
+    (3, "volumes", [[{"name": "v", **source}] for source in (*PVCS[:3], *PVCS, *DISKS)]),
     (8, "requests", [{"vendor-a.com/gpu": amount} for amount in ("0", "1")]),
     (
         6,

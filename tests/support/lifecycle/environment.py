@@ -17,17 +17,17 @@ from tests.support.lifecycle import observations, rejections
 from tests.support.lifecycle.merge_patch import merge
 from unmoor.lifecycle.effects import (
     AnyEffect,
-    Avoid,
+    AssumeConditions,
     Create,
     Delete,
     Evict,
     Launch,
+    MarkUnavailable,
     MetricSample,
     Nominate,
     Observe,
     Patch,
     Publish,
-    Suppose,
     Terminate,
 )
 from unmoor.lifecycle.step import Step
@@ -226,7 +226,7 @@ class FakeEnvironment:
                 return self._terminate(effect)
             case Observe():
                 return self._observe(effect)
-            case Nominate() | Publish() | Avoid() | Suppose():
+            case Nominate() | Publish() | MarkUnavailable() | AssumeConditions():
                 for query_kind, subject, result in observations.recorded_observations(effect):
                     self._record(query_kind, subject, result, None)
         return None

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from unmoor.lifecycle.effects import Avoid, Nominate, Publish, Suppose
+from unmoor.lifecycle.effects import AssumeConditions, MarkUnavailable, Nominate, Publish
 from unmoor.model.state.observations import QueryKind
 
 
 def recorded_observations(
-    effect: Nominate | Publish | Avoid | Suppose,
+    effect: Nominate | Publish | MarkUnavailable | AssumeConditions,
 ) -> list[tuple[QueryKind, str, Any]]:
     """Return (query kind, subject, result) for each observation."""
     match effect:
@@ -17,9 +17,9 @@ def recorded_observations(
             return [
                 (QueryKind.NOMINATION, target, pods) for target, pods in effect.nominations.items()
             ]
-        case Avoid():
+        case MarkUnavailable():
             return [(QueryKind.REGISTRATION_FAILURES, effect.subject, effect.count)]
-        case Suppose():
+        case AssumeConditions():
             return [(QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions)]
         case Publish():
             return []

@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from tests.support.lifecycle.environment import FakeEnvironment
-from unmoor.lifecycle.effects import AnyEffect, Create, Delete, Observe, Patch, Publish, Suppose
+from unmoor.lifecycle.effects import (
+    AnyEffect,
+    AssumeConditions,
+    Create,
+    Delete,
+    Observe,
+    Patch,
+    Publish,
+)
 from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
 
 STEPS = {reconciler.name: reconciler.step for reconciler in OBSERVE_MODE_RECONCILERS}
@@ -16,7 +24,7 @@ def cluster_writes(env: FakeEnvironment) -> list[str]:
 
 def _is_write(effect: AnyEffect) -> bool:
     match effect:
-        case Observe() | Publish() | Suppose():
+        case Observe() | Publish() | AssumeConditions():
             return False
         case Create() | Patch() | Delete():
             return effect.ref.kind != "Disruption"

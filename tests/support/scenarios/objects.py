@@ -162,7 +162,7 @@ def claimed_volume(name: str, *, namespace: str, node: str) -> tuple[tuple[Ref, 
             spec={"capacity": size, "accessModes": modes, "csi": driver},
         ),
         _object(
-            kinds.CLAIMS,
+            kinds.PVCS,
             name,
             namespace=namespace,
             spec={**claim, "resources": {"requests": size}},

@@ -120,7 +120,7 @@ async def add_volume(api: Api, name: str, claim: str, mode: str = "ReadWriteOnce
         *fixtures.manifest(kinds.VOLUMES, name, {**common, "capacity": size, "csi": csi})
     )
     spec = {**common, "volumeName": name, "resources": {"requests": size}}
-    await api.create(*fixtures.manifest(kinds.CLAIMS, claim, spec, "default"))
+    await api.create(*fixtures.manifest(kinds.PVCS, claim, spec, "default"))
 
 
 async def set_taint(api: Api, name: str, effect: str | None, value: str = "nodeshutdown") -> None:

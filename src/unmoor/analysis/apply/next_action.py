@@ -70,10 +70,10 @@ class AwaitRecoveryAction(msgspec.Struct, frozen=True):
 
 
 class FollowAction(msgspec.Struct, frozen=True):
-    """Watch a Disruption until it finishes, creating it first if ``commit`` is set."""
+    """Watch a Disruption until it finishes, creating it first if ``create`` is set."""
 
     disruption: str
-    commit: Create | None = None
+    create: Create | None = None
 
 
 class CordonAction(msgspec.Struct, frozen=True):
@@ -196,8 +196,8 @@ def _start_via_controller(
             "unmoor does not manage these nodes; use --mode direct to delete them"
         )
     command = preconditions.validate_command(view, plan, progress.command_index, nodes, moment)
-    commit = record.commit(view, command, moment)
-    return FollowAction(commit.ref.name, commit)
+    create = record.build_create_effect(view, command, moment)
+    return FollowAction(create.ref.name, create)
 
 
 def _start_directly(

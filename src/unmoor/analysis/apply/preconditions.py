@@ -51,13 +51,13 @@ _SUFFIXES = {"StatefulSet": "[0-9]+", "Job": "([0-9]+-)?[a-z0-9]+"}
 TRANSIENT_REASONS = frozenset(
     {
         Reason.NOMINATED,
-        Reason.TTL_RUNNING,
+        Reason.TTL_NOT_EXPIRED,
         Reason.NOT_EMPTY,
         Reason.NOT_EXPIRED,
-        Reason.NOT_WORTH_IT,
+        Reason.LOW_SAVINGS_OR_COOLDOWN,
         Reason.PDB_BLOCKED,
         Reason.BUDGET_EXHAUSTED,
-        Reason.AT_LIMIT,
+        Reason.CONCURRENCY_LIMIT,
     }
 )
 
@@ -133,7 +133,7 @@ def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterato
         for index, replacement in enumerate(command.replacements)
     }
     for ref in plan.commands[position].node_refs:
-        if any(ref.name == new.name for arrival in plan.arrivals for new in arrival.launched):
+        if any(ref.name == new.name for scale_up in plan.scale_ups for new in scale_up.launched):
             raise PreconditionError(f"{ref.name} did not exist when the plan was made; plan again")
         if ref.name not in launched:
             yield ref
@@ -185,7 +185,7 @@ def validate_command(
         plan=_simulate_placement(ctx, spec, candidates, planned.replacements),
         saving_usd_per_h=planned.saving_per_hour if is_whole else None,
     )
-    disruption = msgspec.convert(record.commit(view, command, moment).body, Disruption)
+    disruption = msgspec.convert(record.build_create_effect(view, command, moment).body, Disruption)
     if spec.validate is not None and (failure := spec.validate(ctx, disruption, candidates)):
         _raise_if_blocked([failure])
     removal = Removal(candidates, command.plan, None, None)

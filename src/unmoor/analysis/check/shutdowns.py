@@ -65,7 +65,7 @@ def check_graceful_shutdown(
 
 
 def _is_grace_too_short(pod: ScheduledPod) -> bool:
-    is_tolerable = pod.own_grace_s == DEFAULT_GRACE_S and pod.grace_s > 0
+    is_tolerable = pod.requested_grace_s == DEFAULT_GRACE_S and pod.grace_s > 0
     return pod.is_cut_off or (pod.is_shortened and not is_tolerable)
 
 

@@ -32,7 +32,7 @@ class FocusedContext(DisruptionContext):
     @cached_property
     def candidate_cache(self) -> CandidateCache:
         """The cache, including uninitialized nodes: verdicts mention them."""
-        cache = _ProjectedCache(self.view, self.moment)
+        cache = _CacheWithConditions(self.view, self.moment)
         cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
         return cache
 
@@ -41,7 +41,7 @@ class FocusedContext(DisruptionContext):
         return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
 
 
-class _ProjectedCache(CandidateCache):
+class _CacheWithConditions(CandidateCache):
     def get_machine(self, node: Node) -> Machine | None:
         """Return the machine with the conditions that a running controller would have written."""
         machine = super().get_machine(node)

@@ -52,7 +52,7 @@ PROTECTION = (
     GateSpec(
         "cooldown",
         "no recent command excluded it",
-        (Reason.MANUALLY_UNCORDONED, Reason.WRITE_REFUSED),
+        (Reason.MANUALLY_UNCORDONED, Reason.NODE_UPDATE_REJECTED),
     ),
     GateSpec("pod decoding", "all of its pods can be decoded", (Reason.UNREADABLE_POD,)),
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
@@ -61,21 +61,21 @@ PROTECTION = (
 """All of these are evaluated, so that no failure hides another."""
 PER_METHOD = (
     GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
-    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.AT_LIMIT)),
+    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)),
     GateSpec(
         PLACEMENT,
         "every pod can be rescheduled",
-        (Reason.PODS_UNSCHEDULABLE, Reason.TYPES_UNKNOWN, Reason.POOL_LIMIT),
+        (Reason.PODS_UNSCHEDULABLE, Reason.TYPES_UNKNOWN, Reason.NODE_POOL_CONSTRAINT),
     ),
     GateSpec(
         SAVING,
         "it saves money",
         (
-            Reason.NEEDS_MACHINES,
+            Reason.TOO_MANY_REPLACEMENTS,
             Reason.PRICE_UNKNOWN,
             Reason.NOT_CHEAPER,
             Reason.SPOT_TO_SPOT,
-            Reason.NOT_WORTH_IT,
+            Reason.LOW_SAVINGS_OR_COOLDOWN,
         ),
     ),
     GateSpec(
@@ -98,19 +98,19 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.NOMINATED: "wait until that pod is scheduled",
     Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
     Reason.BUDGET_EXHAUSTED: "raise the budget in {terms.budgets}; NotReady nodes also consume it",
-    Reason.AT_LIMIT: "raise that setting, or wait for the current disruptions to finish",
-    Reason.POOL_LIMIT: "relax that limit",
+    Reason.CONCURRENCY_LIMIT: "raise that setting, or wait for the current disruptions to finish",
+    Reason.NODE_POOL_CONSTRAINT: "relax that limit",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
     Reason.PODS_UNSCHEDULABLE: "add capacity for these pods, or relax their constraints",
     Reason.TYPES_UNKNOWN: "provide instance types and prices with --prices",
     Reason.PRICE_UNKNOWN: "provide its price with --prices",
-    Reason.NEEDS_MACHINES: _FREE_CAPACITY_REMEDY,
+    Reason.TOO_MANY_REPLACEMENTS: _FREE_CAPACITY_REMEDY,
     Reason.NOT_CHEAPER: f"allow cheaper instance types, {_FREE_CAPACITY_REMEDY}",
     Reason.SPOT_TO_SPOT: (
         f"enable unmoor.spotToSpot with at least {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types, "
         f"{_FREE_CAPACITY_REMEDY}"
     ),
-    Reason.NOT_WORTH_IT: "relax that setting",
+    Reason.LOW_SAVINGS_OR_COOLDOWN: "relax that setting",
 }
 """Remedies for verdicts whose message has none."""
 
@@ -129,7 +129,7 @@ def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
     return GateCheck(
         name=name,
-        result=GateResult.REFUSE if verdict.is_refusal else GateResult.PASS,
+        result=GateResult.REFUSE if verdict.is_blocking else GateResult.PASS,
         message=verdict.cause or verdict.message,
         reason=str(verdict.reason),
         remedy=get_remedy(verdict.reason, get_node_terms(ctx, node)),
@@ -184,7 +184,7 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
         )
         for breaker in (
             *circuit_breakers.evaluate_breakers(ctx.view, -inf, ctx.moment).values(),
-            *map(circuit_breakers.OpenBreaker, circuit_breakers.check_apply_only(ctx.view)),
+            *map(circuit_breakers.OpenBreaker, circuit_breakers.check_apply_only_mode(ctx.view)),
         )
         if breaker is not None
     ] or [GateCheck("circuit breakers", GateResult.PASS, "no circuit breaker is open")]

@@ -164,9 +164,9 @@ def _method_gates(
 ) -> Iterator[GateCheck]:
     node, trigger = candidate.node, spec.should_disrupt(candidate, ctx.moment)
     yield gates.build_gate(ctx, node, gates.TRIGGER, trigger)
-    if trigger.is_refusal:
+    if trigger.is_blocking:
         return
-    failures = [v for v in proposal.verdicts if v.subject == object_ref(node) and v.is_refusal]
+    failures = [v for v in proposal.verdicts if v.subject == object_ref(node) and v.is_blocking]
     known_reasons = {
         reason for spec in (*gates.PROTECTION, *gates.PER_METHOD) for reason in spec.reasons
     }

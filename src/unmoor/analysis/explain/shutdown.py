@@ -100,7 +100,7 @@ def _find_problems(view: View, node: Node, preview: ShutdownPreview) -> Iterator
         yield GateCheck("agent", GateResult.REFUSE, preview.error, remedy=remedy)
         return
     for number, phase in enumerate(plan.phases, start=1):
-        if grace_periods := [pod.own_grace_s or 0 for pod in phase.pods if pod.is_shortened]:
+        if grace_periods := [pod.requested_grace_s or 0 for pod in phase.pods if pod.is_shortened]:
             message = (
                 f"its {phase.period_s}s are too short for {pluralize(len(grace_periods), 'pod')} "
                 f"with a terminationGracePeriodSeconds of up to {max(grace_periods)}"

@@ -47,7 +47,8 @@ def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> date
             Reason.EXPIRED: _get_expiry(ctx, candidate),
             Reason.DRIFTED: machine.since(MACHINE_DRIFTED),
             Reason.EMPTY_FOR_TTL: since,
-            Reason.TTL_RUNNING: since or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
+            Reason.TTL_NOT_EXPIRED: since
+            or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
         }
     return times.get(verdict.reason)
 
@@ -55,13 +56,13 @@ def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> date
 def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> datetime | None:
     """Return when a blocking verdict expires if nothing else changes."""
     candidate = ctx.candidate_cache.candidates.get(node.name)
-    if candidate is None or not verdict.is_refusal:
+    if candidate is None or not verdict.is_blocking:
         return None
     provisioner, empty_since = candidate.provisioner, candidate.machine.since(MACHINE_EMPTY)
     match verdict.reason:
         case Reason.NOT_EXPIRED:
             return _get_expiry(ctx, candidate)
-        case Reason.TTL_RUNNING if empty_since and provisioner.ttl_after_empty_s is not None:
+        case Reason.TTL_NOT_EXPIRED if empty_since and provisioner.ttl_after_empty_s is not None:
             return add_seconds(empty_since, provisioner.ttl_after_empty_s)
         case Reason.PAUSED:
             return _get_pause_end(ctx, candidate)

@@ -246,11 +246,11 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
             )
     for reason, key, remedy in (
         (Reason.BUDGET_EXHAUSTED, names.BUDGETS, "raise its budgets, or wait for their schedule"),
-        (Reason.TTL_RUNNING, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
+        (Reason.TTL_NOT_EXPIRED, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
     ):
         if key in pool.metadata.annotations:
             cause = _Cause(pool.terms.kind, pool.name, reason, remedy)
-            if reason is Reason.TTL_RUNNING and pool.ttl_after_empty_s:
+            if reason is Reason.TTL_NOT_EXPIRED and pool.ttl_after_empty_s:
                 yield cause, _clear_empty_ttl(pool)  # WhenEmpty is converted to this TTL
             else:
                 yield cause, _remove_annotations(pool, key)
@@ -258,11 +258,14 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
 
 def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
     """The pool in a verdict may be the replacement's rather than the node's."""
-    for evidence in (v.evidence for v in verdicts if v.reason is Reason.POOL_LIMIT):
+    for evidence in (v.evidence for v in verdicts if v.reason is Reason.NODE_POOL_CONSTRAINT):
         if pool := view.provisioner(str(evidence["pool"])):
             key = str(evidence["bound"])
             cause = _Cause(
-                pool.terms.kind, pool.name, Reason.POOL_LIMIT, f"relax its {POOL_LIMIT_NAMES[key]}"
+                pool.terms.kind,
+                pool.name,
+                Reason.NODE_POOL_CONSTRAINT,
+                f"relax its {POOL_LIMIT_NAMES[key]}",
             )
             yield cause, _remove_annotations(pool, key)
 

@@ -67,7 +67,7 @@ def build_plan(
         nodes=tuple(_build_nodes(initial, planner, commands)),
         is_complete=planner.is_complete,
         end=planner.end_reason + _describe_remaining_rollout(planner, commands),
-        arrivals=tuple(planner.scale_up.arrivals),
+        scale_ups=tuple(planner.scale_up.scale_ups),
         baseline=baseline or UNSET,
         warnings=tuple(_build_warnings(initial, commands)),
     )
@@ -126,7 +126,7 @@ def _describe_remaining_rollout(planner: Planner, commands: list[schema.PlanComm
     if planner.is_complete or not commands or _is_cost_driven(commands[-1]):
         return ""
     method = commands[-1].method
-    remaining = sum(v.method == method and not v.is_refusal for v in planner.verdicts)
+    remaining = sum(v.method == method and not v.is_blocking for v in planner.verdicts)
     each_s = mean(command.duration_seconds for command in commands if command.method == method)
     message = f"{method} would replace {pluralize(remaining, 'more node')}"
     minutes = ceil(remaining * each_s / 60)
@@ -143,24 +143,26 @@ def _build_nodes(
     skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
     for verdict in planner.verdicts:
         skip = schema.PlanSkipReason(str(verdict.method), str(verdict.reason), verdict.message)
-        if not verdict.is_refusal:
+        if not verdict.is_blocking:
             message = "it is a candidate, but the plan ends before reaching it"
-            skip = replace(skip, reason=str(Reason.NEXT_COMMAND), message=message)
+            skip = replace(skip, reason=str(Reason.AWAITING_NEXT_COMMAND), message=message)
         skip_reasons.setdefault(verdict.subject.name, []).append(skip)
-    arrivals = planner.scale_up.arrivals
-    arrives = {new.name: arrival.before_command for arrival in arrivals for new in arrival.launched}
+    scale_ups = planner.scale_up.scale_ups
+    launched_before = {
+        new.name: scale_up.before_command for scale_up in scale_ups for new in scale_up.launched
+    }
     nominated: dict[str, list[Pod]] = {}
     pending = {"/".join(pod.key): pod for pod in initial.pods_without_node()}
-    for binding in (binding for arrival in arrivals for binding in arrival.bound):
+    for binding in (binding for scale_up in scale_ups for binding in scale_up.bound):
         nominated.setdefault(binding.to, []).append(pending[binding.pod])
     for node in (*initial.sorted(NODES), *planner.projection.launched.values()):
         node_pods = (*initial.pods_on(node.name), *nominated.get(node.name, ()))
         yield replace(
-            _build_node(initial, node, node_pods, planner.caches.usage),
-            arrives_before=arrives.get(node.name),
+            _build_node(initial, node, node_pods, planner.caches.pod_cache),
+            launched_before_command=launched_before.get(node.name),
             added_by=added.get(node.name),
             removed_by=removed.get(node.name),
-            stays=tuple(skip_reasons.get(node.name, ())),
+            skip_reasons=tuple(skip_reasons.get(node.name, ())),
         )
 
 

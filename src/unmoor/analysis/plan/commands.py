@@ -91,7 +91,7 @@ def execute_and_describe(
         moves=tuple(_describe_moves(command, evicted, launched)),
         saving_per_hour=round_hourly(saving),
         saving_per_month=to_monthly(saving),
-        saving_at_dearest_per_hour=round_hourly(worst_case_saving),
+        worst_case_saving_per_hour=round_hourly(worst_case_saving),
         disruption_cost=round(cost, 3),
         budgets=budgets,
         risks=risks,

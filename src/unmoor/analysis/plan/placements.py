@@ -95,7 +95,9 @@ class PlacementPredictor:
                 others = tuple(t for t in node.spec.taints if not taint.is_soft_taint(t))
                 taints = others if node.has_soft_taint else (*others, taint.SOFT_TAINT)
                 view.put(replace(node, spec=replace(node.spec, taints=taints)))
-        disruption = msgspec.convert(record.commit(view, command, view.moment).body, Disruption)
+        disruption = msgspec.convert(
+            record.build_create_effect(view, command, view.moment).body, Disruption
+        )
         self._tainted = {
             node.name for node in soft_taint.select_nodes_to_taint(view, disruption, view.moment)
         }

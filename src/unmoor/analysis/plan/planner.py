@@ -83,7 +83,9 @@ class Planner:
         self.verdicts: tuple[Verdict, ...] = ()
         """The methods' verdicts for the remaining nodes."""
         self.caches = caches or PlanCaches()
-        self._predictor = PlacementPredictor(projection, self.caches.usage, is_enabled=is_scored)
+        self._predictor = PlacementPredictor(
+            projection, self.caches.pod_cache, is_enabled=is_scored
+        )
         self.scale_up = ScaleUpSimulator(projection, self.caches)
         self._nominations: dict[Key, str] = {}
 
@@ -102,7 +104,7 @@ class Planner:
             if command is None:
                 return
             start_s = projection.moment.mono - started.mono
-            is_estimate = bool(index or self.scale_up.arrivals)
+            is_estimate = bool(index or self.scale_up.scale_ups)
             step = commands.execute_and_describe(
                 projection, command, start_s, is_estimate=is_estimate
             )
@@ -208,8 +210,8 @@ def _get_next_pass_s(
     ctx: DisruptionContext, verdicts: tuple[Verdict, ...], arrival_s: float
 ) -> float:
     """Return seconds until the first pass after a timer or a launch ends, else infinity."""
-    delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_RUNNING]
-    if any(verdict.reason is Reason.NOT_WORTH_IT for verdict in verdicts):
+    delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
+    if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
         delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]
     if arrival_s < inf:
         delays.append(arrival_s)

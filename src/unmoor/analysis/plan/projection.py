@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
-from unmoor.engine.node_classes import PoolClass
+from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.results import NewMachine
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
@@ -59,9 +59,9 @@ class PlanCaches:
 
     def __init__(self) -> None:
         builder = ClusterStateBuilder()
-        self.usage = SchedulerPodCache()
-        self.simulator = SimulationCache(builder, self.usage)
-        self.provisioning = Memory(state_builder=builder, solver=Solver(self.usage))
+        self.pod_cache = SchedulerPodCache()
+        self.simulator = SimulationCache(builder, self.pod_cache)
+        self.provisioning = Memory(state_builder=builder, solver=Solver(self.pod_cache))
 
 
 NEW_PREFIX = "new"
@@ -144,7 +144,9 @@ class Projection(View):
 
     def execute(self, command: Command, duration_s: float) -> dict[str, Node]:
         """Apply a command. Return the replacement nodes by their names in the command's plan."""
-        disruption = msgspec.convert(record.commit(self, command, self.moment).body, Disruption)
+        disruption = msgspec.convert(
+            record.build_create_effect(self, command, self.moment).body, Disruption
+        )
         disruption = with_meta(disruption, uid=disruption.name, creation_timestamp=self.moment.wall)
         purpose = machine_template.MachinePurpose(
             command.method, replaced_types=replaced_types(self, disruption)
@@ -238,9 +240,9 @@ class Projection(View):
         name = (
             machine.name if machine.name in self.created_machines else self._next_name(NEW_PREFIX)
         )
-        pool_class = node_classes.for_machine(self, machine)
-        choice = predict_launch(pool_class.resolve(self._types[n] for n in types), requirements)
-        self._add_csi_node(name, machine.provisioner_name, pool_class, choice.type)
+        resolved_class = node_classes.for_machine(self, machine)
+        choice = predict_launch(resolved_class.resolve(self._types[n] for n in types), requirements)
+        self._add_csi_node(name, machine.provisioner_name, resolved_class, choice.type)
         labels = {**machine.metadata.labels, **choice.node_labels(name)}
         provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
         quantities: dict[str, Any] = {
@@ -258,14 +260,16 @@ class Projection(View):
         return self.launched[name]
 
     def _add_csi_node(
-        self, name: str, pool: str, pool_class: PoolClass, instance_type: InstanceType
+        self, name: str, pool: str, resolved_class: ResolvedNodeClass, instance_type: InstanceType
     ) -> None:
         """Record a new node's volume limits, so that later commands respect them."""
-        if not self.all(kinds.CLAIMS):
+        if not self.all(kinds.PVCS):
             return
         nodes = [node for node in self.all(kinds.NODES).values() if node.provisioner_name == pool]
         reported = node_classes.reported_volume_limits(self, nodes)
-        limits = node_classes.volume_limits(pool_class.node_class, reported).for_type(instance_type)
+        limits = node_classes.volume_limits(resolved_class.node_class, reported).for_type(
+            instance_type
+        )
         self.put(build_csi_node(name, limits))
 
     def initialize(self, machine: Machine, node: Node) -> Node:

@@ -55,13 +55,13 @@ def get_ready_at(machine: Machine, moment: Moment) -> float | None:
 
 
 class ScaleUpSimulator:
-    """Simulates the cloud, the scheduler and provisioning, and records the ``arrivals``."""
+    """Simulates the cloud, the scheduler and provisioning, and records the ``scale_ups``."""
 
     def __init__(self, projection: Projection, caches: PlanCaches) -> None:
-        self.arrivals: list[PlanScaleUp] = []
+        self.scale_ups: list[PlanScaleUp] = []
         self._projection = projection
         self._memory = caches.provisioning
-        self._usage = caches.usage
+        self._usage = caches.pod_cache
         self._types = tuple(offerings.get_types_by_name(projection).values())
         self._launches_per_pod = Counter[Key]()
         self._ready_at = {
@@ -84,7 +84,7 @@ class ScaleUpSimulator:
             self._ready_at.pop(machine.name, None)
             self._projection.initialize(machine, node)
         if ready:
-            self.arrivals.append(PlanScaleUp(0, (), tuple(node.name for _, node in ready), ()))
+            self.scale_ups.append(PlanScaleUp(0, (), tuple(node.name for _, node in ready), ()))
             self._projection.advance_time(0)
 
     def sync(self, before_command: int) -> bool:
@@ -108,7 +108,7 @@ class ScaleUpSimulator:
         bound = tuple(self._provision())
         if not (launched or started or bound):
             return False
-        self.arrivals.append(PlanScaleUp(before_command, tuple(launched), tuple(started), bound))
+        self.scale_ups.append(PlanScaleUp(before_command, tuple(launched), tuple(started), bound))
         projection.advance_time(0)
         return True
 

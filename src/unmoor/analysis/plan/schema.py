@@ -134,7 +134,9 @@ class PlanCommand(ReportStruct):
     is_estimate: bool
     start_seconds: int
     duration_seconds: int
-    saving_at_dearest_per_hour: float | None = None
+    worst_case_saving_per_hour: float | None = msgspec.field(
+        default=None, name="savingAtDearestPerHour"
+    )
     reserved: tuple[PlanBinding, ...] = ()
     evict_first: tuple[EvictionPriority, ...] = ()
 
@@ -224,12 +226,12 @@ class PlanNode(ReportStruct):
     pods: tuple[PlanPod, ...]
     added_by: int | None = None
     removed_by: int | None = None
-    stays: tuple[PlanSkipReason, ...] = ()
-    arrives_before: int | None = None
+    skip_reasons: tuple[PlanSkipReason, ...] = msgspec.field(default=(), name="stays")
+    launched_before_command: int | None = msgspec.field(default=None, name="arrivesBefore")
 
     @property
     def is_new(self) -> bool:
-        return self.added_by is not None or self.arrives_before is not None
+        return self.added_by is not None or self.launched_before_command is not None
 
 
 class PlanIgnoredInput(ReportStruct):
@@ -261,7 +263,7 @@ class PlanDocument(ReportStruct):
     nodes: tuple[PlanNode, ...]
     is_complete: bool
     end: str
-    arrivals: tuple[PlanScaleUp, ...] = ()
+    scale_ups: tuple[PlanScaleUp, ...] = msgspec.field(default=(), name="arrivals")
     what_if: tuple[str, ...] = ()
     baseline: PlanBaseline | msgspec.UnsetType = msgspec.UNSET
     source: str = ""

@@ -161,7 +161,9 @@ def _format_phases(report: ConfigCheckReport, planned: ShutdownSchedule) -> Iter
     for pod in planned.pods:
         name = f"pod/{pod.namespace}/{pod.name}"
         if pod.is_shortened:
-            notes.append(f"{name} has a grace period of {pod.own_grace_s}s but gets {pod.grace_s}s")
+            notes.append(
+                f"{name} has a grace period of {pod.requested_grace_s}s but gets {pod.grace_s}s"
+            )
         if pod.is_cut_off:
             notes.append(f"{name} may be cut off by logind's limit")
     notes += [f"pod/{name} is not stopped by the agent" for name in report.skipped_pods or ()]

@@ -13,15 +13,15 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.runtime.ports import ApiError, Unreachable
 
 
-async def submit(target: TargetCluster, commit: Create, digest: str) -> None:
+async def submit(target: TargetCluster, create: Create, digest: str) -> None:
     """Create the Disruption. Its name derives from its nodes, so it cannot be duplicated."""
-    meta = commit.body["metadata"] | {"annotations": {names.PLAN: digest}}
+    meta = create.body["metadata"] | {"annotations": {names.PLAN: digest}}
     try:
-        await target.api.create(commit.ref, commit.body | {"metadata": meta})
+        await target.api.create(create.ref, create.body | {"metadata": meta})
     except ApiError as error:
         if error.reason != "AlreadyExists":
             raise
-        target.report(f"{commit.ref} was just created by another client")
+        target.report(f"{create.ref} was just created by another client")
 
 
 async def _wait_until_finished(target: TargetCluster, name: str) -> Disruption:

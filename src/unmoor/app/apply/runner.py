@@ -185,9 +185,9 @@ class PlanRunner:
             f"unmoor continues disruption/{result.disruption} unless it has finished; delete that "
             "object to keep the nodes that are not draining yet"
         )
-        if action.commit:
+        if action.create:
             try:
-                await controller_mode.submit(self._target, action.commit, self._plan.digest)
+                await controller_mode.submit(self._target, action.create, self._plan.digest)
             except ApiError as error:
                 if is_rejection(error):
                     result.disruption = ""

@@ -45,9 +45,11 @@ from unmoor.runtime.trace import StepRecord, Trace, format_trace
 PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
 """Errors that a retry of the patch cannot fix."""
 BLOCKING_REASONS = frozenset(
-    {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REFUSED, Reason.UNREADABLE_POD}
+    {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REJECTED, Reason.UNREADABLE_POD}
 )
-ROUTINE_REASONS = frozenset({Reason.PODS_LEFT, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
+ROUTINE_REASONS = (
+    frozenset({Reason.PODS_REMAINING, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
+)
 """Reasons that are shown per pod or at the end, not as a note on the node."""
 
 
@@ -287,7 +289,7 @@ class NodeDrainer:
         is_about_node = verdict.subject.kind == NODES.kind
         if is_about_node and verdict.reason is Reason.DRAINED:
             self._finish(is_drained=True)
-        elif is_about_node and verdict.reason is Reason.CUT_OFF:
+        elif is_about_node and verdict.reason is Reason.DRAIN_DEADLINE:
             self._finish(is_drained=False)
         elif verdict.reason not in ROUTINE_REASONS:
             owner = verdict.evidence.get("owner", "")

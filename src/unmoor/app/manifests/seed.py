@@ -26,7 +26,7 @@ from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
 INFRASTRUCTURE_KINDS = (*reader.CREATED_FIRST, "Machine", "Node")
 """These are loaded before the workloads."""
-DEFINITIONS = CRD_RESOURCE.kind
+CRD_KIND = CRD_RESOURCE.kind
 FIELD_MANAGER = "unmoor-sim"
 CONFLICT = 409
 BATCH_SIZE = 100
@@ -71,7 +71,7 @@ def missing_namespaces(objects: ManifestList) -> Iterator[tuple[Ref, JSON]]:
 def _store_object(server: ApiServer, ref: Ref, body: JSON, report: reader.ManifestReport) -> None:
     meta = body["metadata"]
     try:
-        if meta.get("uid") and ref.kind != DEFINITIONS:
+        if meta.get("uid") and ref.kind != CRD_KIND:
             server.restore(ref, body)
             return
         meta = {name: value for name, value in meta.items() if name != "resourceVersion"}
@@ -79,7 +79,7 @@ def _store_object(server: ApiServer, ref: Ref, body: JSON, report: reader.Manife
             ref, {**body, "metadata": meta}, options=RequestOptions(manager=FIELD_MANAGER)
         )
     except ApiError as error:
-        already_exists = error.code == CONFLICT and ref.kind in {"Namespace", DEFINITIONS}
+        already_exists = error.code == CONFLICT and ref.kind in {"Namespace", CRD_KIND}
         if not already_exists:
             raise Failure(f"{report.describe(ref)} cannot be loaded: {error.message}") from None
 

@@ -12,16 +12,16 @@ from typing import Any
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
-    Avoid,
+    AssumeConditions,
     Create,
     Delete,
     Evict,
     Launch,
+    MarkUnavailable,
     Nominate,
     Observe,
     Patch,
     Publish,
-    Suppose,
     Terminate,
 )
 from unmoor.model import names
@@ -36,7 +36,7 @@ from unmoor.runtime.trace import EffectOutcome, StepRecord, describe_effect
 ERROR_REASONS = frozenset(
     (
         Reason.UNPLACEABLE,
-        Reason.CREATION_REFUSED,
+        Reason.CREATION_REJECTED,
         Reason.TYPES_UNKNOWN,
         Reason.INSUFFICIENT_CAPACITY,
         Reason.INCONSISTENT,
@@ -56,7 +56,7 @@ LogLine = tuple[str, str, Fields]
 
 def format_verdict(verdict: Verdict) -> LogLine:
     """Return a verdict's line: debug for a wait, info for a decision, higher for a warning."""
-    if not verdict.is_refusal:
+    if not verdict.is_blocking:
         level, message = "info", "decided"
     elif verdict.is_warning and not verdict.is_routine:
         level = "error" if verdict.reason in ERROR_REASONS else "warning"
@@ -135,17 +135,17 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
         case Acknowledge(notice=notice):
             fields = {"id": notice.id, "kind": str(notice.kind), "detail": notice.detail}
             return "debug", "handled interruption notice", fields
-        case Avoid(kind=QueryKind.UNAVAILABLE_OFFERING):
+        case MarkUnavailable(kind=QueryKind.UNAVAILABLE_OFFERING):
             fields = {"offering": effect.subject, **_reason_field(effect)}
             return "debug", "offering marked unavailable", fields
-        case Avoid():
+        case MarkUnavailable():
             offering = effect.subject.partition(" ")[2]
             return (
                 "debug",
                 "offering temporarily excluded",
                 {"offering": offering, **_reason_field(effect)},
             )
-        case Observe() | Publish() | Nominate() | Suppose():
+        case Observe() | Publish() | Nominate() | AssumeConditions():
             return None
 
 

@@ -21,16 +21,16 @@ from unmoor.app.observability.log_messages import DISRUPTION_RECONCILER, Fields
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
-    Avoid,
+    AssumeConditions,
     Create,
     Delete,
     Evict,
     Launch,
+    MarkUnavailable,
     Nominate,
     Observe,
     Patch,
     Publish,
-    Suppose,
     Terminate,
 )
 from unmoor.model.config.timing import Timing
@@ -277,13 +277,13 @@ class LogObserver:
 
 def _effect_key(effect: AnyEffect) -> tuple[str, str, str]:
     """Return a key that is equal for all retries of an effect."""
-    effect_type = type(effect).__name__
+    effect_type = str(effect.__struct_config__.tag)
     match effect:
         case Patch():
             return effect_type, f"{effect.ref} {effect.ref.uid}", effect.subresource
         case Create() | Delete() | Evict():
             return effect_type, f"{effect.ref} {effect.ref.uid}", ""
-        case Launch() | Suppose():
+        case Launch() | AssumeConditions():
             return effect_type, str(effect.machine), ""
         case Terminate():
             return effect_type, effect.provider_id, ""
@@ -291,7 +291,7 @@ def _effect_key(effect: AnyEffect) -> tuple[str, str, str]:
             return effect_type, effect.subject, str(effect.kind)
         case Publish():
             return effect_type, str(effect.regarding), effect.reason
-        case Avoid():
+        case MarkUnavailable():
             return effect_type, effect.subject, ""
         case Acknowledge():
             return effect_type, effect.notice.queue, ""

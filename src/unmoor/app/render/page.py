@@ -90,7 +90,7 @@ def _command_data(plan: PlanDocument, command: PlanCommand) -> dict[str, object]
 def _first_step(node: PlanNode) -> int:
     if node.added_by is not None:
         return node.added_by + 1
-    return 0 if node.arrives_before is None else max(node.arrives_before, 1)
+    return 0 if node.launched_before_command is None else max(node.launched_before_command, 1)
 
 
 def _node_data(node: PlanNode) -> dict[str, object]:

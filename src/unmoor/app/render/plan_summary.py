@@ -52,7 +52,7 @@ BLOCKING_REASONS = {
     Reason.DO_NOT_EVICT,
     Reason.DO_NOT_DISRUPT,
     Reason.PAUSED,
-    Reason.POOL_LIMIT,
+    Reason.NODE_POOL_CONSTRAINT,
 }
 """Reasons for which a budget or an annotation blocks an otherwise eligible node."""
 BOUND_METHODS = {"linear-program": "a linear program", "resources": "total resource requests"}
@@ -174,7 +174,7 @@ def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
 
 
 def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
-    if launched := [m for arrival in plan.arrivals for m in arrival.launched]:
+    if launched := [m for scale_up in plan.scale_ups for m in scale_up.launched]:
         price = format_saving(
             plan, sum_usd(m.price_per_hour and -m.price_per_hour for m in launched)
         )
@@ -185,10 +185,10 @@ def _scale_up_rows(plan: PlanDocument) -> Iterator[LabeledText]:
 def _blocked_rollout_rows(plan: PlanDocument) -> Iterator[LabeledText]:
     for method in ROLLOUT_LABELS:
         blocked = {
-            node.name: f"{node.name} ({stay.reason})"
+            node.name: f"{node.name} ({skip.reason})"
             for node in plan.nodes
-            for stay in node.stays
-            if stay.method == method and stay.reason in BLOCKING_REASONS
+            for skip in node.skip_reasons
+            if skip.method == method and skip.reason in BLOCKING_REASONS
         }
         if blocked:
             due = f"{pluralize(len(blocked), 'node')} eligible for {method}"
@@ -296,7 +296,7 @@ def describe_command(
 
 
 def _worst_case_rows(plan: PlanDocument, command: PlanCommand) -> Iterator[LabeledText]:
-    amount = command.saving_at_dearest_per_hour
+    amount = command.worst_case_saving_per_hour
     if amount is not None and (text := format_saving(plan, amount)) != format_saving(
         plan, command.saving_per_hour
     ):
@@ -355,7 +355,9 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
 
 def pick_stay_reason(node: PlanNode) -> LabeledText:
     """Return the most informative reason why a node stays, with its setting, and a message."""
-    relevant = [s for s in node.stays if s.reason not in NOT_APPLICABLE_REASONS] or node.stays[-1:]
+    relevant = [
+        s for s in node.skip_reasons if s.reason not in NOT_APPLICABLE_REASONS
+    ] or node.skip_reasons[-1:]
     if not relevant:
         return "not-reached", "the plan ended before this node was evaluated"
     reason, message = relevant[0].reason, relevant[0].message

@@ -41,6 +41,6 @@ def _draw_bar(schedule: ShutdownSchedule, start_s: int, length_s: int, char: str
 
 
 def _pod_label(pod: ScheduledPod) -> str:
-    requested = f" of {pod.own_grace_s}s" if pod.is_shortened else ""
+    requested = f" of {pod.requested_grace_s}s" if pod.is_shortened else ""
     warning = ", CUT OFF" if pod.is_shortened or pod.is_cut_off else ""
     return f"{pod.namespace}/{pod.name}: {pod.grace_s}s{requested}{warning}"

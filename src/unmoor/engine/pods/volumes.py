@@ -21,7 +21,7 @@ from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
-from unmoor.model.kinds import CLAIMS, STORAGE_CLASSES, VOLUMES
+from unmoor.model.kinds import PVCS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.snapshot import View
 
@@ -126,7 +126,7 @@ def _attachments(node: str, view: View) -> Iterator[tuple[str, str]]:
 
 
 def _resolve_claim(pod: Pod, name: str, ephemeral_volume: str, view: View) -> VolumeRequirement:
-    claim = view.get(CLAIMS, name, pod.namespace)
+    claim = view.get(PVCS, name, pod.namespace)
     if claim is None:
         return VolumeRequirement(name, problem="claim not found")
     if claim.is_deleting:

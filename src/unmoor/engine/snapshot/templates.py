@@ -21,7 +21,7 @@ from unmoor.engine.cluster_state import (
     StateNode,
     to_state_name,
 )
-from unmoor.engine.node_classes import PoolClass, VolumeLimits
+from unmoor.engine.node_classes import ResolvedNodeClass, VolumeLimits
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
 from unmoor.engine.scheduling import diagnosis
 from unmoor.engine.scheduling.limits import compute_remaining
@@ -72,9 +72,9 @@ class _LaunchOptions(msgspec.Struct, frozen=True):
 class _Pool:
     """A node class with its types. It compares by identity, so it can be a cache key."""
 
-    def __init__(self, pool_class: PoolClass, base: tuple[InstanceType, ...]) -> None:
-        self.pool_class, self.base = pool_class, base
-        self.types = pool_class.resolve(base)
+    def __init__(self, resolved_class: ResolvedNodeClass, base: tuple[InstanceType, ...]) -> None:
+        self.resolved_class, self.base = resolved_class, base
+        self.types = resolved_class.resolve(base)
         self.by_name = {it.name: it for it in self.types}
 
 
@@ -110,13 +110,13 @@ class TemplateBuilder:
         pools, limits = self._pools, self._volume_limits
         self._pools, self._volume_limits = {}, {}
         for provisioner in view.all(PROVISIONERS).values():
-            name, pool_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
+            name, resolved_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
             pool = pools.get(name)
-            if pool is None or pool.pool_class != pool_class:
-                pool = _Pool(pool_class, self._types)
+            if pool is None or pool.resolved_class != resolved_class:
+                pool = _Pool(resolved_class, self._types)
                 self._forced_available = {}
             self._pools[name] = pool
-            current = node_classes.volume_limits(pool_class.node_class, reported.get(name, {}))
+            current = node_classes.volume_limits(resolved_class.node_class, reported.get(name, {}))
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
     def with_volume_limits(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
@@ -146,15 +146,19 @@ class TemplateBuilder:
         for machine in machines:
             spec, labels = machine.spec, machine.metadata.labels
             pool = self._pools.get(machine.provisioner_name)
-            pool_class = node_classes.for_machine(view, machine, pool.pool_class if pool else None)
-            is_shared = pool is not None and pool_class is pool.pool_class
+            resolved_class = node_classes.for_machine(
+                view, machine, pool.resolved_class if pool else None
+            )
+            is_shared = pool is not None and resolved_class is pool.resolved_class
             kubelet_key = (
                 None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws))
             )
             cache_key = (spec.requirements, spec.taints, tuple(labels.items()), pool, kubelet_key)
             if cache_key not in self._launch_options:
                 if cache_key not in before:
-                    machine_pool = pool if pool and is_shared else _Pool(pool_class, self._types)
+                    machine_pool = (
+                        pool if pool and is_shared else _Pool(resolved_class, self._types)
+                    )
                     before[cache_key] = self._ensure_available(
                         _build_launch_options(machine, machine_pool.by_name, self._daemons)
                     )
@@ -296,7 +300,7 @@ def _build_template(
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
         return build(requirements=Requirements({}), problem=f"{errors[0]}{more}")
     requirements, types = node_requirements(provisioner), pool.types
-    if problem := pool.pool_class.explain_unusable(types, pool.base):
+    if problem := pool.resolved_class.explain_unusable(types, pool.base):
         return build(
             requirements=requirements,
             taints=provisioner.spec.taints,

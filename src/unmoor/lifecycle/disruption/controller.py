@@ -15,7 +15,7 @@ from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.disruption import cleanup, orchestration
 from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
 from unmoor.lifecycle.disruption.phases import Memory
-from unmoor.lifecycle.disruption.record import commit
+from unmoor.lifecycle.disruption.record import build_create_effect
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
 from unmoor.lifecycle.machine import disruption_conditions, registration
 from unmoor.lifecycle.provisioning import exclusions
@@ -83,7 +83,7 @@ def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
         view, memory.simulator.get_first_pass_time(moment), moment
     )
     causes = tuple(breaker.message for breaker in breakers.values() if breaker)
-    causes += circuit_breakers.check_apply_only(view)
+    causes += circuit_breakers.check_apply_only_mode(view)
     step = (
         _report_circuit_breakers(view, causes, memory, moment)
         if causes
@@ -112,7 +112,7 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     )
     if command is not None and not awaits_cloud:
         events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
-        effects = (commit(view, command, moment), *events, *effects)
+        effects = (build_create_effect(view, command, moment), *events, *effects)
     offset = observed.memory.observed_offset if observed.memory is not None else 0
     step = Step(
         effects=effects,

@@ -131,7 +131,7 @@ def describe_no_candidates(command: Disruption) -> str:
 
 _EXCLUSION_REASONS = {
     Reason.CANCELLED_BY_UNCORDON: ExclusionReason.UNCORDONED,
-    Reason.WRITE_REFUSED: ExclusionReason.WRITE_REFUSED,
+    Reason.NODE_UPDATE_REJECTED: ExclusionReason.WRITE_REFUSED,
     Reason.REPLACEMENT_FAILED: ExclusionReason.REPLACEMENT_FAILED,
 }
 """Exclusions that start a cooldown for the node."""
@@ -142,7 +142,7 @@ def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) ->
     return Verdict(
         subject=object_ref(node),
         method=get_method(command),
-        reason=Reason.WRITE_REFUSED,
+        reason=Reason.NODE_UPDATE_REJECTED,
         message=(
             f"the API server rejected a write to the node ({problem.kind}): {error}; "
             f"{command.name} continues without it; check admission webhooks, policies and unmoor's "

@@ -20,15 +20,15 @@ from unmoor.lifecycle.disruption.events import phase_status
 from unmoor.lifecycle.disruption.phases import Memory
 from unmoor.lifecycle.effects import (
     AnyEffect,
-    Avoid,
+    AssumeConditions,
     Create,
     Delete,
+    MarkUnavailable,
     MetricSample,
     Nominate,
     Observe,
     Patch,
     Publish,
-    Suppose,
     patch_if_unchanged,
 )
 from unmoor.lifecycle.provisioning import exclusions
@@ -115,12 +115,12 @@ def drop_writes(step: Step[M]) -> Step[M]:
 
 def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
     match effect:
-        case Observe() | Publish() | Nominate() | Avoid() | Suppose():
+        case Observe() | Publish() | Nominate() | MarkUnavailable() | AssumeConditions():
             return effect
         case Patch() if effect.ref.kind == MACHINES.kind and effect.subresource == "status":
             written = effect.body["status"].get("conditions", ())
             conditions = msgspec.convert(written, tuple[Condition, ...])
-            return Suppose(machine=effect.ref, conditions=conditions)
+            return AssumeConditions(machine=effect.ref, conditions=conditions)
         case Create() | Patch() | Delete():
             return effect if effect.ref.kind == DISRUPTIONS.kind else None
         case _:

@@ -40,7 +40,7 @@ MAX_SUMMARIZED_REPLACEMENTS = 2
 MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
 
 
-def commit(view: View, command: Command, moment: Moment) -> Create:
+def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
     """Return the effect that creates the Disruption, with the workloads to wait for (R3).
 
     If any of its nodes is in observe mode, so is the command.

@@ -90,7 +90,7 @@ def _roll_back(view: View, machine: Machine, cause: str, moment: Moment) -> Step
         message=f"deleting unused replacement machine {machine.name}: {cause}, and it has no pods",
         evidence={"disruption": machine.replacement_for},
         event="DeprovisioningCancelled",
-        is_refusal=False,
+        is_blocking=False,
     )
     labels = {"reason": METRIC_REASON, "provisioner": machine.provisioner_name}
     metrics = (MetricSample("machines_terminated", labels),)

@@ -13,8 +13,8 @@ import msgspec
 
 from unmoor.lifecycle.effects import (
     Acknowledge,
-    Avoid,
     Delete,
+    MarkUnavailable,
     MetricSample,
     Observe,
     Patch,
@@ -125,7 +125,7 @@ def _record_spot_warning(
     if not (machine.instance_type and machine.zone):
         return step
     offering = str(OfferingName(machine.instance_type, machine.zone, names.SPOT))
-    avoid = Avoid(
+    avoid = MarkUnavailable(
         kind=QueryKind.UNAVAILABLE_OFFERING,
         subject=offering,
         count=offerings.count_capacity_errors(view, offering, moment),
@@ -205,8 +205,10 @@ def _verdict(view: View, notice: Interruption, machine: Machine) -> Verdict:
         evidence={"kind": str(notice.kind)},
         event=event,
         is_warning=notice.kind is not InterruptionKind.REBALANCE,
-        is_refusal=False,
-        also_on=tuple(object_ref(node) for node in view.nodes_by_provider_id(machine.provider_id)),
+        is_blocking=False,
+        also_publish_on=tuple(
+            object_ref(node) for node in view.nodes_by_provider_id(machine.provider_id)
+        ),
     )
 
 

@@ -10,7 +10,7 @@ from typing import TypeAlias, assert_never
 
 import msgspec
 
-from unmoor.lifecycle.effects import Avoid, add_finalizer, owner_reference, set_owners
+from unmoor.lifecycle.effects import MarkUnavailable, add_finalizer, owner_reference, set_owners
 from unmoor.lifecycle.machine import deletion, launch, missing_node, registration
 from unmoor.lifecycle.machine.launch import delete_failed_machine
 from unmoor.lifecycle.step import Step, join, report_step
@@ -173,7 +173,7 @@ def _check_duplicate_claim(view: View, key: str) -> Verdict | None:
             return Verdict(
                 subject=object_ref(machine),
                 method=Method.LIFECYCLE,
-                reason=Reason.CLAIMED_TWICE,
+                reason=Reason.DUPLICATE_PROVIDER_ID,
                 message=(
                     f"machines {machine.name} and {', '.join(other.name for other in others)} "
                     f"claim the same instance {provider_id}; delete the duplicate; the instance is "
@@ -314,7 +314,9 @@ def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[M
     )
     if failure is None:
         return step
-    avoid = Avoid(subject=failure.subject, count=failure.attempts, cause="registration timed out")
+    avoid = MarkUnavailable(
+        subject=failure.subject, count=failure.attempts, cause="registration timed out"
+    )
     return join(step, Step(effects=(avoid,)))
 
 

@@ -202,7 +202,7 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
-        reason=Reason.CLAIMED_TWICE,
+        reason=Reason.DUPLICATE_PROVIDER_ID,
         message=(
             f"removing machine {machine.name} only: machine {listed} also claims instance "
             f"{phase.provider_id}, so the instance and its node are kept; delete that Machine too "
@@ -211,8 +211,8 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
         evidence={"provider_id": phase.provider_id, "others": len(others)},
         event="ClaimedTwice",
         is_warning=True,
-        is_refusal=False,
-        also_on=tuple(object_ref(other) for other in others),
+        is_blocking=False,
+        also_publish_on=tuple(object_ref(other) for other in others),
     )
     new_owners = tuple(other for other in others if is_managed_machine(other, view.identity))
     transfers = tuple(
@@ -245,7 +245,7 @@ def _delete_nodes(
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
-        reason=Reason.NODES_LEFT,
+        reason=Reason.NODES_REMAINING,
         message=(
             f"machine {machine.name} is waiting for its nodes to drain: "
             f"{', '.join(node.name for node in nodes)}"
@@ -291,7 +291,7 @@ def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
         verdict = Verdict(
             subject=object_ref(machine),
             method=Method.LIFECYCLE,
-            reason=Reason.NOT_CONFIRMED,
+            reason=Reason.AWAITING_CONFIRMATION,
             message=(
                 f"machine {machine.name} was deleted during its launch; keeping it until its "
                 "instance is found, or none has appeared for "

@@ -44,13 +44,13 @@ MAX_SUSPECTS_PER_STEP = 1_000
 
 SKIP_REASONS = frozenset(
     {
-        Reason.MACHINE_DISPUTED,
-        Reason.NOT_CONFIRMED,
+        Reason.INSTANCE_MISSING_NODE_ALIVE,
+        Reason.AWAITING_CONFIRMATION,
         Reason.INVALID,
         Reason.NODE_AMBIGUOUS,
         Reason.PROVISIONER_MISSING,
         Reason.NOT_MANAGED,
-        Reason.TERMINATION_REFUSED,
+        Reason.TERMINATION_FAILED,
     }
 )
 MAX_EVENTS_PER_STEP = 20
@@ -188,7 +188,7 @@ def _report_missing_but_alive(
         Verdict(
             subject=object_ref(machine),
             method=Method.LIFECYCLE,
-            reason=Reason.MACHINE_DISPUTED,
+            reason=Reason.INSTANCE_MISSING_NODE_ALIVE,
             message=(
                 f"keeping machine {machine.name}: the cloud cannot find instance "
                 f"{machine.provider_id}, but "
@@ -398,7 +398,7 @@ def _attach_to_objects(view: View, instance: CloudInstance, verdict: Verdict) ->
     refs = nodes or tuple(resource.ref(name) for resource, name in owners if name)[:1]
     if not refs:
         return msgspec.structs.replace(verdict, event="")
-    return msgspec.structs.replace(verdict, subject=refs[0], also_on=refs[1:])
+    return msgspec.structs.replace(verdict, subject=refs[0], also_publish_on=refs[1:])
 
 
 def _instance_ref(instance: CloudInstance) -> Ref:

@@ -79,7 +79,7 @@ def _verdict(provisioner: Provisioner, backoff: CreateBackoff, moment: Moment) -
     return Verdict(
         subject=object_ref(provisioner),
         method=Method.PROVISIONING,
-        reason=Reason.CREATION_REFUSED,
+        reason=Reason.CREATION_REJECTED,
         message=(
             f"{message}; check unmoor's RBAC, admission webhooks and quotas; retrying one Machine "
             "with backoff"

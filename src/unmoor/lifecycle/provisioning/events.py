@@ -247,7 +247,7 @@ def _skipped_verdicts(cluster: ClusterState) -> Iterator[Verdict]:
                 method=Method.PROVISIONING,
                 reason=Reason.PROVISIONER_SKIPPED,
                 message=f"provisioner {template.provisioner} is skipped: {cause}",
-                is_refusal=False,
+                is_blocking=False,
             )
 
 
@@ -263,7 +263,7 @@ def _created_verdicts(result: ProvisioningResult) -> Iterator[Verdict]:
                 f"{pluralize(pods, 'unschedulable pod')}{format_to_evict(counts.to_evict)}"
             ),
             evidence={"pods": pods, "machines": machines},
-            is_refusal=False,
+            is_blocking=False,
         )
 
 
@@ -273,7 +273,7 @@ def _pending_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verd
             pod,
             Reason.MAY_HINDER_CONSOLIDATION,
             f"pod {_name(pod)} {constraint}, which may prevent consolidation of its node",
-            is_refusal=False,
+            is_blocking=False,
         )
     for preference in result.plan.relaxed.get(pod.key, ()):
         message = f"relaxed a scheduling preference of pod {_name(pod)}: {preference}"
@@ -347,14 +347,14 @@ def _failed_scheduling(pod: Pod, message: str) -> Verdict:
     )
 
 
-def _verdict(pod: Pod, reason: Reason, message: str, *, is_refusal: bool = True) -> Verdict:
+def _verdict(pod: Pod, reason: Reason, message: str, *, is_blocking: bool = True) -> Verdict:
     return Verdict(
         subject=object_ref(pod),
         method=Method.PROVISIONING,
         reason=reason,
         message=message,
         event="",
-        is_refusal=is_refusal,
+        is_blocking=is_blocking,
     )
 
 

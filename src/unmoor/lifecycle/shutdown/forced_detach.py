@@ -104,5 +104,5 @@ def _detached_verdict(node: Node, volume: str) -> Verdict:
         evidence={"volume": volume},
         event="ForceDetached",
         is_warning=True,
-        is_refusal=False,
+        is_blocking=False,
     )

@@ -173,7 +173,7 @@ def _report(view: View, node: Node, lost: LostNodeStatus, moment: Moment) -> Ste
         message=f"node {node.name} is tainted out-of-service: {cause}",
         evidence={"pods_left": len(lost.pods_left), "volumes_left": len(lost.volumes_left)},
         event="OutOfService",
-        is_refusal=False,
+        is_blocking=False,
     )
     return report_step(verdict, wake_at=due)
 
@@ -216,7 +216,7 @@ def _blocked_verdict(node: Node, reading: power_state.PowerReading, blocker: str
     return Verdict(
         subject=object_ref(node),
         method=Method.SHUTDOWN,
-        reason=Reason.OUT_OF_SERVICE_HELD,
+        reason=Reason.OUT_OF_SERVICE_BLOCKED,
         message=(
             f"node {node.name} would be tainted out-of-service ({reading.detail}), but {blocker}"
         ),
@@ -234,5 +234,5 @@ def _removed_verdict(node: Node, reason: str) -> Verdict:
         evidence={"reason": reason},
         event="BackInService",
         is_warning=reason != "recovered",
-        is_refusal=False,
+        is_blocking=False,
     )

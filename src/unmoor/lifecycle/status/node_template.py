@@ -90,7 +90,9 @@ def _sync_status(
     else:
         problems = [_describe_empty(template, p) for p in find_empty_selectors(terms, selection)]
     verdicts = [
-        _warning(template, Reason.NOTHING_SELECTED, f"awsnodetemplate/{template.name}: {problem}")
+        _warning(
+            template, Reason.SELECTOR_UNRESOLVED, f"awsnodetemplate/{template.name}: {problem}"
+        )
         for problem in problems
     ]
     step: Step[Memory] = report_step(*verdicts, wake_at=refresh_at)

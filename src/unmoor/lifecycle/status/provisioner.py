@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from unmoor.engine import node_classes
-from unmoor.engine.node_classes import PoolClass
+from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.scheduling import diagnosis
 from unmoor.engine.scheduling.limits import compute_remaining
 from unmoor.lifecycle import conditions
@@ -75,7 +75,7 @@ class InstanceTypeCheck(msgspec.Struct, frozen=True):
     defaults: frozenset[str]
     types: tuple[InstanceType, ...]
     message: str
-    pool_class: PoolClass
+    resolved_class: ResolvedNodeClass
     reason: str
 
 
@@ -147,22 +147,22 @@ def _check_instance_types(
     if listed is None or listed.result is None:
         return None
     reqs, defaults = node_requirements(provisioner), frozenset(provisioner.defaulted_keys)
-    pool_class = node_classes.for_provisioner(view, provisioner)
+    resolved_class = node_classes.for_provisioner(view, provisioner)
     cached = memory.type_check if memory is not None else None
     if (
         cached is not None
         and cached.types is listed.result
-        and cached.pool_class == pool_class
+        and cached.resolved_class == resolved_class
         and (cached.requirements, cached.defaults) == (reqs, defaults)
     ):
         return cached
-    types = pool_class.resolve(listed.result)
-    if problem := pool_class.explain_unusable(types, listed.result):
+    types = resolved_class.resolve(listed.result)
+    if problem := resolved_class.explain_unusable(types, listed.result):
         message, reason = "; ".join(problem), NODE_CLASS_NOT_READY
     else:
         mismatch = diagnosis.explain_requirements(reqs, types, defaults)
         message, reason = mismatch and f"spec.requirements: {mismatch}", NO_MATCHING_TYPES
-    return InstanceTypeCheck(reqs, defaults, listed.result, message, pool_class, reason)
+    return InstanceTypeCheck(reqs, defaults, listed.result, message, resolved_class, reason)
 
 
 def desired_status(

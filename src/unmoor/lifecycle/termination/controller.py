@@ -247,7 +247,7 @@ def _missing_but_alive_verdict(node: Node, evidence: str) -> Verdict:
     return Verdict(
         subject=object_ref(node),
         method=Method.TERMINATION,
-        reason=Reason.MACHINE_DISPUTED,
+        reason=Reason.INSTANCE_MISSING_NODE_ALIVE,
         message=(
             f"the cloud cannot find instance {node.provider_id}, but {evidence}; the node is "
             "drained and then kept until the instance is found or the node's heartbeat stops; "
@@ -364,7 +364,7 @@ def _handle_instance_gone(
         reason=Reason.MACHINE_GONE,
         message=f"instance {node.provider_id} of node {node.name} no longer exists",
         evidence={"provider_id": node.provider_id},
-        is_refusal=False,
+        is_blocking=False,
     )
     release = _remove_termination_finalizer(node, "its instance no longer exists", moment)
     return join(

@@ -317,7 +317,7 @@ def _enforce_deadline(
         verdict = events.drain_warning(
             pod,
             options.method,
-            Reason.CUT_OFF,
+            Reason.DRAIN_DEADLINE,
             f"grace period of pod {pod.namespace}/{pod.name} shortened from {pod.grace_s}s to "
             f"{shortened_s}s: the drain deadline is {options.deadline.at:%H:%M:%S} UTC{pdb_note}",
             grace_s=shortened_s,

@@ -69,7 +69,7 @@ def remaining_pod_verdicts(
     verdict = drain_warning(
         node,
         method,
-        Reason.PODS_LEFT,
+        Reason.PODS_REMAINING,
         f"{pluralize(count, 'pod')} remaining: {pod_names}{priority_note}",
         pods=count,
         terminating=sum(pod.is_deleting for pod in plan.waiting),
@@ -152,12 +152,12 @@ def drained_verdict(
             method=method,
             reason=Reason.DRAINED,
             message=f"node {node.name} is drained{suffix}",
-            is_refusal=False,
+            is_blocking=False,
         )
     return drain_warning(
         node,
         method,
-        Reason.CUT_OFF,
+        Reason.DRAIN_DEADLINE,
         f"the drain of node {node.name} was cut off at its deadline with "
         f"{pluralize(len(cut_off), 'pod')} remaining: {format_names(cut_off)}",
         pods=len(cut_off),
@@ -184,7 +184,7 @@ def eviction_error_verdict(
     elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):
         reason, message = Reason.PDB_BLOCKED, describe_pdb_block(pod, pdbs)
     else:
-        reason = Reason.EVICTION_REFUSED
+        reason = Reason.EVICTION_REJECTED
         message = (
             f"eviction of pod {pod.namespace}/{pod.name} failed ({problem.kind}): "
             f"{problem.message}; retrying"
@@ -201,5 +201,5 @@ def eviction_error_verdict(
     stalled_s = STRICT_PDB_STALLED_S if any(pdb.needs_all_pods for pdb in pdbs) else STALLED_S
     is_wait = problem.kind is ProblemKind.TOO_MANY_REQUESTS and reason is not Reason.MULTIPLE_PDBS
     return msgspec.structs.replace(
-        verdict, also_on=(object_ref(pod),), is_routine=is_wait and idle_s < stalled_s
+        verdict, also_publish_on=(object_ref(pod),), is_routine=is_wait and idle_s < stalled_s
     )

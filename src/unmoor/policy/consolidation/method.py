@@ -55,7 +55,9 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
 UNCONSOLIDATABLE = "Unconsolidatable"
-CAPACITY_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NEEDS_MACHINES, Reason.NOT_CHEAPER})
+CAPACITY_REASONS = frozenset(
+    {Reason.PODS_UNSCHEDULABLE, Reason.TOO_MANY_REPLACEMENTS, Reason.NOT_CHEAPER}
+)
 """Reasons that may clear once a starting node is initialized (T022)."""
 UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
@@ -275,6 +277,6 @@ def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verd
     return msgspec.structs.replace(
         verdict,
         event=UNCONSOLIDATABLE,
-        also_on=(object_ref(candidate.machine),),
+        also_publish_on=(object_ref(candidate.machine),),
         evidence={"machine": candidate.machine.name, **rejection.evidence},
     )

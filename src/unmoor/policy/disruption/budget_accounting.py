@@ -157,7 +157,9 @@ class _BudgetTracker:
             if limit is not None and disrupting >= limit:
                 message = f"{key} allows disrupting {pluralize(limit, 'node')}{scope} at once"
                 message += f"; {disrupting} in use" if limit else ""
-                return reject_candidate(candidate, method, Reason.AT_LIMIT, message, setting=key)
+                return reject_candidate(
+                    candidate, method, Reason.CONCURRENCY_LIMIT, message, setting=key
+                )
         return None
 
     def get_remaining(self, provisioner: Provisioner, reason: str) -> int | None:

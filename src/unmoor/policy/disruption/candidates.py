@@ -115,14 +115,14 @@ def _evaluate_candidate(
 ) -> CandidateResult:
     node, machine = candidate.node, candidate.machine
     verdict = should_disrupt(candidate, cache.moment)
-    if verdict.is_refusal and not verdict.event:
+    if verdict.is_blocking and not verdict.event:
         return CandidateResult(verdict)
     blocked = (
         *_check_node_metadata(node, machine, method),
         *_check_node_state(cache, candidate, method),
         *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
     )
-    if verdict.is_refusal:
+    if verdict.is_blocking:
         return _blocked_result(verdict, *blocked)
     return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)
 
@@ -232,7 +232,7 @@ def _check_exclusion_cooldown(
             reason = Reason.MANUALLY_UNCORDONED
             cause = f"it was manually uncordoned during disruption {command.name}"
         else:
-            reason, exclusion = Reason.WRITE_REFUSED, command.status.excluded[node.name]
+            reason, exclusion = Reason.NODE_UPDATE_REJECTED, command.status.excluded[node.name]
             cause = f"disruption {command.name} excluded it: {exclusion.message}"
         until = add_seconds(since, cooldown_s)
         return _skipped_verdict(candidate, method, reason, cause, command.name, until)

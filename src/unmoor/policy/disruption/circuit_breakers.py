@@ -55,7 +55,7 @@ def evaluate_breakers(
     return {name: next(results, None) for name, results in breakers.items()}
 
 
-def check_apply_only(view: View) -> tuple[str, ...]:
+def check_apply_only_mode(view: View) -> tuple[str, ...]:
     """Return a message if the controller only runs commands from ``unmoor apply``."""
     is_enabled = view.settings.apply_only and not view.identity.is_observing
     return ("commands start only through `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()

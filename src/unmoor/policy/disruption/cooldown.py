@@ -67,7 +67,7 @@ def check_workload_cooldown(
                 "disruption": cooldown.command_name,
                 "until": until,
             }
-            return RemovalRejection(Reason.NOT_WORTH_IT, message, evidence)
+            return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, evidence)
     return None
 
 
@@ -88,7 +88,9 @@ def get_instance_type_cooldowns(
                 f"node {candidate.node.name} replaced a node of type {name}, so it is not replaced "
                 f"by that type until {until} ({INSTANCE_TYPE_SETTING})"
             )
-            rejections.setdefault(name, RemovalRejection(Reason.NOT_WORTH_IT, message, evidence))
+            rejections.setdefault(
+                name, RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message, evidence)
+            )
     return rejections
 
 

@@ -116,7 +116,7 @@ def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment
     )
     left_s = (until - moment.wall).total_seconds()
     return reject_candidate(
-        candidate, method, Reason.TTL_RUNNING, message, left_s=left_s, until=rfc3339(until)
+        candidate, method, Reason.TTL_NOT_EXPIRED, message, left_s=left_s, until=rfc3339(until)
     )
 
 

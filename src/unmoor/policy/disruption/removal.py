@@ -91,7 +91,7 @@ def evaluate_outcome(
         return _check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
     if len(outcome.machines) > 1:
         message = f"can't remove without creating {len(outcome.machines)} nodes"
-        return RemovalRejection(Reason.NEEDS_MACHINES, message)
+        return RemovalRejection(Reason.TOO_MANY_REPLACEMENTS, message)
     if price is None:
         message = "the node price is unknown, so no replacement can be compared with it"
         return RemovalRejection(Reason.PRICE_UNKNOWN, message)
@@ -106,7 +106,9 @@ def evaluate_outcome(
             f"a replacement would save {format_usd_per_h(saving)} of {format_usd_per_h(price)}, "
             f"less than {MIN_SAVINGS_SETTING} ({ctx.view.settings.min_savings_ratio:g})"
         )
-        return RemovalRejection(Reason.NOT_WORTH_IT, message, {"setting": MIN_SAVINGS_SETTING})
+        return RemovalRejection(
+            Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": MIN_SAVINGS_SETTING}
+        )
     # Checked last: users read its end time as when the node is removed.
     if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
         return rejection
@@ -118,9 +120,11 @@ def _check_limits_and_balance(
 ) -> Removal | RemovalRejection:
     for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):
         if violation := check(ctx, removal.nodes, removal.plan.machines):
-            return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
+            return RemovalRejection(
+                Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence
+            )
     message = balanced.check_balance(ctx, removal.nodes, removal.saving_usd_per_h)
-    return RemovalRejection(Reason.NOT_WORTH_IT, message) if message else removal
+    return RemovalRejection(Reason.LOW_SAVINGS_OR_COOLDOWN, message) if message else removal
 
 
 def get_total_price(nodes: Iterable[Candidate], simulation: SchedulingSimulation) -> float | None:

@@ -196,7 +196,7 @@ def build_blocked_verdict(
         cause=cause,
         evidence={"machine": machine.name, **evidence},
         event=BLOCKED_EVENT,
-        also_on=(object_ref(machine),),
+        also_publish_on=(object_ref(machine),),
     )
 
 
@@ -205,13 +205,13 @@ def accept_candidate(
 ) -> Verdict:
     """Return a verdict that the method should disrupt this node."""
     verdict = reject_candidate(candidate, method, reason, message, **evidence)
-    return msgspec.structs.replace(verdict, is_refusal=False)
+    return msgspec.structs.replace(verdict, is_blocking=False)
 
 
 def _next_command_verdict(candidate: Candidate, command: Command) -> Verdict:
     name = candidate.node.name
     message = f"node {name} is waiting for the command that disrupts {command.summary} to finish"
-    return reject_candidate(candidate, command.method, Reason.NEXT_COMMAND, message)
+    return reject_candidate(candidate, command.method, Reason.AWAITING_NEXT_COMMAND, message)
 
 
 class WorkloadCooldown(msgspec.Struct, frozen=True):

@@ -117,7 +117,7 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
         selection = None if observation is None else observation.result
         if selection is not None and (empty := find_empty_selectors(selectors, selection)):
             blocked[name] = RemovalRejection(
-                Reason.NOTHING_SELECTED,
+                Reason.SELECTOR_UNRESOLVED,
                 f"awsnodetemplate/{template.name} matches nothing with "
                 f"{' and '.join(empty)}, so no replacement can be launched; fix the selector or "
                 "the cloud resources",
@@ -226,5 +226,5 @@ def _block_candidates(
                 rejection.message,
                 **rejection.evidence,
             )
-            verdicts[candidate.node.uid] = msgspec.structs.replace(verdict, also_on=())
+            verdicts[candidate.node.uid] = msgspec.structs.replace(verdict, also_publish_on=())
     return scan.with_verdicts(verdicts)

@@ -51,7 +51,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         message = f"node {node.name} is empty; removing it in {left} (its TTL is {ttl})"
         evidence = {"left_s": round(left_s, 1), "ttl_s": ttl_s}
         return reject_candidate(
-            candidate, Method.EMPTINESS, Reason.TTL_RUNNING, message, **evidence
+            candidate, Method.EMPTINESS, Reason.TTL_NOT_EXPIRED, message, **evidence
         )
     if candidate.pods:
         first_pod = f"{candidate.pods[0].namespace}/{candidate.pods[0].name}"

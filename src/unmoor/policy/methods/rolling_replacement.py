@@ -109,7 +109,7 @@ def check_other_controller(candidate: Candidate, spec: RollingMethod) -> Verdict
         f'"{value}", so another controller is disrupting it; remove the annotation to allow '
         "disruption"
     )
-    return _to_event_verdict(candidate, spec.method, Reason.MARKED_BY_OTHERS, message)
+    return _to_event_verdict(candidate, spec.method, Reason.OTHER_CONTROLLER, message)
 
 
 def format_reason(cause: str, work: str) -> str:
@@ -177,7 +177,7 @@ def _check_blocked(
     ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate, outcome: SchedulingOutcome
 ) -> RemovalRejection | None:
     if violation := pool_limits.check_launch_limits(ctx, [candidate], outcome.machines):
-        return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
+        return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence)
     removal = Removal((candidate,), outcome.plan, None, None)
     request = Drain([candidate.node.name], outcome.plan)
     return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection

@@ -19,7 +19,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolume
-from unmoor.model.kinds import CLAIMS, VOLUMES
+from unmoor.model.kinds import PVCS, VOLUMES
 from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions, is_out_of_service
 
@@ -64,7 +64,7 @@ def get_pod_volumes(pod: Pod, view: View) -> tuple[tuple[AttachableVolume, ...],
     """Return the pod's attachable volumes, and its claims that have no known volume yet."""
     volumes, unbound = [], []
     for name in get_claim_names(pod):
-        claim = view.get(CLAIMS, name, pod.namespace)
+        claim = view.get(PVCS, name, pod.namespace)
         volume = view.get(VOLUMES, claim.spec.volume_name) if claim and claim.is_bound else None
         if volume is None:
             unbound.append((pod.namespace, name))

@@ -50,12 +50,12 @@ class StuckPod(msgspec.Struct, frozen=True):
 
 
 class StuckVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """An attached volume and the pods that use it. ``stays``: one of them is not deleted."""
+    """An attached volume and the pods that use it. It is still needed if one is not deleted."""
 
     name: str
     attachment: str
     pods: tuple[str, ...]
-    stays: bool
+    is_still_needed: bool
     is_mounted: bool
     is_detaching: bool
 
@@ -76,7 +76,7 @@ class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def volumes_left(self) -> tuple[str, ...]:
-        return tuple(volume.name for volume in self.volumes if not volume.stays)
+        return tuple(volume.name for volume in self.volumes if not volume.is_still_needed)
 
     @property
     def is_clean(self) -> bool:
@@ -194,7 +194,7 @@ def _build_stuck_volume(
         name=volume or attachment.name,
         attachment=attachment.name,
         pods=tuple(user.name for user in users),
-        stays=any(_remains_on_node(user, effects) for user in users),
+        is_still_needed=any(_remains_on_node(user, effects) for user in users),
         is_mounted=is_mounted(view, node, volume, attachment.name),
         is_detaching=attachment.is_deleting,
     )
@@ -243,7 +243,7 @@ def _describe_volumes(status: LostNodeStatus) -> list[str]:
 def _describe_detach(status: LostNodeStatus, volume: StuckVolume) -> str:
     if volume.is_detaching:
         return "being detached by the CSI attacher"
-    if volume.stays:
+    if volume.is_still_needed:
         return "attached for a pod that is not deleted"
     if status.effects or not volume.is_mounted:
         return "detached as soon as the pod is gone"

@@ -29,14 +29,15 @@ class PriorityGroup(msgspec.Struct, frozen=True):
 class ScheduledPod(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """One pod in a phase.
 
-    ``own_grace_s`` is the requested grace period and ``grace_s`` the granted one; ``is_shortened``
-    if that is less. ``is_cut_off``: logind's limit may expire before the grace period does.
+    ``grace_s`` is the grace period that the pod is granted. ``is_shortened`` means that the phase
+    grants less than the pod requested. ``is_cut_off`` means that logind's delay limit may expire,
+    and the machine power off, before even the granted period ends.
     """
 
     namespace: str
     name: str
     priority: int
-    own_grace_s: int | None
+    requested_grace_s: int | None = msgspec.field(name="ownGraceS")
     grace_s: int
     is_shortened: bool
     is_cut_off: bool
@@ -141,7 +142,7 @@ def _schedule_pod(pod: Pod, period_s: int, left_s: float | None) -> ScheduledPod
         namespace=pod.namespace,
         name=pod.name,
         priority=get_priority(pod),
-        own_grace_s=own_s,
+        requested_grace_s=own_s,
         grace_s=granted_s,
         is_shortened=own_s is not None and granted_s < own_s,
         is_cut_off=left_s is not None and granted_s > left_s,

@@ -20,16 +20,16 @@ from unmoor.lifecycle import event_dedupe
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
-    Avoid,
+    AssumeConditions,
     Create,
     Delete,
     Evict,
     Launch,
+    MarkUnavailable,
     Nominate,
     Observe,
     Patch,
     Publish,
-    Suppose,
     Terminate,
 )
 from unmoor.model.cloudprovider.types import CloudInstance
@@ -117,8 +117,8 @@ _AsyncEffect: TypeAlias = (
     | Terminate
     | Observe
     | Nominate
-    | Avoid
-    | Suppose
+    | MarkUnavailable
+    | AssumeConditions
     | Acknowledge
 )
 """The effects that are awaited: all but Publish."""
@@ -245,17 +245,17 @@ class Interpreter:
                 return await self._observe(effect)
             case Acknowledge():
                 return await self._inbox.acknowledge(effect.notice)
-            case Nominate() | Avoid() | Suppose():
+            case Nominate() | MarkUnavailable() | AssumeConditions():
                 self._record_local(effect)
                 return None
 
-    def _record_local(self, effect: Nominate | Avoid | Suppose) -> None:
-        if isinstance(effect, Suppose):
+    def _record_local(self, effect: Nominate | MarkUnavailable | AssumeConditions) -> None:
+        if isinstance(effect, AssumeConditions):
             self._record_result(
                 QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions, None
             )
             return
-        if isinstance(effect, Avoid):
+        if isinstance(effect, MarkUnavailable):
             self._record_result(effect.kind, effect.subject, effect.count, None)
             return
         for target, pods in effect.nominations.items():

@@ -152,13 +152,13 @@ def build_claims(app: GeneratedApp, pod: JSON, zone: str, home_zone: str) -> Ite
             meta |= {"ownerReferences": [objects.owner_reference(pod)]}
         spec = _claim_spec(volume)
         if not volume_zone:
-            ref, body = objects.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
+            ref, body = objects.stored_object(kinds.PVCS, name, spec, app.namespace, **meta)
             yield ref, {**body, "status": {"phase": "Pending"}}
             continue
-        volume_name = f"pv-{objects.stable_uid(kinds.CLAIMS, name, app.namespace)}"
+        volume_name = f"pv-{objects.stable_uid(kinds.PVCS, name, app.namespace)}"
         spec["volumeName"] = volume_name
         meta |= {"annotations": {names.BIND_COMPLETED: "yes"}}
-        ref, body = objects.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
+        ref, body = objects.stored_object(kinds.PVCS, name, spec, app.namespace, **meta)
         capacity = {"storage": f"{VOLUME_SIZE_GIB}Gi"}
         yield _build_volume(volume_name, body, volume_zone)
         status = {"phase": "Bound", "accessModes": ["ReadWriteOnce"], "capacity": capacity}

@@ -29,11 +29,11 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim
 from unmoor.model.kinds import (
-    CLAIMS,
     CSI_NODES,
     NAMESPACES,
     NODES,
     PODS,
+    PVCS,
     REPLICA_SETS,
     STATEFUL_SETS,
     STORAGE_CLASSES,
@@ -67,7 +67,7 @@ class SimScheduler(SimController):
         NAMESPACES.kind,
         REPLICA_SETS.kind,
         STATEFUL_SETS.kind,
-        CLAIMS.kind,
+        PVCS.kind,
         VOLUMES.kind,
         STORAGE_CLASSES.kind,
     )
@@ -188,7 +188,7 @@ class SimScheduler(SimController):
             self._cache.invalidate(reservation[0])
 
     def _unbound_claims(self, pod: Pod) -> list[PersistentVolumeClaim]:
-        claims = (self.store.get(CLAIMS, name, pod.namespace) for name in get_claim_names(pod))
+        claims = (self.store.get(PVCS, name, pod.namespace) for name in get_claim_names(pod))
         return [claim for claim in claims if claim is not None and not claim.spec.volume_name]
 
     async def _bind(self, pod: Pod, pod_info: PodInfo, node: str) -> None:

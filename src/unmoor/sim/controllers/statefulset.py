@@ -15,7 +15,7 @@ from typing import ClassVar
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import StatefulSet
-from unmoor.model.kinds import CLAIMS, PODS, REVISIONS, STATEFUL_SETS
+from unmoor.model.kinds import PODS, PVCS, REVISIONS, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.sim.controller import ControllerContext, Key
 from unmoor.sim.controllers.controller_revision import (
@@ -108,8 +108,8 @@ class StatefulSetController(WorkloadController):
         template_meta = template["metadata"]
         labels = {**template_meta.get("labels", {}), **spec["selector"].get("matchLabels", {})}
         meta = {**template_meta, "name": name, "namespace": owner.namespace, "labels": labels}
-        kind = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.kind}
-        ref = CLAIMS.ref(name, owner.namespace)
+        kind = {"apiVersion": PVCS.api_version, "kind": PVCS.kind}
+        ref = PVCS.ref(name, owner.namespace)
         await self.ctx.create(ref, {**kind, "metadata": meta, "spec": template.get("spec", {})})
 
     async def _scale_down(

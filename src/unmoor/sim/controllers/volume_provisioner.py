@@ -26,7 +26,7 @@ from unmoor.model.core.meta import JSON, Object
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim, StorageClass
-from unmoor.model.kinds import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, object_ref
+from unmoor.model.kinds import NODES, PODS, PVCS, STORAGE_CLASSES, VOLUMES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.runtime.ports import ApiError
 from unmoor.runtime.reconcile.reconciler import new_or_old
@@ -43,7 +43,7 @@ class VolumeProvisioner(SimController):
     kinds: ClassVar[tuple[str, ...]] = (
         NODES.kind,
         PODS.kind,
-        CLAIMS.kind,
+        PVCS.kind,
         VOLUMES.kind,
         STORAGE_CLASSES.kind,
     )
@@ -57,7 +57,7 @@ class VolumeProvisioner(SimController):
         if kind == PODS.kind:
             if old is None and new is not None and any(v.ephemeral for v in new.spec.volumes):
                 self.enqueue((_POD, *new.key))
-        elif kind == CLAIMS.kind:
+        elif kind == PVCS.kind:
             self._unprovisioned.discard(new_or_old(old, new).key)
             if new is not None and not new.spec.volume_name:
                 self._unprovisioned.add(new.key)
@@ -96,7 +96,7 @@ class VolumeProvisioner(SimController):
         if kind == _VOLUME:
             await self._mark_available(name)
             return None
-        claim = self.store.get(CLAIMS, name, namespace)
+        claim = self.store.get(PVCS, name, namespace)
         if claim is None or claim.is_deleting or claim.is_bound:
             return None
         if claim.spec.volume_name:
@@ -178,7 +178,7 @@ class VolumeProvisioner(SimController):
         for volume in body["spec"].get("volumes") or ():
             template = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
             name = f"{pod.name}-{volume['name']}"
-            if template is None or self.store.get(CLAIMS, name, pod.namespace) is not None:
+            if template is None or self.store.get(PVCS, name, pod.namespace) is not None:
                 continue
             meta = {
                 **(template.get("metadata") or {}),
@@ -186,13 +186,13 @@ class VolumeProvisioner(SimController):
                 "namespace": pod.namespace,
                 "ownerReferences": [{**owner, "controller": True, "blockOwnerDeletion": True}],
             }
-            claim = {"apiVersion": "v1", "kind": CLAIMS.kind, "metadata": meta}
-            ref = CLAIMS.ref(name, pod.namespace)
+            claim = {"apiVersion": "v1", "kind": PVCS.kind, "metadata": meta}
+            ref = PVCS.ref(name, pod.namespace)
             await self.ctx.create(ref, {**claim, "spec": template.get("spec") or {}})
 
 
 def _claim_reference(claim: PersistentVolumeClaim) -> JSON:
-    kind = {"apiVersion": "v1", "kind": CLAIMS.kind}
+    kind = {"apiVersion": "v1", "kind": PVCS.kind}
     return {**kind, "name": claim.name, "namespace": claim.namespace, "uid": claim.uid}
 
 

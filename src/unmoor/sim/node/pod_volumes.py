@@ -9,11 +9,11 @@ from typing import Any
 
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import CLAIMS, PODS, VOLUMES
+from unmoor.model.kinds import PODS, PVCS, VOLUMES
 from unmoor.model.state.snapshot import View
 from unmoor.policy.shutdown.attach_detach import AttachableVolume, get_pod_volumes
 
-KINDS = (PODS.kind, CLAIMS.kind, VOLUMES.kind)
+KINDS = (PODS.kind, PVCS.kind, VOLUMES.kind)
 
 
 def has_claims(pod: Pod) -> bool:
@@ -51,7 +51,7 @@ class PodVolumeCache:
             return [p.node_name for p in (old, new) if p and p.node_name and has_claims(p)]
         if new is None:
             return []
-        claims = (new,) if kind == CLAIMS.kind else self._view.claims_by_volume(new.name)
+        claims = (new,) if kind == PVCS.kind else self._view.claims_by_volume(new.name)
         return sorted(
             node for claim in claims for node in self._nodes_by_unbound_claim.pop(claim.key, ())
         )

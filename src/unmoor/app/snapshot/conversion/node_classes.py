@@ -81,10 +81,12 @@ def annotate_unread(inventory: Inventory, provisioner: Provisioner) -> Provision
 def describe_unusable_pools(view: View) -> Iterator[str]:
     """Yield a note for each pool whose node class keeps it from launching."""
     for pool in view.sorted(kinds.PROVISIONERS):
-        pool_class = node_classes.for_provisioner(view, pool)
-        if pool_class.problem:
+        resolved_class = node_classes.for_provisioner(view, pool)
+        if resolved_class.problem:
             pool_name = f"{pool.converted_from or kinds.PROVISIONERS.kind} {pool.name}"
-            yield f"{pool_name} launches no nodes: {pool_class.problem}; {pool_class.remedy}"
+            yield (
+                f"{pool_name} launches no nodes: {resolved_class.problem}; {resolved_class.remedy}"
+            )
 
 
 def _with_imported(provisioner: Provisioner, imported: ImportedNodeClass) -> Provisioner:
