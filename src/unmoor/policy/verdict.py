@@ -199,6 +199,7 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_routine: bool = False
     """An ordinary wait. It is not logged as a warning, whatever the type of its event."""
     is_blocking: bool = True
+    """False if the verdict allows an action or only reports one."""
     also_publish_on: tuple[Ref, ...] = ()
     """Other objects on which the event is published, such as the node's Machine."""
     cause: str = ""

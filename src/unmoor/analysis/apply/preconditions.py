@@ -1,4 +1,4 @@
-"""Revalidates a command of a saved plan against the controller's gates and the plan.
+"""Revalidates a command of a saved plan against the controller's checks and the plan.
 
 Validation never selects nodes or instance types that the plan does not name.
 """
@@ -158,8 +158,8 @@ def validate_command(
 ) -> Command:
     """Return the command for these nodes with fresh placements. Raises PreconditionError."""
     planned = plan.commands[index]
-    is_whole = len(nodes) == len(planned.nodes)
-    if planned.replacements and not is_whole:
+    has_all_nodes = len(nodes) == len(planned.nodes)
+    if planned.replacements and not has_all_nodes:
         raise PreconditionError(
             f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace still exist"
         )
@@ -183,7 +183,7 @@ def validate_command(
         reason=planned.reason,
         nodes=tuple(candidate.identity for candidate in candidates),
         plan=_simulate_placement(ctx, spec, candidates, planned.replacements),
-        saving_usd_per_h=planned.saving_per_hour if is_whole else None,
+        saving_usd_per_h=planned.saving_per_hour if has_all_nodes else None,
     )
     disruption = msgspec.convert(record.build_create_effect(view, command, moment).body, Disruption)
     if spec.validate is not None and (failure := spec.validate(ctx, disruption, candidates)):

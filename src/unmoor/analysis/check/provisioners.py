@@ -115,14 +115,19 @@ def _drop_name_requirements(template: MachineTemplate) -> Requirements:
 
 
 def _defines_custom_labels(first_reqs: Requirements, second_reqs: Requirements) -> bool:
-    """Pods can select the second provisioner by a custom label that only it defines."""
+    """Return whether the first provisioner defines every custom label that the second does.
+
+    If it does not, pods can still select the second one by that label.
+    """
     return first_reqs.is_compatible(second_reqs, undefined=names.PROVIDER_LABELS)
 
 
 def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
-    """Find node lifetimes shorter than replacing all nodes, one at a time, takes.
+    """Find provisioners whose nodes expire faster than they can be replaced.
 
-    A provisioner's load is the fraction of time spent on replacing its expired nodes.
+    Nodes are replaced one at a time across the cluster, so each provisioner takes up a share of the
+    time. It is reported if that share exceeds the time in which its budgets allow disruption, or if
+    all shares add up to more than 100% and its own is at least the average.
     """
     past = [
         entry.duration_seconds
@@ -134,29 +139,38 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
     measured_s = median(past) if past else None
     basis = f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
     basis = f"based on the median of {pluralize(len(past), 'past replacement')}" if past else basis
-    rolls = {
+    estimates = {
         name: [*_estimate_replacements(nodes, measured_s)]
         for name, nodes in cluster.managed.items()
     }
-    loads = {name: sum(s / max(ttl, 1) for s, ttl in roll) for name, roll in rolls.items() if roll}
-    total = sum(loads.values())
-    for name, load in loads.items():
+    time_shares = {
+        name: sum(seconds / max(ttl, 1) for seconds, ttl in per_node)
+        for name, per_node in estimates.items()
+        if per_node
+    }
+    total = sum(time_shares.values())
+    for name, time_share in time_shares.items():
         nodes = cluster.managed[name]
         open_ratio = _get_budget_open_ratio(cluster, nodes)
-        is_main_cause = total > 1 and load >= 1 / len(loads)
-        if not open_ratio or not (load > open_ratio or is_main_cause):
+        is_main_cause = total > 1 and time_share >= 1 / len(time_shares)
+        if not open_ratio or not (time_share > open_ratio or is_main_cause):
             continue
-        roll_s, ttl_s = sum(s for s, _ in rolls[name]), min(ttl for _, ttl in rolls[name])
+        rollout_s, ttl_s = (
+            sum(seconds for seconds, _ in estimates[name]),
+            min(ttl for _, ttl in estimates[name]),
+        )
         message = (
             f"nodes expire after {format_duration(ttl_s)}, and replacing "
-            f"{pluralize(len(rolls[name]), 'node')} takes {format_duration(round(roll_s))} "
+            f"{pluralize(len(estimates[name]), 'node')} takes {format_duration(round(rollout_s))} "
             f"({basis})"
         )
         message += f"; budgets allow it {open_ratio:.0%} of the time" if open_ratio < 1 else ""
         message += (
-            f"; other expirations take {total - load:.0%} of the time" if len(loads) > 1 else ""
+            f"; other expirations take {total - time_share:.0%} of the time"
+            if len(time_shares) > 1
+            else ""
         )
-        min_ttl_s = max(roll_s / open_ratio, ttl_s * total)
+        min_ttl_s = max(rollout_s / open_ratio, ttl_s * total)
         pool = nodes[0].provisioner
         fix = f"raise {pool.terms.expiry} well above {format_duration(round(min_ttl_s))}"
         node_names = (candidate.node.name for candidate in nodes)

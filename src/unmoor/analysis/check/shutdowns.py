@@ -31,40 +31,51 @@ MAX_LEFTOVER_PODS = 5
 def check_graceful_shutdown(
     cluster: CheckContext, overrides: shutdown_preview.ShutdownOverrides
 ) -> Iterator[Finding]:
-    """Find agents without a lock, phases above the limit, and pods that stop too soon."""
-    short: dict[Key, str] = {}
-    early: dict[Key, str] = {}
-    affected: dict[tuple[str, str, str], list[str]] = {}
+    """Find nodes on which a graceful shutdown would not work as configured.
+
+    The agent may have no systemd inhibitor lock, the phases may take longer than logind allows, a
+    pod may get less than its grace period, or a CSI plugin may stop before the pods that use it.
+    """
+    shortened_pods: dict[Key, str] = {}
+    early_csi_plugins: dict[Key, str] = {}
+    nodes_by_problem: dict[tuple[str, str, str], list[str]] = {}
     for node in cluster.view.sorted(NODES):
         if (preview := shutdown_preview.preview_shutdown(cluster.view, node, overrides)) is None:
             continue
-        plan = preview.schedule
-        if plan.exceeds_limit:
+        schedule = preview.schedule
+        if schedule.exceeds_limit:
             problem = (
                 "shutdown-exceeds-limit",
-                shutdown_preview.describe_limit(plan),
+                shutdown_preview.describe_limit(schedule),
                 shutdown_preview.RAISE_LIMIT_REMEDY,
             )
-            affected.setdefault(problem, []).append(node.name)
+            nodes_by_problem.setdefault(problem, []).append(node.name)
         elif preview.error:
             fix = "run `unmoor agent --check-config` on the node"
-            affected.setdefault(("shutdown-agent-failed", preview.error, fix), []).append(node.name)
-        for pod in filter(_is_grace_too_short, plan.pods):
-            short[pod.namespace, pod.name] = shutdown_preview.describe_shortfall(pod)
-        early |= {
+            nodes_by_problem.setdefault(("shutdown-agent-failed", preview.error, fix), []).append(
+                node.name
+            )
+        for pod in filter(_is_grace_too_short, schedule.pods):
+            shortened_pods[pod.namespace, pod.name] = shutdown_preview.describe_shortfall(pod)
+        early_csi_plugins |= {
             plugin.key: message
-            for plugin, message in shutdown_preview.find_early_csi_plugins(cluster.view, node, plan)
+            for plugin, message in shutdown_preview.find_early_csi_plugins(
+                cluster.view, node, schedule
+            )
         }
-    for (rule, message, fix), nodes in affected.items():
+    for (rule, message, fix), nodes in nodes_by_problem.items():
         yield cluster.make_finding(rule, f"node/{nodes[0]}", message, fix, nodes)
-    fix = "raise the limit, or " * bool(affected) + shutdown_preview.MORE_TIME_REMEDY
-    yield from _report_by_workload(cluster, "shutdown-cuts-off", short, fix)
+    fix = shutdown_preview.MORE_TIME_REMEDY
+    if nodes_by_problem:
+        fix = f"raise the limit, or {fix}"
+    yield from _report_by_workload(cluster, "shutdown-cuts-off", shortened_pods, fix)
     yield from _report_by_workload(
-        cluster, "shutdown-csi-order", early, shutdown_preview.LATER_PHASE_REMEDY
+        cluster, "shutdown-csi-order", early_csi_plugins, shutdown_preview.LATER_PHASE_REMEDY
     )
 
 
 def _is_grace_too_short(pod: ScheduledPod) -> bool:
+    """Shortening the default grace period is tolerated, as long as the pod gets some time."""
     is_tolerable = pod.requested_grace_s == DEFAULT_GRACE_S and pod.grace_s > 0
     return pod.is_cut_off or (pod.is_shortened and not is_tolerable)
 
@@ -96,7 +107,7 @@ def check_outages(cluster: CheckContext) -> Iterator[Finding]:
             )
             fix = "start its agent, or run `unmoor agent --uninstall` on the node"
             yield cluster.make_finding("shutdown-marks-left", ref, message, fix)
-        elif state.outcome == outage.LOST.outcome:
+        elif state.outcome == outage.UNREACHABLE.outcome:
             pods = cluster.view.pods_on(node.name)
             if stuck := ["/".join(pod.key) for pod in pods if pod.is_stuck(cluster.moment.wall, 0)]:
                 message += f"; terminating past the grace period: {format_items(stuck, 'pod')}"

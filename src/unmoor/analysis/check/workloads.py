@@ -107,20 +107,22 @@ def check_protected_nodes(cluster: CheckContext) -> Iterator[Finding]:
 
 def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
     """Find pods that fit on no other node, existing or new."""
-    sim = cluster.ctx.simulation
-    if sim is None:
+    simulation = cluster.ctx.simulation
+    if simulation is None:
         return
     nodes = [c for group in cluster.managed.values() for c in group if c.pods]
     stuck: list[Pod] = []
     for index, candidate in enumerate(nodes):
         cluster.progress(f"simulating the removal of node {index + 1:,} of {len(nodes):,}")
-        unschedulable = sim.simulate_removal([candidate.node.name]).unschedulable
+        unschedulable = simulation.simulate_removal([candidate.node.name]).unschedulable
         stuck += [pod for pod in candidate.pods if pod.key in unschedulable]
     for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
         cluster.progress(f"explaining {name}")
         message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
         if index * len(cluster.pods) < MAX_DIAGNOSED_PODS:
-            failures = sim.simulate_removal([pods[0].node_name]).plan.unschedulable[pods[0].key]
+            failures = simulation.simulate_removal([pods[0].node_name]).plan.unschedulable[
+                pods[0].key
+            ]
             closest = (str(f) for f in failures if f.destination == failures[0].destination)
             message += f"; closest: {join_limited(closest, '; ')}"
         fix = (

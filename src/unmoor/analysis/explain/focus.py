@@ -26,12 +26,16 @@ class FocusedContext(DisruptionContext):
     """The controller's DisruptionContext, restricted to some nodes."""
 
     def __init__(self, view: View, moment: Moment, nodes: Iterable[Node] = ()) -> None:
+        # Like the controller, place no pod on nodes or offerings that are known to be unusable.
         super().__init__(view, moment, exclusions=exclusions.find_exclusions(view, {}, moment))
         self._names = frozenset(node.name for node in nodes)
 
     @cached_property
     def candidate_cache(self) -> CandidateCache:
-        """The cache, including uninitialized nodes: verdicts mention them."""
+        """Per-node data for the selected nodes.
+
+        Uninitialized nodes are kept too, because the verdict for a selected node may name them.
+        """
         cache = _CacheWithConditions(self.view, self.moment)
         cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
         return cache

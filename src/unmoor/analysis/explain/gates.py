@@ -1,6 +1,7 @@
-"""Maps verdicts to named gates, with their display order and remedies.
+"""Maps verdicts to gates: the named checks that ``unmoor explain`` lists for a node.
 
-A gate fails exactly when the controller returned a verdict with one of its reasons.
+A node must pass every gate, such as "PDBs" or "savings", to be disrupted. Gates are unrelated to
+feature gates. One fails exactly when the controller returned a verdict with one of its reasons.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ from unmoor.policy.verdict import Reason, Verdict
 
 
 class GateSpec(NamedTuple):
-    """A gate's name, its message on success, and the reasons that make it fail."""
+    """A gate's name, its message on success, and the reasons that make it fail.
+
+    In messages and remedies, ``{terms.noun}`` becomes what the user's cluster calls a pool of
+    nodes: Provisioner, NodePool or node group.
+    """
 
     name: str
     pass_message: str
@@ -121,7 +126,7 @@ def get_remedy(reason: Reason, terms: PoolTerms) -> str:
 
 
 def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
-    """Return the terms of the node's provisioner, even if that no longer exists."""
+    """Return the wording for the node's kind of pool, even if the pool no longer exists."""
     source = ctx.view.provisioner(node.provisioner_name) or ctx.view.machine_for_node(node)
     return get_terms(source.converted_from if source else "")
 
@@ -146,15 +151,19 @@ def evaluate_gates(
     failures: Sequence[Verdict],
     *,
     stop_on_failure: bool,
-    is_reached: bool = True,
+    is_evaluated: bool = True,
 ) -> Iterator[GateCheck]:
-    """Yield each gate's failures, or its pass. ``stop_on_failure`` skips the later gates."""
+    """Yield the failures of each gate, or a pass if it has none.
+
+    A gate without failures is reported as skipped if the controller never evaluated it: when
+    ``is_evaluated`` is false, or after an earlier failure with ``stop_on_failure``.
+    """
     for spec in specs:
         matching = [verdict for verdict in failures if verdict.reason in spec.reasons]
         if matching:
             yield from (build_gate(ctx, node, spec.name, verdict) for verdict in matching)
-            is_reached = is_reached and not stop_on_failure
-        elif is_reached:
+            is_evaluated = is_evaluated and not stop_on_failure
+        elif is_evaluated:
             yield GateCheck(spec.name, GateResult.PASS, spec.pass_message)
         else:
             yield GateCheck(spec.name, GateResult.SKIP)
@@ -200,12 +209,11 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: 
     until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)
-    spent = Reason.BUDGET_EXHAUSTED
     return GateCheck(
         reason,
         GateResult.REFUSE,
         message,
-        str(spent),
-        get_remedy(spent, provisioner.terms),
+        str(Reason.BUDGET_EXHAUSTED),
+        get_remedy(Reason.BUDGET_EXHAUSTED, provisioner.terms),
         until=until,
     )

@@ -124,7 +124,7 @@ def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
     is_eligible = node.name in ctx.candidate_cache.candidates
     eligibility = gates.evaluate_gates(ctx, node, eligibility_specs, failures, stop_on_failure=True)
     protections = gates.evaluate_gates(
-        ctx, node, specs, failures, stop_on_failure=False, is_reached=is_eligible
+        ctx, node, specs, failures, stop_on_failure=False, is_evaluated=is_eligible
     )
     return GateSection("Node (all methods)", (*eligibility, *protections))
 
@@ -172,7 +172,7 @@ def _method_gates(
     }
     unlisted = [verdict for verdict in failures if verdict.reason not in known_reasons]
     yield from (gates.build_gate(ctx, node, "safeguard", verdict) for verdict in unlisted)
-    is_reached = (
+    is_evaluated = (
         not unlisted
         and _evaluate_node(ctx, node, spec.method, spec.should_disrupt).candidate is not None
     )
@@ -184,7 +184,7 @@ def _method_gates(
         if spec.is_cost_driven or gate.name != gates.SAVING
     ]
     for gate in gates.evaluate_gates(
-        ctx, node, specs, failures, stop_on_failure=True, is_reached=is_reached
+        ctx, node, specs, failures, stop_on_failure=True, is_evaluated=is_evaluated
     ):
         if gate.name == gates.SAVING and gate.result is GateResult.REFUSE and ctx.simulation:
             needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([node.name]).plan)

@@ -26,7 +26,11 @@ from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
 
 class OutageState(NamedTuple):
-    """``description`` follows the node name. ``remedy`` is a format string."""
+    """How a node is out of service.
+
+    ``outcome`` is the keyword in the output, ``description`` completes a sentence that starts with
+    the node name, and ``remedy`` is a format string.
+    """
 
     outcome: str
     description: str
@@ -39,7 +43,7 @@ NOT_READY = OutageState(
     "is NotReady, but its kubelet may still be running",
     "see `kubectl describe node {node}`; do not taint a running machine out-of-service",
 )
-LOST = OutageState(
+UNREACHABLE = OutageState(
     "lost",
     "is NotReady, and its kubelet has stopped reporting",
     "bring the machine back, or power it off and run `{rescue}`",
@@ -65,7 +69,7 @@ def get_outage_state(node: Node) -> OutageState | None:
             remedy = "the controller removes its taint once the node is back and its pods are gone"
             return state._replace(remedy=remedy)
     elif ready is not None and ready.status == "Unknown":
-        state = LOST
+        state = UNREACHABLE
     elif node.has_shutdown_taint or is_announced_by_kubelet(node):
         state = SHUTTING_DOWN
     elif node.is_ready:
@@ -78,9 +82,9 @@ def get_outage_state(node: Node) -> OutageState | None:
 
 
 def get_drain_notes(node: Node | None) -> tuple[str, ...]:
-    """Return a note for the drain of a lost node, and nothing for other nodes."""
+    """Return a note for the drain of an unreachable node, and nothing for other nodes."""
     state = get_outage_state(node) if node else None
-    if state is None or state.outcome != LOST.outcome:
+    if state is None or state.outcome != UNREACHABLE.outcome:
         return ()
     return (f"the node {state.description}, so evicted pods stay Terminating: {state.remedy}",)
 
@@ -92,9 +96,9 @@ def explain_node_outage(view: View, moment: Moment, node: Node) -> tuple[GateChe
 
 
 def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tuple[GateCheck, ...]:
-    """Return the same for one pod, or () unless it is stuck on a node that is down."""
+    """Like ``explain_node_outage``, for one pod. Return () unless it is stuck on a down node."""
     state, name = get_outage_state(node), "/".join(pod.key)
-    if state is None or state.outcome not in {LOST.outcome, OUT_OF_SERVICE.outcome}:
+    if state is None or state.outcome not in {UNREACHABLE.outcome, OUT_OF_SERVICE.outcome}:
         return ()
     if pod.is_terminal or pod.is_of_its_node:
         return ()
@@ -107,7 +111,7 @@ def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tupl
 def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tuple[GateCheck, ...]:
     since, message = None, f"node {node.name} {state.description}"
     if taints := out_of_service_taint.get_out_of_service_taints(node):
-        since, message = taints[0].time_added, f"{message} ({', '.join(status.effects)})"
+        since, message = taints[0].time_added, f"{message} ({', '.join(status.taint_effects)})"
         if (record := out_of_service_taint.read_taint_record(node)) and record.at == since:
             author = "the controller" if record.by == "controller" else "`unmoor rescue`"
             message += f", set by {author}: {record.proof}"
@@ -117,7 +121,7 @@ def _build_gates(node: Node, state: OutageState, status: LostNodeStatus) -> tupl
     if state.outcome in {SHUTTING_DOWN.outcome, NOT_READY.outcome}:
         return (first,)  # a running kubelet stops its pods and unmounts their volumes
     next_steps = list(describe_next_steps(status))
-    if not status.effects and any(pod.deleted_at for pod in status.pods):
+    if not status.taint_effects and any(pod.deleted_at for pod in status.pods):
         next_steps.append(
             "a deleted pod stays Terminating and keeps its volumes, so waiting does not release it"
         )

@@ -35,7 +35,7 @@ def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> Unsch
         "the controller's plans come from the bin packing solver"
     )
     nodes, offers = plan.unschedulable.destinations(key)
-    closest = sorted(nodes, key=lambda fs: (rank_failures(fs), rank_limit_failures(fs)))
+    closest = sorted(nodes, key=lambda unmet: (rank_failures(unmet), rank_limit_failures(unmet)))
     destinations = (
         *(_build_destination("node", failures) for failures in closest[:MAX_DESTINATIONS]),
         *(
@@ -52,6 +52,8 @@ def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> Unsch
 
 
 def _build_destination(kind: str, failures: FilterFailures) -> RejectedDestination:
-    where = failures[0].destination
+    destination = failures[0].destination
     missing = (UnmetConstraint(str(f.constraint), f.subject, str(f), f.shortfall) for f in failures)
-    return RejectedDestination(f"{kind} {where}" if where else "any node", tuple(missing))
+    return RejectedDestination(
+        f"{kind} {destination}" if destination else "any node", tuple(missing)
+    )

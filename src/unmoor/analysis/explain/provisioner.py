@@ -1,4 +1,4 @@
-"""Explains a provisioner: launch gates, disruption budgets, and verdicts for its nodes.
+"""Explains a provisioner: whether it can launch, its budgets, and verdicts for its nodes.
 
 Removals are not simulated; ``explain node`` and ``plan`` do that.
 """

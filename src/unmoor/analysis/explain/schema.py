@@ -1,4 +1,7 @@
-"""The output schema of ``unmoor explain -o json``."""
+"""The output schema of ``unmoor explain -o json``.
+
+A gate is one named check that an object passes or fails, such as "PDBs". It is not a feature gate.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,11 @@ class GateSection(ReportStruct):
 
 
 class UnmetConstraint(ReportStruct):
-    """One unmet constraint. ``short`` is in millicores, bytes or a count, else 0."""
+    """One unmet constraint.
+
+    ``short`` is the missing amount, in millicores, bytes or a count. It is 0 if the constraint is
+    not about an amount.
+    """
 
     constraint: str
     subject: str
@@ -71,9 +78,11 @@ class UnschedulablePod(ReportStruct):
 
 
 class Explanation(ReportStruct):
-    """A one-word outcome, a summary sentence, the deciding gates, and the details.
+    """The result of ``unmoor explain``.
 
-    ``moves`` maps ``namespace/name`` of each pod to its expected destination.
+    ``outcome`` is a keyword for scripts, ``answer`` a summary sentence, and ``because`` the gates
+    that decided the outcome. ``moves`` maps ``namespace/name`` of each pod to its expected
+    destination.
     """
 
     object: str

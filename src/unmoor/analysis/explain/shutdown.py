@@ -39,7 +39,10 @@ _INACTIVE = GateCheck(
 
 
 class ShutdownExplanation(Explanation, frozen=True):
-    """``schedule``: None when no phases are known, or the node is down already."""
+    """An explanation with the phases in which the pods would be stopped.
+
+    ``schedule`` is None if no phases are configured or known, or if the node is already down.
+    """
 
     schedule: ShutdownSchedule | None = None
 
@@ -51,55 +54,56 @@ def explain_shutdown(
     explanation = _explain_graceful(view, node, overrides)
     if (state := outage.get_outage_state(node)) is None:
         return explanation
-    answer, because = (
-        f"Node {node.name} {state.description}.",
-        outage.explain_node_outage(view, moment, node),
-    )
-    if state.outcome in {outage.LOST.outcome, outage.OUT_OF_SERVICE.outcome}:
-        return ShutdownExplanation(explanation.object, state.outcome, answer, because)
+    summary = f"Node {node.name} {state.description}."
+    gates = outage.explain_node_outage(view, moment, node)
+    if state.outcome in {outage.UNREACHABLE.outcome, outage.OUT_OF_SERVICE.outcome}:
+        return ShutdownExplanation(explanation.object, state.outcome, summary, gates)
     return replace(
-        explanation, outcome=state.outcome, answer=answer, because=(*because, *explanation.because)
+        explanation, outcome=state.outcome, answer=summary, because=(*gates, *explanation.because)
     )
 
 
 def _explain_graceful(view: View, node: Node, overrides: ShutdownOverrides) -> ShutdownExplanation:
-    ref, preview = (f"node/{node.name}", shutdown_preview.preview_shutdown(view, node, overrides))
+    ref = f"node/{node.name}"
+    preview = shutdown_preview.preview_shutdown(view, node, overrides)
     if preview is None:
-        answer = f"The shutdown configuration of node {node.name} is unknown."
-        return ShutdownExplanation(ref, "unknown", answer, (_UNKNOWN,))
-    plan, problems = preview.schedule, tuple(_find_problems(view, node, preview))
-    facts = {"configured by": "the command line" if overrides.config else names.SHUTDOWN_CONFIG}
-    if preview.error or not plan.phases:
-        answer = f"A shutdown of node {node.name} is not delayed: its pods get no grace period."
-        return ShutdownExplanation(ref, "inactive", answer, problems or (_INACTIVE,), facts)
-    facts["limit"] = shutdown_preview.describe_limit(plan)
+        summary = f"The shutdown configuration of node {node.name} is unknown."
+        return ShutdownExplanation(ref, "unknown", summary, (_UNKNOWN,))
+    schedule, problems = preview.schedule, tuple(_find_problems(view, node, preview))
+    details = {"configured by": "the command line" if overrides.config else names.SHUTDOWN_CONFIG}
+    if preview.error or not schedule.phases:
+        summary = f"A shutdown of node {node.name} is not delayed: its pods get no grace period."
+        return ShutdownExplanation(ref, "inactive", summary, problems or (_INACTIVE,), details)
+    details["limit"] = shutdown_preview.describe_limit(schedule)
     if preview.skipped_pods:
-        facts["not stopped"] = f"{join_limited(preview.skipped_pods)} (static, or the agent's own)"
-    cut_off = sum(bool(shutdown_preview.describe_shortfall(pod)) for pod in plan.pods)
-    answer = (
-        f"A shutdown of node {node.name} stops {pluralize(len(plan.pods), 'pod')} in up to "
-        f"{plan.total_s}s; {f'{cut_off} may be' if cut_off else 'none is'} cut off."
+        details["not stopped"] = (
+            f"{join_limited(preview.skipped_pods)} (static, or the agent's own)"
+        )
+    cut_off = sum(bool(shutdown_preview.describe_shortfall(pod)) for pod in schedule.pods)
+    summary = (
+        f"A shutdown of node {node.name} stops {pluralize(len(schedule.pods), 'pod')} in up to "
+        f"{schedule.total_s}s; {f'{cut_off} may be' if cut_off else 'none is'} cut off."
     )
-    if any(shutdown_preview.find_early_csi_plugins(view, node, plan)):
-        answer += " A CSI node plugin stops too early."
+    if any(shutdown_preview.find_early_csi_plugins(view, node, schedule)):
+        summary += " A CSI node plugin stops too early."
     outcome = "at-risk" if problems else "graceful"
-    return ShutdownExplanation(ref, outcome, answer, problems, facts, schedule=plan)
+    return ShutdownExplanation(ref, outcome, summary, problems, details, schedule=schedule)
 
 
 def _find_problems(view: View, node: Node, preview: ShutdownPreview) -> Iterator[GateCheck]:
-    plan = preview.schedule
-    if plan.exceeds_limit:
+    schedule = preview.schedule
+    if schedule.exceeds_limit:
         yield GateCheck(
             "limit",
             GateResult.REFUSE,
-            shutdown_preview.describe_limit(plan),
+            shutdown_preview.describe_limit(schedule),
             remedy=shutdown_preview.RAISE_LIMIT_REMEDY,
         )
     if preview.error:
         remedy = "run `unmoor agent --check-config` on the node"
         yield GateCheck("agent", GateResult.REFUSE, preview.error, remedy=remedy)
         return
-    for number, phase in enumerate(plan.phases, start=1):
+    for number, phase in enumerate(schedule.phases, start=1):
         if grace_periods := [pod.requested_grace_s or 0 for pod in phase.pods if pod.is_shortened]:
             message = (
                 f"its {phase.period_s}s are too short for {pluralize(len(grace_periods), 'pod')} "
@@ -111,7 +115,7 @@ def _find_problems(view: View, node: Node, preview: ShutdownPreview) -> Iterator
                 message,
                 remedy=shutdown_preview.MORE_TIME_REMEDY,
             )
-    for plugin, detail in shutdown_preview.find_early_csi_plugins(view, node, plan):
+    for plugin, detail in shutdown_preview.find_early_csi_plugins(view, node, schedule):
         yield GateCheck(
             "/".join(plugin.key),
             GateResult.REFUSE,

@@ -39,7 +39,7 @@ from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Reason, Verdict
 
 MAX_NODE_PASSES = 4_000
-"""The default number of passes for all blockers is this, divided by the remaining nodes."""
+"""Caps the work for all blockers: by default, this many passes divided by the node count."""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),
     removal.MIN_SAVINGS_SETTING: (
@@ -289,8 +289,10 @@ def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
         return (
             "set consolidationPolicy to WhenEmptyOrUnderutilized and consolidateAfter to a duration"
         )
-    also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
-    return f"set spec.consolidation.enabled to true{also}"
+    ttl_remedy = (
+        "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
+    )
+    return f"set spec.consolidation.enabled to true{ttl_remedy}"
 
 
 def _clear_empty_ttl(provisioner: Provisioner) -> _Edit:

@@ -35,12 +35,12 @@ def build_plan(
     moment: Moment,
     scope: PlanScope = PlanScope(),
     progress: Callable[[str], None] = lambda _: None,
-    unedited: Projection | None = None,
+    without_what_if: Projection | None = None,
 ) -> schema.PlanDocument:
     """Return what unmoor would do from ``moment`` on, reporting each stage to ``progress``.
 
-    The view must contain the instance types, and is not modified. For a what-if, ``unedited`` is
-    the cluster without the edits.
+    The view must contain the instance types, and is not modified. If it has what-if edits,
+    ``without_what_if`` is the original cluster, which is also planned for comparison.
     """
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
@@ -52,9 +52,9 @@ def build_plan(
             f"command {len(commands)}: {command.method} of {pluralize(len(command.nodes), 'node')}"
         )
     baseline = None
-    if unedited is not None and planner.is_complete:
+    if without_what_if is not None and planner.is_complete:
         progress("planning without the what-if")
-        baseline = _build_baseline(unedited, planner, commands)
+        baseline = _build_baseline(without_what_if, planner, commands)
     progress("computing the lower bound")
     before = _build_totals(initial)
     return schema.PlanDocument(
@@ -74,16 +74,16 @@ def build_plan(
 
 
 def _build_baseline(
-    unedited: Projection, edited: Planner, commands: list[schema.PlanCommand]
+    without_what_if: Projection, what_if: Planner, commands: list[schema.PlanCommand]
 ) -> schema.PlanBaseline | None:
-    baseline = Planner(unedited, replace(edited.scope, deleted=()))
-    extra_pods = _count_unscheduled_pods(edited, commands) - _count_unscheduled_pods(
+    baseline = Planner(without_what_if, replace(what_if.scope, deleted=()))
+    extra_pods = _count_unscheduled_pods(what_if, commands) - _count_unscheduled_pods(
         baseline, list(baseline)
     )
     if not baseline.is_complete:
         return None
     return schema.PlanBaseline(
-        _build_totals(baseline.projection), extra_pods, baseline.is_final and edited.is_final
+        _build_totals(baseline.projection), extra_pods, baseline.is_final and what_if.is_final
     )
 
 
@@ -206,7 +206,8 @@ def _build_warnings(initial: Projection, commands: list[schema.PlanCommand]) -> 
         )
     for command in commands:
         exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
-        if exhausted and not select_methods({command.method}):
+        is_manual_deletion = not select_methods({command.method})
+        if exhausted and is_manual_deletion:
             yield (
                 f"the drain of {format_names(command.nodes)} waits until {format_names(exhausted)} "
                 "allows an eviction"

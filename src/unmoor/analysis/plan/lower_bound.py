@@ -139,7 +139,7 @@ def _classify_node(
     prices: Mapping[tuple[str, str, str], float],
     unremovable: Collection[str],
 ) -> NodeOptions:
-    """A machine without a node counts as removable, since it will be once registered."""
+    """A machine without a node counts as removable, since it can be removed once it registers."""
     labels, node = state_node.labels, ctx.view.node(state_node.name)
     capacity_type = names.get_capacity_type(labels)
     price = prices.get(

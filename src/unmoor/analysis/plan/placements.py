@@ -67,7 +67,7 @@ class PlacementPredictor:
             launched[m.name].name: _build_variants(projection, simulation, m, launched[m.name])
             for m in command.replacements
         }
-        method_specs = select_methods({command.method})
+        method_specs = select_methods({command.method})  # empty for a manual node deletion
         request = Drain(
             [ref.name for ref in command.nodes],
             command.plan,
@@ -88,7 +88,8 @@ class PlacementPredictor:
 
     def _apply_soft_taints(self, view: Projection, command: Command) -> None:
         """Compute the soft-tainted nodes for this command, preferring those already tainted."""
-        if not (view.settings.soft_taints and select_methods({command.method})):
+        is_manual_deletion = not select_methods({command.method})
+        if is_manual_deletion or not view.settings.soft_taints:
             return
         for node in view.sorted(kinds.NODES):
             if node.has_soft_taint != (node.name in self._tainted):
@@ -106,7 +107,10 @@ class PlacementPredictor:
 def _build_variants(
     view: View, simulation: SchedulingSimulation, machine: NewMachine, node: Node
 ) -> list[StateNode]:
-    """Return the empty replacement as each type the cloud may pick, the expected one first."""
+    """Return one empty node for each instance type that the cloud may launch for a machine.
+
+    The expected type comes first.
+    """
     template, types = simulation.get_launch_options(machine.provisioner)
     expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], DaemonSetTracker(view).all
     common = {k: v for k, v in node.metadata.labels.items() if k not in expected.labels}

@@ -1,4 +1,4 @@
-"""Runs the controller's disruption loop on a projection to produce a plan's commands.
+"""Runs the controller's disruption loop on a copy of the cluster (the projection) to build a plan.
 
 Commands come only from the controller's own methods.
 """
@@ -31,7 +31,10 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_NODE_STEPS = 50_000
-"""The default command limit is this, divided by the node count: each pass visits all nodes."""
+"""By default a plan has at most this many commands divided by the node count.
+
+Each command takes a pass over all nodes.
+"""
 MIN_STEPS = 10
 DEFAULT_WAIT_S = 900.0
 ROUNDING_S = 0.05
@@ -61,7 +64,11 @@ class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Planner:
-    """Iterate once to apply commands to ``projection``; attributes then hold the result."""
+    """Produces the commands of a plan. Iterate over it once.
+
+    Each command is applied to ``projection``. Afterwards the attributes describe how the plan
+    ended.
+    """
 
     def __init__(
         self,
@@ -78,6 +85,7 @@ class Planner:
         self.projection, self.scope = projection, scope
         self.end_reason = ""
         self.is_complete = False
+        """Planning ended because no method had another command, and was not cut short."""
         self.is_final = False
         """The plan is complete, and a longer wait would not change it."""
         self.verdicts: tuple[Verdict, ...] = ()
@@ -143,8 +151,8 @@ class Planner:
                 self._nominations = _get_nominations(ctx)
                 return self._predictor.predict(proposal.command, ctx)
             has_changed = is_first and self.scale_up.sync(index)
-            arrival_s = 0.0 if has_changed else self.scale_up.next_ready_s
-            wait_s = _get_next_pass_s(ctx, proposal.verdicts, arrival_s)
+            next_ready_s = 0.0 if has_changed else self.scale_up.next_ready_s
+            wait_s = _get_next_pass_s(ctx, proposal.verdicts, next_ready_s)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
             self.projection.advance_time(wait_s)
@@ -207,13 +215,13 @@ def _build_reservations(
 
 
 def _get_next_pass_s(
-    ctx: DisruptionContext, verdicts: tuple[Verdict, ...], arrival_s: float
+    ctx: DisruptionContext, verdicts: tuple[Verdict, ...], next_ready_s: float
 ) -> float:
     """Return seconds until the first pass after a timer or a launch ends, else infinity."""
     delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
     if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
         delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]
-    if arrival_s < inf:
-        delays.append(arrival_s)
+    if next_ready_s < inf:
+        delays.append(next_ready_s)
     poll_s = max(ctx.view.settings.timing.disruption_interval_s, 1.0)
     return ctx.moment.until_tick_s(poll_s, min(delays) - ROUNDING_S) if delays else inf

@@ -1,8 +1,8 @@
-"""An in-memory copy of the cluster on which a plan's commands are applied.
+"""The projection: an editable copy of the cluster that shows its state after a plan's commands.
 
-Nodes are removed, replacements launch as the offering that the cloud would pick, pods move as
-planned, the history grows and time passes. Machines get the conditions that a running controller
-would write. The source view is never modified.
+As each command is applied, nodes are removed, replacements launch as the offering that the cloud
+would pick, pods move as planned, the history grows and time passes. Machines get the conditions
+that a running controller would write. The source view is never modified.
 """
 
 from __future__ import annotations
@@ -121,14 +121,18 @@ class Projection(View):
     def update_conditions(
         self, sources: Iterable[Callable[..., disruption_conditions.ConditionResult]]
     ) -> None:
-        """Update Machine conditions. Replacements are skipped, or a short TTL would loop."""
+        """Update the conditions of the Machines that were in the input.
+
+        Machines that the plan launched are skipped. With a short TTL they would expire and be
+        replaced again, and the plan would never end.
+        """
         for pool in self.sorted(kinds.PROVISIONERS):
             for machine in () if validate(pool) else self.list_original_machines(pool.name):
                 updates = [compute(self, machine, pool, self.moment) for compute in sources]
                 self.set_conditions(machine, updates)
 
     def list_original_machines(self, provisioner: str) -> list[Machine]:
-        """Return a provisioner's managed machines, except launched and deleted ones."""
+        """Return a provisioner's managed machines, except those deleted or launched by the plan."""
         return [
             machine
             for machine in self.machines_launched_by(provisioner)
@@ -199,13 +203,13 @@ class Projection(View):
         self._move(replace(pod, status=status), node)
 
     def _move(self, pod: Pod, node: str) -> None:
-        """The replacement pod keeps the name, so that it can be followed through the plan."""
+        """Move a pod. It keeps its name, so that it can be followed through the plan."""
         now = self.moment.wall
         spec, status = replace(pod.spec, node_name=node), replace(pod.status, start_time=now)
         self.put(with_meta(replace(pod, spec=spec, status=status), creation_timestamp=now))
 
     def _delete_pod(self, pod: Pod) -> None:
-        """A pod that is not recreated permanently reduces what its PDBs allow."""
+        """Delete a pod that is not recreated. Its PDBs allow one disruption fewer from now on."""
         self.drop(pod)
         if pod.is_ready and not (pod.is_daemon_or_static or pod.is_deleting):
             for pdb in drain.get_pdbs(self, pod):

@@ -113,7 +113,7 @@ class ScaleUpSimulator:
         return True
 
     def _launch(self, machine: Machine) -> Iterator[PlanReplacement]:
-        """Launch nothing if no known instance type matches the machine."""
+        """Launch a machine, unless no known instance type matches it."""
         projection = self._projection
         try:
             requirements = reported = Requirements.from_api(machine.spec.requirements)

@@ -1,4 +1,4 @@
-"""What-if edits of a projection: ``--set``, ``--delete``, ``--image`` and ``--at``.
+"""What-if edits to a copy of the cluster: ``--set``, ``--delete``, ``--image`` and ``--at``.
 
 Each function raises WhatIfError with the problem and the fix. A misspelled edit is rejected rather
 than ignored.

@@ -40,8 +40,9 @@ async def seed_cluster(
     cluster: str,
     report: reader.ManifestReport | None = None,
 ) -> None:
-    """Store all objects. ``cluster`` goes into the settings, unless the objects have some.
+    """Store all objects.
 
+    Unless they include the settings ConfigMap, create one with ``cluster`` as the cluster name.
     Raises Failure for the first object that is rejected, with its source file from ``report``.
     """
     report = report or reader.ManifestReport()

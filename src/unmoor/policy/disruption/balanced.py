@@ -31,12 +31,14 @@ class BalanceWeight(msgspec.Struct):
 
 def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: float | None) -> str:
     """Return why the saving does not justify the disruption, or "" if it does or is off."""
-    factor, sim = ctx.view.settings.balanced_factor, ctx.simulation
-    if factor is None or sim is None:
+    factor, simulation = ctx.view.settings.balanced_factor, ctx.simulation
+    if factor is None or simulation is None:
         return ""
-    removed = _get_candidate_weights(nodes, sim)
+    removed = _get_candidate_weights(nodes, simulation)
     removed_price = sum(weight.price for weight in removed.values())
-    totals = _get_total_weights(ctx, sim) if any(w.disruption for w in removed.values()) else {}
+    totals = (
+        _get_total_weights(ctx, simulation) if any(w.disruption for w in removed.values()) else {}
+    )
     for name in sorted(removed):
         weight, total = removed[name], totals.get(name, BalanceWeight())
         if not weight.disruption:

@@ -155,7 +155,7 @@ def applies_to(budget: Budget, reason: str) -> bool:
 
 
 def is_active(budget: Budget, now: datetime) -> bool:
-    """True when it has no schedule, or its window is open (a hit at or after now - duration)."""
+    """Return whether the budget has no schedule, or one that fired within the last ``duration``."""
     if budget.schedule is None or budget.duration is None:
         return True
     earliest_start = add_seconds(now.astimezone(UTC), -duration.parse(budget.duration))

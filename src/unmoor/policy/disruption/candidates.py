@@ -41,7 +41,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 
 ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
-"""A method's eligibility test. Its verdict is not a refusal if the node should be disrupted."""
+"""A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
 MAX_VERDICTS_PER_REASON = 3
 """Caps the pods reported per node for the same reason."""
 

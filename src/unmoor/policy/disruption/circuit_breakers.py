@@ -102,7 +102,10 @@ def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
 
 
 def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreaker]:
-    """Unschedulable moved pods count for the recovery timeout after their command ends (R3)."""
+    """Open while a pod that a command moved is unschedulable.
+
+    It closes at the latest one recovery timeout after that command ended (R3).
+    """
     limit_s = view.settings.timing.workload_recovery_timeout_s
     for command in view.sorted(DISRUPTIONS):
         finished_at = command.status.finished_at

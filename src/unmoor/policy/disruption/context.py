@@ -1,6 +1,7 @@
 """The context of one disruption pass: a frozen view, a moment and a scheduling simulation.
 
-The simulation is built on first use. It is None until the instance types are known.
+A pass is one evaluation of the whole cluster by the disruption methods. The simulation is built on
+first use. It is None until the instance types are known.
 """
 
 from __future__ import annotations

@@ -56,7 +56,11 @@ def get_node_protection(node: Node, machine: Machine) -> str:
 
 
 def get_pod_protection(pod: Pod, moment: Moment, converted_from: str = "") -> ProtectedPod | None:
-    """Return a workload pod's active protection. ``converted_from`` is its Provisioner's."""
+    """Return the annotation that protects a workload pod now, if any.
+
+    ``converted_from`` is what the node's Provisioner was converted from. cluster-autoscaler's
+    annotation applies only if that is a node group.
+    """
     if pod.is_do_not_evict:
         return ProtectedPod(pod, names.DO_NOT_EVICT)
     safe = pod.metadata.annotations.get(names.SAFE_TO_EVICT)
@@ -66,11 +70,15 @@ def get_pod_protection(pod: Pod, moment: Moment, converted_from: str = "") -> Pr
 
 
 def find_protected_pods(
-    view: View, candidate: Candidate, blocking: Iterable[Pod], moment: Moment
+    view: View, candidate: Candidate, workload_pods: Iterable[Pod], moment: Moment
 ) -> Iterator[ProtectedPod]:
-    """Yield a node's protected pods. ``blocking`` are its pods that may block disruption."""
+    """Yield a node's protected pods.
+
+    ``workload_pods`` are its pods that may block disruption. On a NodePool's node, DaemonSet and
+    static pods are checked too.
+    """
     origin = candidate.provisioner.converted_from
-    annotated = (pod for pod in blocking if pod.metadata.annotations)
+    annotated = (pod for pod in workload_pods if pod.metadata.annotations)
     yield from filter(None, (get_pod_protection(pod, moment, origin) for pod in annotated))
     if origin == names.FROM_NODE_POOL:
         for pod in view.pods_on(candidate.node.name):

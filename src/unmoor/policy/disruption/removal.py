@@ -209,9 +209,10 @@ def _filter_out_same_type(
     type_names: list[str],
     prices: dict[str, float],
 ) -> list[str]:
-    """Keep only types cheaper than every removed node whose own type is among the options.
+    """If a removed node's own type is among the options, keep only types cheaper than it.
 
-    If the replacement would equal a removed node, that node should stay and the others be deleted.
+    Replacing several nodes with a copy of one of them is pointless: that node should stay and the
+    others be deleted.
     """
     removed: dict[str, float] = {}
     for candidate in nodes:

@@ -1,6 +1,7 @@
 """Candidates, commands and proposals: the types that all disruption methods share.
 
-One command runs at a time. A candidate that is not part of it gets a verdict that it must wait.
+A candidate is a node that may be disrupted. A command removes some candidates and may launch
+replacements first. One command runs at a time; other candidates get a verdict that they must wait.
 """
 
 from __future__ import annotations

@@ -81,11 +81,11 @@ def _get_provisioners(scan: CandidateScan) -> dict[str, Provisioner]:
 
 
 def _apply_feature_gate(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
-    """The gate may have been disabled since the condition was set (T042)."""
+    """Reject all candidates if drift was disabled after their condition was set (T042)."""
     if ctx.view.settings.drift_enabled is not False:
         return scan
     message = "featureGates.driftEnabled is false"
-    return _reject_candidates(scan, lambda _: message, Reason.NOT_CONFIGURED)
+    return _reject_without_event(scan, lambda _: message, Reason.NOT_CONFIGURED)
 
 
 def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
@@ -101,7 +101,7 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
                 f"{drifted} of the {len(machines)} machines of {provisioner.display_name} have "
                 f"drifted, more than unmoor.maxDriftedRatio ({max_ratio:g}) allows"
             )
-    return _reject_candidates(
+    return _reject_without_event(
         scan, lambda candidate: blocked.get(candidate.provisioner.name, ""), Reason.TOO_MANY_DRIFTED
     )
 
@@ -124,7 +124,7 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
             )
     if not blocked:
         return scan
-    return _block_candidates(scan, lambda candidate: blocked.get(candidate.provisioner.name))
+    return _reject_with_event(scan, lambda candidate: blocked.get(candidate.provisioner.name))
 
 
 def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> CandidateScan:
@@ -145,7 +145,7 @@ def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> Candid
             blocked.setdefault((node.provisioner.name, _get_drift_signature(node)), rejection)
     if not blocked:
         return scan
-    return _block_candidates(
+    return _reject_with_event(
         scan, lambda c: blocked.get((c.provisioner.name, _get_drift_signature(c)))
     )
 
@@ -172,6 +172,7 @@ def _check_replacement_drifted(
         return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.machine)]
     reason = _strip_names(command.spec.reason, old_names)
+    # A Disruption records the drift that it was meant to fix only as text, in spec.reason.
     if not rolling_replacement.has_cause(reason, _get_drift_signature(candidate)):
         return None
     until = rfc3339(add_seconds(created_at, backoff_s))
@@ -194,15 +195,16 @@ def _get_drift_signature(candidate: Candidate) -> str:
 
 
 def _strip_names(text: str, object_names: Iterable[str]) -> str:
+    """Replace the names with a placeholder, so that messages about two nodes can be compared."""
     for name in sorted(filter(None, object_names), key=len, reverse=True):
         text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", "it", text)
     return text
 
 
-def _reject_candidates(
+def _reject_without_event(
     scan: CandidateScan, get_message: Callable[[Candidate], str], reason: Reason
 ) -> CandidateScan:
-    """Reject, without an event, each candidate for which ``get_message`` returns a message."""
+    """Reject each candidate for which ``get_message`` returns a message."""
     verdicts = {
         candidate.node.uid: reject_candidate(candidate, Method.DRIFT, reason, message)
         for candidate in scan.candidates
@@ -211,10 +213,10 @@ def _reject_candidates(
     return scan.with_verdicts(verdicts)
 
 
-def _block_candidates(
+def _reject_with_event(
     scan: CandidateScan, check: Callable[[Candidate], RemovalRejection | None]
 ) -> CandidateScan:
-    """Reject, with an event on the Node only, each candidate that fails ``check``."""
+    """Reject each candidate that fails ``check``. The event is on the Node, not the Machine."""
     verdicts = {}
     for candidate in scan.candidates:
         if rejection := check(candidate):

@@ -77,7 +77,10 @@ def apply_eviction_order(
 
 
 def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Pod]) -> list[Pod]:
-    """Return pods at least as large as all ``awaited`` and unequal in size to any ``earlier``."""
+    """Return the pods that are at least as large as every ``awaited`` pod.
+
+    A pod of the same size as one in ``earlier`` is left out, since that one goes first.
+    """
     requests = RequestsCache()
     sizes = {pod.uid: get_pod_size(pod, requests) for pod in due}
     min_size, largest = 0, max(sizes.values())
@@ -85,8 +88,10 @@ def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Po
         min_size = max(min_size, get_pod_size(pod, requests))
         if min_size > largest:
             return []
-    taken = {get_pod_size(pod, requests) for pod in earlier}
-    return [pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in taken]
+    earlier_sizes = {get_pod_size(pod, requests) for pod in earlier}
+    return [
+        pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in earlier_sizes
+    ]
 
 
 def _defer_behind_stateful_sets(
@@ -94,7 +99,7 @@ def _defer_behind_stateful_sets(
 ) -> list[Pod]:
     """Drop pods that are smaller than a StatefulSet pod which is about to be recreated.
 
-    Its size is taken from a sibling. Without one, it is assumed to be the largest.
+    Its size is earlier_sizes from a sibling. Without one, it is assumed to be the largest.
     """
     since_s = moment.since_s(command.status.phase_since) - view.settings.load_balancer_wait_s
     if not due or since_s >= ORDERING_TIMEOUT_S:
@@ -193,8 +198,8 @@ def _lacks_replacement_pod(view: View, command: Disruption, owner: EvictionPrior
     desired = (
         workload_recovery.get_desired_ready(view, m) for m in command.moved if m.uid == owner.uid
     )
-    is_short = sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
-    return is_short and (is_terminating or owner.kind == STATEFUL_SETS.kind)
+    lacks_pods = sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
+    return lacks_pods and (is_terminating or owner.kind == STATEFUL_SETS.kind)
 
 
 def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
@@ -251,8 +256,8 @@ def _is_recreating_pod(view: View, owner: MovedOwner) -> bool:
     if owner.kind != STATEFUL_SETS.kind:
         return False
     pods = view.pods_owned_by(owner.uid)
-    is_short = len(pods) < workload_recovery.get_desired_ready(view, owner)
-    return is_short and all(pod.is_ready and not pod.is_deleting for pod in pods)
+    lacks_pods = len(pods) < workload_recovery.get_desired_ready(view, owner)
+    return lacks_pods and all(pod.is_ready and not pod.is_deleting for pod in pods)
 
 
 def _get_owner_uid(pod: Pod) -> str:

@@ -1,4 +1,4 @@
-"""Selects the likely next candidates for a PreferNoSchedule taint while a command runs.
+"""Selects the likely next candidates for a soft (PreferNoSchedule) taint while a command runs.
 
 These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates.
 The command's own destinations, protected nodes and observed nodes are excluded. Nodes that are

@@ -1,6 +1,6 @@
 """Capacity that running disruption commands reserve for the pods that they move.
 
-Other solves must leave that capacity to those pods, and launch nothing for them.
+Other scheduling simulations must leave that capacity to those pods, and launch nothing for them.
 """
 
 from __future__ import annotations

@@ -34,7 +34,10 @@ from unmoor.policy.termination.eviction_waves import build_eviction_waves
 MAX_ORDER_SEARCH_NODES = 500
 """Scoring each pod on more nodes would take longer than the rest of the pass."""
 MAX_SCORES = 300_000
-"""Orders times pods times nodes: a few seconds. Up to 100 nodes, each order runs twice."""
+"""Caps simulated orders times pods times nodes, which keeps a search to a few seconds.
+
+With up to 100 nodes, each order is simulated twice.
+"""
 SETUP_COST_PODS = 10
 """Setting up a simulation costs as much as binding this many pods."""
 MAX_ATTEMPTS = 4

@@ -25,7 +25,11 @@ def predict_drain(ctx: DisruptionContext, request: Drain) -> DrainPrediction:
 
 
 class DrainPrediction:
-    """Each part is computed when it is first read, since simulations use up the pass's budget."""
+    """The predicted results of a drain.
+
+    Each is computed when it is first read, since a pass may only run a limited amount of
+    simulation.
+    """
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
         self._ctx, self._request = ctx, request
@@ -42,7 +46,7 @@ class DrainPrediction:
 
     @property
     def unschedulable(self) -> frozenset[Key]:
-        """The pods that may stay Pending in the best order, if only after an unlucky tie-break."""
+        """The pods that may stay Pending in the best order, even if only after an unlucky tie."""
         return frozenset(pod.key for pod in self._order.unschedulable)
 
     @cached_property

@@ -1,4 +1,4 @@
-"""Adds surge machines to a rolling replacement.
+"""Adds surge machines to a rolling replacement: extra machines beyond what bin packing needs.
 
 If kube-scheduler is expected to leave a pod Pending in every eviction order, provisioning would
 launch a machine for it after the eviction. That machine is launched beforehand instead.

@@ -38,20 +38,23 @@ class _AgentFields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=Tr
 
 
 def is_terminated_by_agent(pod: Pod, own_pod: str) -> bool:
-    """False for finished pods, the agent's own, and static pods, which the API cannot stop."""
+    """Return whether the agent stops this pod during a shutdown.
+
+    It skips finished pods, its own pod, and static pods, which cannot be stopped through the API.
+    """
     return not (pod.is_terminal or pod.is_static or "/".join(pod.key) == own_pod)
 
 
 def encode(agent: AgentAnnotation) -> str:
     """Return the annotation's value; equal settings give equal text."""
     config = agent.config
-    table = [
+    periods_by_priority = [
         {"priority": b.priority, shutdown_config.SECONDS: b.period_s} for b in config.by_priority
     ]
     document = {
         shutdown_config.PERIOD: format_go(config.period_s),
         shutdown_config.CRITICAL_PERIOD: format_go(config.critical_period_s),
-        shutdown_config.BY_PRIORITY: table,
+        shutdown_config.BY_PRIORITY: periods_by_priority,
         "featureGates": {
             shutdown_config.GATE: config.gate,
             shutdown_config.PRIORITY_GATE: config.priority_gate,
@@ -62,7 +65,10 @@ def encode(agent: AgentAnnotation) -> str:
 
 
 def read_agent_annotation(node: Node) -> AgentAnnotation | None:
-    """Read the annotation; None without one. An invalid one is inactive, with an ``error``."""
+    """Read the annotation, or return None if the node has none.
+
+    An invalid annotation gives a configuration with graceful shutdown disabled, and an ``error``.
+    """
     text = node.metadata.annotations.get(names.SHUTDOWN_CONFIG)
     if text is None:
         return None

@@ -78,9 +78,10 @@ def is_controller_attach_enabled(node: Node) -> bool:
 
 
 def needs_volumes(pod: Pod) -> bool:
-    """False once the pod has finished, or is terminating with no container running.
+    """Return False once the pod has finished, or is terminating with no container running.
 
-    Only the kubelet reports that a container has stopped: without it, the pod must be removed.
+    Only the kubelet reports that a container has stopped. If the kubelet is down, the volumes are
+    needed until the Pod object is removed.
     """
     if pod.is_terminal:
         return False
@@ -118,7 +119,10 @@ class AttachmentState(msgspec.Struct, frozen=True):
 
 
 class DetachDecision(StrEnum):
-    """What to do with an unneeded volume. The last two are the forced-detach metric reasons."""
+    """What to do with a volume that no pod needs.
+
+    The last two values are also the ``reason`` label of the forced-detach metric.
+    """
 
     WAIT = "wait"
     VERIFY = "verify"

@@ -24,20 +24,27 @@ PRIORITY_GATE = "GracefulNodeShutdownBasedOnPodPriority"
 CRITICAL_PRIORITY = 2_000_000_000
 """Pods of this priority and above are critical."""
 MAX_TOTAL_S = duration.MAX_DURATION_NS // 10**9
-"""The longest Go duration, 292 years: the table has the same limit as the two periods."""
+"""The longest Go duration, 292 years. It limits both periods and the sum of all buckets."""
 _SIMILARITY = 0.8
 """An unknown key at least this similar to a known one counts as a misspelling."""
 
 
 class Bucket(msgspec.Struct, frozen=True, rename="camel"):
-    """Pods from ``priority`` up to the next bucket's get ``period_s`` whole seconds."""
+    """One entry of ``shutdownGracePeriodByPodPriority``.
+
+    Pods from ``priority`` up to the next entry's priority get ``period_s`` whole seconds to stop.
+    """
 
     priority: int
     period_s: int
 
 
 class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The three fields and the two feature gates, with the kubelet's defaults."""
+    """The three shutdown fields and two feature gates, with the kubelet's defaults.
+
+    ``gate`` is GracefulNodeShutdown and ``priority_gate`` is
+    GracefulNodeShutdownBasedOnPodPriority.
+    """
 
     period_s: float = 0.0
     critical_period_s: float = 0.0
@@ -47,7 +54,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     @property
     def buckets(self) -> tuple[Bucket, ...]:
-        """The effective table, lowest priority first; equal priorities keep their order."""
+        """The buckets in effect, lowest priority first. Equal priorities keep their order."""
         if not self.gate:
             return ()
         if self.priority_gate and self.by_priority:
@@ -206,7 +213,7 @@ def _parse_gate(name: str, value: object, errors: list[str]) -> bool:
 
 
 def _parse_duration_s(field: str, value: object, errors: list[str]) -> float | None:
-    """0 when absent, None when unreadable."""
+    """Return the duration in seconds: 0 if it is absent, None if it is invalid."""
     if value is None:
         return 0.0
     if not isinstance(value, str):

@@ -66,13 +66,13 @@ class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
     node: str
     rescue_command: str
     is_ready: bool
-    effects: tuple[str, ...]
+    taint_effects: tuple[str, ...]
     pods: tuple[StuckPod, ...]
     volumes: tuple[StuckVolume, ...]
 
     @property
     def pods_left(self) -> tuple[str, ...]:
-        return tuple(pod.name for pod in self.pods if not _remains_on_node(pod, self.effects))
+        return tuple(pod.name for pod in self.pods if not _remains_on_node(pod, self.taint_effects))
 
     @property
     def volumes_left(self) -> tuple[str, ...]:
@@ -80,7 +80,7 @@ class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_clean(self) -> bool:
-        """Nothing is left that the taint would remove."""
+        """Whether no pod or volume is left that the out-of-service taint would remove."""
         return not self.pods_left and not self.volumes_left
 
 
@@ -103,7 +103,7 @@ def get_lost_node_status(view: View, node: Node, moment: Moment) -> LostNodeStat
         node=node.name,
         rescue_command=format_rescue_command(node),
         is_ready=node.is_ready,
-        effects=effects,
+        taint_effects=effects,
         pods=(*(stuck_pod for _, stuck_pod in pods), *unreadable),
         volumes=tuple(sorted(volumes, key=lambda volume: volume.name)),
     )
@@ -111,7 +111,7 @@ def get_lost_node_status(view: View, node: Node, moment: Moment) -> LostNodeStat
 
 def describe_next_steps(status: LostNodeStatus) -> tuple[str, ...]:
     """Describe what happens next and when. Return () for a Ready, untainted node."""
-    if status.is_ready and not status.effects:
+    if status.is_ready and not status.taint_effects:
         return ()
     return (*_describe_pods(status), *_describe_volumes(status))
 
@@ -169,7 +169,7 @@ def _build_stuck_pod(node: Node, pod: Pod, moment: Moment) -> StuckPod:
 
 
 def _get_toleration_s(pod: Pod, taint: Taint) -> int | None:
-    """The first matching toleration counts. None: without a limit."""
+    """Return the seconds of the first matching toleration, or None if it has no time limit."""
     for rule in pod.spec.tolerations:
         if tolerates(rule, taint):
             return None if rule.toleration_seconds is None else max(rule.toleration_seconds, 0)
@@ -206,7 +206,7 @@ def _describe_pods(status: LostNodeStatus) -> list[str]:
     if terminating := by_state[StuckPodState.TERMINATING]:
         if status.is_ready:
             next_step = "handled by the kubelet, since the node is Ready"
-        elif status.effects:
+        elif status.taint_effects:
             next_step = "force deleted at the pod garbage collector's next pass (every 20 s)"
         else:
             next_step = "stuck until the node returns or is tainted out-of-service"
@@ -218,12 +218,12 @@ def _describe_pods(status: LostNodeStatus) -> list[str]:
         )
     if (
         (bound := by_state[StuckPodState.BOUND])
-        and status.effects
-        and NO_EXECUTE not in status.effects
+        and status.taint_effects
+        and NO_EXECUTE not in status.taint_effects
     ):
         messages.append(
-            f"{format_items(bound, 'pod')}: not deleted by effect {status.effects[0]}, which only "
-            "releases pods that are already terminating; use NoExecute, or delete the pods"
+            f"{format_items(bound, 'pod')}: not deleted by effect {status.taint_effects[0]}, which "
+            "only releases pods that are already terminating; use NoExecute, or delete the pods"
         )
     if tolerating := by_state[StuckPodState.TOLERATING]:
         messages.append(
@@ -245,7 +245,7 @@ def _describe_detach(status: LostNodeStatus, volume: StuckVolume) -> str:
         return "being detached by the CSI attacher"
     if volume.is_still_needed:
         return "attached for a pod that is not deleted"
-    if status.effects or not volume.is_mounted:
+    if status.taint_effects or not volume.is_mounted:
         return "detached as soon as the pod is gone"
     return (
         "force detached 6 minutes after the pod is gone, which can corrupt data if the machine is "

@@ -21,7 +21,7 @@ ERRORS_METRIC = "pod_gc_collector_force_delete_pod_errors_total"
 
 
 class GCReason(StrEnum):
-    """The four passes, in their order; the values are those of the metrics' ``reason`` label."""
+    """Why a pod is collected, in the order of the checks. Values are the metric's ``reason``."""
 
     TERMINATED = "terminated"
     OUT_OF_SERVICE = "out-of-service"
@@ -57,9 +57,10 @@ def _sort_key(pod: Pod) -> tuple[bool, float, str, str]:
 def get_gc_reason(
     pod: Pod, node: Node | None, options: ControllerManagerOptions
 ) -> GCReason | None:
-    """Return which of the other three passes deletes the pod. ``node`` is from the cache.
+    """Return why the pod is collected, other than for exceeding the terminated pod threshold.
 
-    ``ORPHANED`` applies only after the quarantine, and if a live read also finds no node.
+    ``node`` is from the cache. ``ORPHANED`` applies only after the quarantine, and if a live read
+    also finds no node.
     """
     if is_blocked_on_finalizers(pod):
         return None
@@ -73,7 +74,7 @@ def get_gc_reason(
 
 
 def build_status_patch(pod: Pod, reason: GCReason, now: datetime) -> JSON | None:
-    """Return the strategic merge patch that must succeed before the deletion; None for none."""
+    """Return the strategic merge patch that must succeed before the deletion, if one is needed."""
     if pod.is_terminal:
         return None
     status: JSON = {"phase": "Failed"}

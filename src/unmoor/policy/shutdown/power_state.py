@@ -39,7 +39,7 @@ class LeaseHeartbeat(msgspec.Struct, frozen=True):
     has_renewed: bool = False
 
     def is_renewing(self, moment: Moment) -> bool:
-        """True when the kubelet was seen to run, and has not fallen silent since."""
+        """Whether a Lease renewal was observed, and the Lease has not expired since."""
         return self.has_renewed and moment.mono < self.silent_at
 
 
@@ -64,7 +64,11 @@ class PowerReading(msgspec.Struct, frozen=True):
 def update_heartbeat(
     view: View, node: Node, previous: LeaseHeartbeat | None, moment: Moment
 ) -> LeaseHeartbeat:
-    """Update ``previous``. The Lease's timestamp is used once; later only changes count."""
+    """Return ``previous`` updated from the Lease.
+
+    The Lease's timestamp comes from the node's clock, so it is trusted only on the first read.
+    After that, only a change of the timestamp counts as a heartbeat.
+    """
     lease = view.get(LEASES, node.name, names.NODE_LEASES)
     renew_time = None if lease is None else lease.spec.renew_time
     if previous is not None:

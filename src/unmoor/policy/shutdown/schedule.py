@@ -19,7 +19,7 @@ _BUILT_IN_CLASSES = {
 
 
 class PriorityGroup(msgspec.Struct, frozen=True):
-    """A bucket with its pods. ``ends_by_s``: the sum of this period and of all lower ones."""
+    """A bucket with its pods. ``ends_by_s`` is the sum of its period and all earlier ones."""
 
     bucket: Bucket
     pods: tuple[Pod, ...]
@@ -74,14 +74,17 @@ class ShutdownSchedule(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
 
 
 def get_priority(pod: Pod) -> int:
-    """``spec.priority``. A static pod may have only the name of a built-in class (R70)."""
+    """Return ``spec.priority``, or that of the built-in class that a static pod names (R70)."""
     if pod.spec.priority is not None:
         return pod.spec.priority
     return _BUILT_IN_CLASSES.get(pod.spec.priority_class_name, 0)
 
 
 def group_by_priority(buckets: Sequence[Bucket], pods: Iterable[Pod]) -> tuple[PriorityGroup, ...]:
-    """Put each pod into the highest of the ascending ``buckets`` not above it, else the lowest."""
+    """Put each pod into the highest bucket whose priority does not exceed the pod's.
+
+    ``buckets`` must be ascending. A pod below all of them goes into the lowest.
+    """
     if not buckets:
         return ()
     bounds = [bucket.priority for bucket in buckets]
@@ -98,13 +101,16 @@ def group_by_priority(buckets: Sequence[Bucket], pods: Iterable[Pod]) -> tuple[P
 
 
 def get_grace_override_s(pod: Pod, period_s: int) -> int:
-    """The grace override of a pod in a phase: its own grace, at most the period. May be 0."""
-    own_s = pod.spec.termination_grace_period_seconds
-    return period_s if own_s is None else max(min(own_s, period_s), 0)
+    """Return the pod's grace period, capped by the period of its phase. It may be 0."""
+    pod_grace_s = pod.spec.termination_grace_period_seconds
+    return period_s if pod_grace_s is None else max(min(pod_grace_s, period_s), 0)
 
 
 def get_effective_grace_s(pod: Pod, override_s: int | None) -> int:
-    """Seconds from SIGTERM to SIGKILL: a deletion under way may shorten them; at least 1."""
+    """Return the seconds from SIGTERM to SIGKILL, at least 1.
+
+    A deletion that is already in progress may shorten them.
+    """
     limits = (pod.metadata.deletion_grace_period_seconds, override_s)
     return max(min((limit for limit in limits if limit is not None), default=pod.grace_s), 1)
 
@@ -136,14 +142,14 @@ def build_schedule(
 
 
 def _schedule_pod(pod: Pod, period_s: int, left_s: float | None) -> ScheduledPod:
-    own_s = pod.spec.termination_grace_period_seconds
+    pod_grace_s = pod.spec.termination_grace_period_seconds
     granted_s = get_grace_override_s(pod, period_s)
     return ScheduledPod(
         namespace=pod.namespace,
         name=pod.name,
         priority=get_priority(pod),
-        requested_grace_s=own_s,
+        requested_grace_s=pod_grace_s,
         grace_s=granted_s,
-        is_shortened=own_s is not None and granted_s < own_s,
+        is_shortened=pod_grace_s is not None and granted_s < pod_grace_s,
         is_cut_off=left_s is not None and granted_s > left_s,
     )

@@ -42,18 +42,21 @@ def not_ready(now: datetime) -> JSON:
 
 
 def rejected() -> JSON:
-    """A pod rejected at admission. No toleration, priority or owner exempts it."""
+    """Return the status of a pod rejected at admission during a shutdown.
+
+    No toleration, priority or owner exempts a pod.
+    """
     status = {"phase": "Failed", "reason": REJECTED_REASON, "message": REJECTED_STATUS_MESSAGE}
     return {"status": status}
 
 
 def stopping(pod: Pod, now: datetime) -> JSON:
-    """A pod that has been sent SIGTERM: not ready, so that Services stop sending it traffic."""
+    """Mark a pod that was sent SIGTERM as not ready, so that Services stop sending traffic."""
     return {"status": {"conditions": [_build_condition(pod, "Ready", "False", now)]}}
 
 
 def disrupted(pod: Pod, now: datetime) -> JSON:
-    """Why the pod ends: reason, message and DisruptionTarget, without a phase."""
+    """Set the reason, message and DisruptionTarget condition of a pod, but not its phase."""
     target = _build_condition(pod, "DisruptionTarget", "True", now)
     target |= {"reason": DISRUPTION_REASON, "message": TERMINATED_MESSAGE}
     status = {"reason": TERMINATED_REASON, "message": TERMINATED_MESSAGE, "conditions": [target]}
@@ -66,13 +69,13 @@ def is_disrupted(pod: Pod) -> bool:
 
 
 def undisrupted() -> JSON:
-    """Undo ``disrupted``, for a pod that runs on after a cancel or a reboot."""
+    """Undo ``disrupted`` for a pod that keeps running after a cancelled shutdown or a reboot."""
     target = {"type": "DisruptionTarget", "$patch": "delete"}
     return {"status": {"reason": None, "message": None, "conditions": [target]}}
 
 
 def terminated(pod: Pod, now: datetime) -> JSON:
-    """A pod whose containers have all stopped: Failed unless it had succeeded, and never ready."""
+    """Return the final status of a stopped pod: not ready, and Failed unless it succeeded."""
     status = disrupted(pod, now)["status"]
     status["phase"] = "Succeeded" if pod.status.phase == "Succeeded" else "Failed"
     for kind in ("Ready", "ContainersReady", "PodReadyToStartContainers"):

@@ -29,9 +29,9 @@ from unmoor.model.validation import truncate_text
 from unmoor.policy import pods
 
 TIERS = ("", names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
-"""By ``priorityClassName``, regardless of the priority value. "" is every other pod."""
+"""The drain order by ``priorityClassName``, not by priority value. "" is any other class."""
 DEADLINE_SLACK_S = 2.0
-"""A pod that ends this much after the deadline is on time: the API uses whole seconds."""
+"""A pod may end this long after the deadline, because the API counts whole seconds."""
 MIN_GRACE_S = 1
 
 

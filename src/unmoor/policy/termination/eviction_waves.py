@@ -1,4 +1,7 @@
-"""The keys that order a command's evictions, shared by the controller and drain prediction."""
+"""Groups a command's evictions into waves: sets of pods that are rescheduled together.
+
+The controller and drain prediction share these sort keys, so that both use the same order.
+"""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
 def select_evictions(
     view: View, plan: DrainPlan, moment: Moment, *, left_s: float, draining_s: float
 ) -> DrainPlan:
-    """Return the plan with the pods to evict now. Those out of time go first, in any tier."""
+    """Return the plan with the pods to evict now. Pods that cannot wait go first, in any tier."""
     if plan.to_force_delete:
         return plan
     urgent = [pod for pod in plan.waiting if not pod.is_deleting and pod.grace_s >= left_s]
