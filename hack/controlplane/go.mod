@@ -1,4 +1,4 @@
-// The real Kubernetes control plane, as the judge of everything unmoor imitates.
+// The real Kubernetes control plane, as the reference for everything unmoor simulates.
 //
 // One module that pins the four Kubernetes programs and the etcd that belongs to
 // them; `build.sh` builds its tools. Kubernetes' own go.mod lists its staging

@@ -35,7 +35,7 @@ STEPS = (
         1.2,
     ),
     GrowthStep("filter_s", "unremovable node filter", "the unremovable node filter", 1.2),
-    GrowthStep("scene_s", "1 % changed: view to cluster state", "the cluster state update", 1.2),
+    GrowthStep("state_s", "1 % changed: view to cluster state", "the cluster state update", 1.2),
     GrowthStep("rows_s", "1 % changed: cluster state to arrays", "the array update", 1.2),
     GrowthStep("both_s", "1 % changed: view to arrays", "the whole update", 1.2),
 )
@@ -61,10 +61,10 @@ def read_engine_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("nodes whose pods fit elsewhere", raw["deleted"], "")
     yield Figure("nodes whose pods need a new machine", raw["replaced"], "")
     yield Figure("nodes with pods that fit nowhere", raw["refused"], "")
-    yield Figure("of these, found by the filter", raw["hopeless"], "")
+    yield Figure("of these, found by the filter", raw["unremovable"], "")
     yield Figure("unremovable node filter after the change", raw["changed_filter_s"], "s")
     yield Figure("nodes with pods that fit nowhere after the change", raw["changed_refused"], "")
-    yield Figure("of these, found by the filter after the change", raw["changed_hopeless"], "")
+    yield Figure("of these, found by the filter after the change", raw["changed_unremovable"], "")
 
 
 def run_engine_changed(size: BenchSize) -> dict[str, Any]:
@@ -76,7 +76,7 @@ def run_engine_changed(size: BenchSize) -> dict[str, Any]:
 def read_engine_changed(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for each stage from the view to the arrays."""
     yield Figure("pods that changed", raw["changed_pods"], "")
-    yield Figure("cluster state update", raw["scene_s"] * 1e3, "ms")
+    yield Figure("cluster state update", raw["state_s"] * 1e3, "ms")
     yield Figure("array update", raw["rows_s"] * 1e3, "ms")
     yield Figure("whole update", raw["both_s"] * 1e3, "ms", goal=100.0)
 

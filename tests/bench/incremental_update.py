@@ -66,17 +66,17 @@ def measure_updates(
 ) -> dict[str, Any]:
     """Return the median CPU times over several rounds of changes. ``names`` are node names."""
     types = ec2_types()
-    durations: dict[str, list[float]] = {"scene_s": [], "rows_s": [], "both_s": []}
+    durations: dict[str, list[float]] = {"state_s": [], "rows_s": [], "both_s": []}
     count = 0
     for round_ in range(ROUNDS):
         count = change_pods(store, names, round_)
         watch = Stopwatch()
         state = builder.build(store.freeze(), types)
-        scene_s = watch.cpu_s
+        state_s = watch.cpu_s
         what_if.update(state)
         both_s = watch.cpu_s
         assert what_if.is_ready, "the arrays were rebuilt instead of updated"
-        for key, seconds in (("scene_s", scene_s), ("rows_s", both_s - scene_s)):
+        for key, seconds in (("state_s", state_s), ("rows_s", both_s - state_s)):
             durations[key].append(seconds)
         durations["both_s"].append(both_s)
     return {key: median(times) for key, times in durations.items()} | {"changed_pods": count}

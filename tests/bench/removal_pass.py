@@ -67,7 +67,9 @@ def measure(nodes: int, pods: int) -> dict[str, Any]:
     what_if.update(changed)
     after = measure_pass(what_if)
     figures["changed_s"] = watch.cpu_s
-    return figures | {f"changed_{key}": after[key] for key in ("filter_s", "refused", "hopeless")}
+    return figures | {
+        f"changed_{key}": after[key] for key in ("filter_s", "refused", "unremovable")
+    }
 
 
 def measure_pass(what_if: RemovalSimulator, sample: int = 0) -> dict[str, Any]:
@@ -91,7 +93,7 @@ def measure_pass(what_if: RemovalSimulator, sample: int = 0) -> dict[str, Any]:
     figures = {
         "compile_s": compiled_s,
         "filter_s": filtered_s,
-        "hopeless": len(unremovable),
+        "unremovable": len(unremovable),
         "median_s": median(durations or [0.0]),
         "worst_s": max(durations, default=0.0),
         "total_s": total.cpu_s,

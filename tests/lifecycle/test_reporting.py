@@ -22,7 +22,7 @@ from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-PUBLISH = Publish(regarding=Ref("Node", "a"), reason="Said", message="so")
+PUBLISH = Publish(regarding=Ref("Node", "a"), reason="Example", message="so")
 
 
 def config(**data: str) -> ConfigMap:

@@ -228,7 +228,7 @@ FAULTS: list[Fault] = [
     api_error(409, "Conflict"),
     api_error(500, "InternalError"),
 ]
-ACTIONS = ["cut 0", "cut 1", "cut 2", "mend 0", "mend 1", "mend 2", "crash 0", "crash 1", "label"]
+ACTIONS = ["cut 0", "cut 1", "cut 2", "heal 0", "heal 1", "heal 2", "crash 0", "crash 1", "label"]
 
 
 def test_renew_deadline_counts_from_the_request() -> None:
@@ -271,7 +271,7 @@ def test_never_two_leaders_and_eventually_one(
                     election.server.put("Lease", "unmoor", "karpenter", meta={"labels": {"a": "b"}})
                 case "crash":
                     election.candidates[int(number)].crash()
-                case "cut" | "mend":
+                case "cut" | "heal":
                     election.candidates[int(number)].api.is_partitioned = verb == "cut"
                 case _:
                     pass

@@ -105,7 +105,7 @@ def test_every_enum_member_is_used(module: str, values: type[StrEnum]) -> None:
     )
 
     unused = [member.name for member in values if f"{values.__name__}.{member.name}" not in text]
-    assert unused == [], f"nobody gives them: use them, or remove them from {module}"
+    assert unused == [], f"unused values: use them, or remove them from {module}"
 
 
 def test_nothing_is_mocked() -> None:

@@ -50,7 +50,9 @@ ANYWHERE = [(zone, kind) for zone in (ZONE_1, ZONE_2) for kind in ("spot", "on-d
 def make_type(name: str, cpu: int, memory_gib: int, price: float, **overrides: Any) -> InstanceType:
     """Return an instance type without overhead."""
     sized = instance_type(name, cpu=cpu, memory_gib=memory_gib, pods=overrides.pop("pods", 100))
-    priced = instance_type(name, price=price, sold=overrides.pop("sold", ANYWHERE), **overrides)
+    priced = instance_type(
+        name, price=price, offered_in=overrides.pop("offered_in", ANYWHERE), **overrides
+    )
     return msgspec.structs.replace(priced, capacity=sized.capacity, allocatable=sized.capacity)
 
 
@@ -173,12 +175,12 @@ CASES: dict[str, tuple[list[Any], dict[str, Any], float]] = {
     ),
     "capacity is counted per zone": (
         [node("a", BIG, labels={names.ZONE: ZONE_2}), *pods_on("a", **IN_ZONE_2)],
-        {"types": (BIG, make_type("small", 2, 8, 0.1, sold=[(ZONE_1, "on-demand")]))},
+        {"types": (BIG, make_type("small", 2, 8, 0.1, offered_in=[(ZONE_1, "on-demand")]))},
         0.1,  # of a big one
     ),
     "only allowed types are launched": (
         [consolidating_pool(requirements=[ON_DEMAND]), node("a", BIG), *pods_on("a")],
-        {"types": (BIG, SMALL, make_type("cheap", 2, 8, 0.01, sold=[(ZONE_1, "spot")]))},
+        {"types": (BIG, SMALL, make_type("cheap", 2, 8, 0.01, offered_in=[(ZONE_1, "spot")]))},
         0.05,
     ),
     "types without a price are not launched": (

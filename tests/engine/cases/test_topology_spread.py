@@ -357,7 +357,7 @@ def test_t344_zones_and_capacity_types_together() -> None:
 
 
 EVERYWHERE = [
-    instance_type(f"{kind}-{zone}", sold=[(zone, kind)])
+    instance_type(f"{kind}-{zone}", offered_in=[(zone, kind)])
     for zone in ZONES
     for kind in (SPOT, ON_DEMAND)
 ]

@@ -199,15 +199,15 @@ def test_failed_instance_type_list_cancels_pending_command() -> None:
     assert created_bodies(env, "Machine") == []
 
 
-@pytest.mark.parametrize("trouble", [{"is_ready": False}, {"is_cordoned": True}])
+@pytest.mark.parametrize("overrides", [{"is_ready": False}, {"is_cordoned": True}])
 def test_temporarily_unready_replacement_is_awaited(
-    trouble: dict[str, bool],
+    overrides: dict[str, bool],
 ) -> None:
     env = launching_env()
     register_replacement_node(env)
     env.settle(MACHINE)
     assert replacement(env).is_initialized  # type: ignore[union-attr]
-    register_replacement_node(env, **trouble, is_joined=True)
+    register_replacement_node(env, **overrides, is_joined=True)
     env.run(*RECONCILERS, for_s=60)
     assert last_command(env).phase is DisruptionPhase.LAUNCHING
 

@@ -78,7 +78,7 @@ def test_machine_launched_with_unexpected_type_is_not_duplicated(*, is_on_sale: 
     """The label is set one step before the Launched condition (T316)."""
     launched_type = builders.instance().instance_type
     types = [
-        instance_type(name, zones=("z1",), sold=[("z1", names.ON_DEMAND)])
+        instance_type(name, zones=("z1",), offered_in=[("z1", names.ON_DEMAND)])
         for name in ("asked-for", *([launched_type] if is_on_sale else []))
     ]
     only = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["asked-for"]}
@@ -202,7 +202,7 @@ def test_registration_timeout_switches_to_another_offering() -> None:
     """N18."""
     launched = builders.instance("i-0")
     kinds = tuple(
-        instance_type(name, price=price, zones=("z1",), sold=[("z1", names.ON_DEMAND)])
+        instance_type(name, price=price, zones=("z1",), offered_in=[("z1", names.ON_DEMAND)])
         for name, price in ((launched.instance_type, 1.0), ("other", 2.0))
     )
     env = provisioned_env(pending_pod(), types=kinds)

@@ -79,7 +79,8 @@ def test_check_is_cached_until_types_or_requirements_change() -> None:
 
     offerings = [("us-east-1x", "on-demand")]
     set_instance_types(
-        env, instance_type("small", labels=DEFAULT_LABELS, zones=("us-east-1x",), sold=offerings)
+        env,
+        instance_type("small", labels=DEFAULT_LABELS, zones=("us-east-1x",), offered_in=offerings),
     )
     assert cached_check() is not first
     assert active_condition(env).status == "True"

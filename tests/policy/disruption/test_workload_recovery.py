@@ -22,7 +22,7 @@ def test_r3_baseline_records_ready_pods_of_moved_owners() -> None:
         pod("web-1"),
         pod("web-2", on="b"),
         pod("web-3", is_ready=False),
-        pod("naked", owners=()),
+        pod("bare", owners=()),
         pod("db-0", owners=(OTHERS,), is_ready=False),
         pod("web-4", gone_by=at(20)),
         pod("agent", owners=(builders.DAEMON_SET,)),

@@ -128,7 +128,7 @@ EQUAL = pod("big-1", "a", cpu="400m")
         pytest.param([EQUAL, pdb(0)], {"rejected": EQUAL.uid}, False, id="held by a budget"),
         pytest.param([EQUAL, pdb(1)], {"rejected": EQUAL.uid}, True, id="its budget recovered"),
         pytest.param([EQUAL], {"after_s": TIMEOUT_S}, False, id="for too long"),
-        pytest.param([pod("big-1", "a", cpu="400m", owners=[])], {}, False, id="naked"),
+        pytest.param([pod("big-1", "a", cpu="400m", owners=[])], {}, False, id="bare pod"),
         pytest.param(
             [pod("big-1", "a", cpu="400m", spec={"tolerations": [{"operator": "Exists"}]})],
             {},
@@ -288,9 +288,11 @@ def unschedulable_since(created_s: float) -> Pod:
         pytest.param([PRIORITY_POD], {"after_s": RECOVERY_TIMEOUT_S - 1}, True, id="for long"),
         pytest.param([PRIORITY_POD], {"after_s": RECOVERY_TIMEOUT_S}, False, id="for too long"),
         pytest.param([terminating(PRIORITY_POD)], {}, True, id="terminating"),
-        pytest.param([], {}, False, id="gone without a successor, as a Job's that completed"),
-        pytest.param([unschedulable_since(0)], {}, True, id="successor refused for a moment"),
-        pytest.param([unschedulable_since(0)], {"after_s": 20}, False, id="successor fits nowhere"),
+        pytest.param([], {}, False, id="gone without a replacement, like a completed Job"),
+        pytest.param([unschedulable_since(0)], {}, True, id="replacement refused for a moment"),
+        pytest.param(
+            [unschedulable_since(0)], {"after_s": 20}, False, id="replacement fits nowhere"
+        ),
         pytest.param(
             [PRIORITY_POD, unschedulable_since(0)],
             {"after_s": 20},
@@ -300,7 +302,7 @@ def unschedulable_since(created_s: float) -> Pod:
         pytest.param(
             [PRIORITY_POD, unschedulable_since(-9e5)], {}, True, id="an older sibling fits nowhere"
         ),
-        pytest.param([pod("small-2", "c")], {}, False, id="successor has a node"),
+        pytest.param([pod("small-2", "c")], {}, False, id="replacement has a node"),
     ],
 )
 def test_other_pods_wait_for_priority_owner(

@@ -98,7 +98,7 @@ def test_consecutive_error_count(before: int, after_s: float, attempts: int) -> 
         pytest.param(Observation(moment(), None, CAPACITY_ERROR), 1_079, True, id="a while ago"),
         pytest.param(Observation(moment(), None, CAPACITY_ERROR), 1_080, False, id="long ago"),
         pytest.param(Observation(moment(), True), 0, False, id="there was some"),
-        pytest.param(None, 0, False, id="nobody has asked"),
+        pytest.param(None, 0, False, id="never queried"),
     ],
 )
 def test_recent_capacity_error_of_provisioner(

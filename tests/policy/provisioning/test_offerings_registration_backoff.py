@@ -26,7 +26,7 @@ SUBJECT = f"uid-provisioner-default/{provisioner_hash(POOL)}//default m5.large z
 RECREATED_POOL = msgspec.structs.replace(POOL, metadata=ObjectMeta(name="default", uid="another"))
 TUNED = KubeletConfiguration(max_pods=9)
 EDITED_POOL = replace_fields(POOL, spec__kubelet_configuration=TUNED)
-RETEMPLATED_POOL = replace_fields(POOL, spec__provider_ref=TemplateRef(name="mended"))
+RETEMPLATED_POOL = replace_fields(POOL, spec__provider_ref=TemplateRef(name="fixed"))
 
 
 def view_with_failures(attempts: int, pool: Provisioner = POOL) -> View:
@@ -66,7 +66,7 @@ def test_consecutive_failures_double_backoff(
     "subject",
     [
         pytest.param(machine("m-a", is_new=True, labels=OFFERING_LABELS), id="never launched"),
-        pytest.param(machine("m-a", labels={names.ZONE: ""}), id="nobody knows as what"),
+        pytest.param(machine("m-a", labels={names.ZONE: ""}), id="unknown offering"),
         pytest.param(
             machine("m-a", labels=OFFERING_LABELS, provisioner=""), id="of no provisioner"
         ),

@@ -85,7 +85,7 @@ def test_skipped_pod_gets_verdict() -> None:
         pytest.param(
             [node(deleted_at=builders.NOW, is_ours=False)], {}, False, id="the node is not ours"
         ),
-        pytest.param([DELETED_NODE, machine()], {"owners": []}, False, id="nobody makes another"),
+        pytest.param([DELETED_NODE, machine()], {"owners": []}, False, id="bare pod"),
         pytest.param([DELETED_NODE, machine()], owned_by("DaemonSet"), False, id="of a DaemonSet"),
         pytest.param([DELETED_NODE, machine()], owned_by("Node"), False, id="static"),
         pytest.param(

@@ -61,7 +61,7 @@ def unmanaged_node(age_s: float) -> Any:
                 unready_node(0), status__conditions=(), metadata__creation_timestamp=None
             ),
             False,
-            id="nobody says since when",
+            id="no timestamp",
         ),
     ],
 )

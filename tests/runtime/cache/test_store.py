@@ -207,20 +207,20 @@ def test_undecodable_recreated_object_removes_the_old_one() -> None:
 
 def test_list_replaces_decode_errors() -> None:
     store = Store()
-    for name in ("mended", "gone", "odd"):
+    for name in ("fixed", "gone", "odd"):
         store.put(MACHINES, at_version(machine(name), 5))
         store.mark_undecodable(MACHINES, undecodable(machine(name), 6))
     store.mark_undecodable(MACHINES, undecodable(machine("unseen"), 6))
     apply_list(
         store,
         MACHINES,
-        [at_version(machine("mended"), 8)],
+        [at_version(machine("fixed"), 8)],
         "9",
         [undecodable(machine("odd"), 6, "still odd")],
     )
 
     assert store.decode_errors(MACHINES) == {("", "odd"): "still odd"}
-    assert [m.name for m in store.sorted(MACHINES)] == ["mended", "odd"]
+    assert [m.name for m in store.sorted(MACHINES)] == ["fixed", "odd"]
 
 
 def test_deletion_clears_the_decode_error() -> None:

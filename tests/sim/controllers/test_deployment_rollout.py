@@ -191,7 +191,7 @@ async def test_rollout_of_unready_template_stalls_and_can_be_fixed() -> None:
         await cluster.wait(600)
         assert len(old & {pod.uid for pod in cluster.pods("db")}) == 3
 
-        await change_template(cluster, "mended", **{READY: "true"})
+        await change_template(cluster, "fixed", **{READY: "true"})
         assert await rollout_extremes(cluster, old) == (4, 3)
 
 

@@ -41,7 +41,7 @@ def instance_type(
     name: str, *, cpu: int = 4, memory_gib: int = 4, pods: int = 5, arch: str = "amd64", **more: Any
 ) -> InstanceType:
     """An instance type. ``more`` may have ``os``, ``zones``, ``capacity_types``, ``extra``
-    resources, ``price``, ``sold`` [(zone, capacity type)] and ``labels``.
+    resources, ``price``, ``offered_in`` [(zone, capacity type)] and ``labels``.
     """
     extra: Mapping[str, int] = more.get("extra", {})
     capacity = {"cpu": cpu * 1000, "memory": memory_gib * GIB, "pods": pods, **extra}
@@ -57,7 +57,7 @@ def instance_type(
         allocatable={key: amount - reserved.get(key, 0) for key, amount in capacity.items()},
         offerings=tuple(
             Offering(zone=zone, capacity_type=kind, price_usd_per_h=price)
-            for zone, kind in more.get("sold", default_offerings)
+            for zone, kind in more.get("offered_in", default_offerings)
             if zone in more.get("zones", ZONES)
             and kind in more.get("capacity_types", ("spot", "on-demand"))
         ),

@@ -182,7 +182,7 @@ class Demo:
             other_methods=stages.summarize_other_methods(self._store),
             unused_machines=timeline.machine_usage.list_unused(),
             evictions=timeline.counts["evictions"],
-            blocked_evictions=timeline.counts["refusals"],
+            blocked_evictions=timeline.counts["blocked evictions"],
             nodes_removed=sorted(timeline.removed_at),
             duration_s=round(timeline.at_s, 1),
         )

@@ -361,7 +361,7 @@ class Timeline:
             self._blocked_pods.discard(pod)
             self.add(actor, f"evicted {pod}")
         elif _is_blocked_by_pdb(problem):
-            self.counts["refusals"] += 1
+            self.counts["blocked evictions"] += 1
             if pod not in self._blocked_pods:
                 self.add(actor, f"eviction of {pod} blocked by a PDB; retrying")
             self._blocked_pods.add(pod)

@@ -315,7 +315,7 @@ class Sandbox:
             removed_count=timeline.counts["nodes removed"],
             nodes_removed=tuple(sorted(timeline.removed_at)),
             evictions=timeline.counts["evictions"],
-            blocked_evictions=timeline.counts["refusals"],
+            blocked_evictions=timeline.counts["blocked evictions"],
             crashes=timeline.counts["crashes"],
             cost=costs.report(self._options.catalog.prices, self._initial_cost, timeline.at_s),
             unused_machines=tuple(timeline.machine_usage.list_unused()),
