@@ -103,7 +103,11 @@ def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None
         (f"--set {GENERAL}.taints[5].key=a", 'unknown index "5"'),
         (f"--set {GENERAL}.ttlSecondsUntilExpired=-1", "spec.ttlSecondsUntilExpired"),
         ("--set provisioner/general.metadata.name=x", "use KIND/NAME.spec.FIELD=VALUE"),
-        ("--set settings.unmoor.minSavingsRatio=much", "data[unmoor.minSavingsRatio]"),
+        (
+            "--set settings.unmoor.minSavingsRatio=much",
+            "--set: settings.unmoor.minSavingsRatio is 'much': invalid value; ",
+        ),
+        ("--set settings.unmoor.leastSavng=0.2", 'did you mean "unmoor.minSavingsRatio"?'),
         ("--set pdb/shop/cart.spec.maxUnavailable=1", "the other one to null"),
         ("--set pdb/shop/cart.spec.minAvailable=-1", "such as 2 or 50%"),
         ("--set pdb/shop/cart.spec.selector.matchLabels.a=b", "whose selector changed"),
@@ -122,6 +126,14 @@ def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
 
     assert (result.exit_code, result.stdout) == (2, "")
     assert expected in result.stderr
+
+
+def test_ignored_setting_is_reported_as_having_no_effect() -> None:
+    result = run("--set", "settings.cadence.nodeMetrics=x")
+
+    assert result.exit_code == 0
+    assert "No effect unmoor ignores cadence.nodeMetrics" in " ".join(result.stdout.split())
+    assert "a longer --wait" not in result.stdout
 
 
 def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:

@@ -7,7 +7,7 @@ than ignored.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from difflib import get_close_matches
@@ -54,13 +54,16 @@ class WhatIfError(ValueError):
     """An edit that cannot be made."""
 
 
-def require_choice(noun: str, value: str, choices: Collection[str]) -> str:
+def require_choice(
+    noun: str, value: str, choices: Collection[str], renamed: Mapping[str, str] | None = None
+) -> str:
     """Return ``value`` if it is one of ``choices``; otherwise raise with a suggestion."""
     if value in choices:
         return value
-    matches = get_close_matches(value, choices, n=1)
+    renamed = renamed or {}
+    matches = get_close_matches(value, [*choices, *renamed], n=1)
     hint = (
-        f'did you mean "{matches[0]}"?'
+        f'did you mean "{renamed.get(matches[0], matches[0])}"?'
         if matches
         else f"available: {join_limited(sorted(choices)) or 'none'}"
     )
@@ -143,7 +146,7 @@ def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
 def _set_settings(view: Projection, data: dict[str, str]) -> None:
     for key in data:
         if key not in settings.ACCEPTED_KEYS:
-            require_choice("setting", key, settings.BY_KEY)
+            require_choice("setting", key, settings.BY_KEY, aliases.ALIASES)
     meta = ObjectMeta(name=view.identity.settings_name, namespace=view.identity.namespace)
     config_map = view.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(metadata=meta)
     before, after = config_map.data, aliases.override(config_map.data, data)
@@ -151,7 +154,7 @@ def _set_settings(view: Projection, data: dict[str, str]) -> None:
     view.settings, errors = settings.read(after)
     for error in errors:
         if error not in settings.read(before)[1]:
-            raise WhatIfError(str(error))
+            raise WhatIfError(settings.format_flag_error(error, "settings."))
     view.backfill_hashes()  # drift may have been switched on
 
 

@@ -19,7 +19,7 @@ from unmoor.app.cli.source_options import (
 )
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
-from unmoor.model.config import settings
+from unmoor.model.config import aliases, settings
 from unmoor.model.formatting import format_names, format_usd, format_usd_per_h, pluralize
 
 if TYPE_CHECKING:
@@ -33,7 +33,9 @@ def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -
         raise click.BadParameter(f"{malformed[0]!r} is not KEY=VALUE")
     overrides = dict(pair.split("=", 1) for pair in pairs)
     if errors := settings.read(overrides)[1]:
-        raise click.BadParameter(str(errors[0]))
+        raise click.BadParameter(settings.format_flag_error(errors[0]))
+    for key in filter(overrides.__contains__, aliases.IGNORED_KEYS):
+        click.echo(f"unmoor: --setting {key} has no effect", err=True)
     return overrides
 
 

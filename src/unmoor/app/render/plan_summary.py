@@ -20,6 +20,7 @@ from unmoor.analysis.plan.schema import (
     PlanNode,
     PlanReplacement,
 )
+from unmoor.model.config.aliases import IGNORED_KEYS
 from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, format_names, pluralize
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.methods.registry import METHODS
@@ -154,6 +155,11 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
 
 def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
     """Compare a what-if with its baseline plan; ``--at`` does not count as an edit."""
+    keys = [flag.removeprefix("--set settings.").partition("=")[0] for flag in plan.what_if]
+    if ignored := tuple(key for key in keys if key in IGNORED_KEYS):
+        yield "No effect", f"unmoor ignores {format_names(ignored)}"
+        if len(ignored) == len(keys):
+            return
     if not isinstance(base := plan.baseline, PlanBaseline):
         if any(not flag.startswith("--at") for flag in plan.what_if):
             yield "Effect", "unknown, because this plan or its baseline is truncated"

@@ -358,7 +358,7 @@ def read(
             value = setting.value(DEFAULTS) if raw is None else setting.parse(raw)
         except ValueError as error:
             value = setting.value(fallback)
-            problem = f"invalid value, keeping {setting.text(fallback) or 'it unset'}"
+            problem = f"invalid value{_KEEPING}{setting.text(fallback) or 'it unset'}"
             errors.append(FieldError("", f"data[{key}]", raw or "", problem, str(error)))
         values[setting.group][setting.attribute] = value
     settings = Settings(
@@ -369,6 +369,13 @@ def read(
     settings, conflicts = _enforce_ordering(settings, fallback, written)
     ordered = sorted((*errors, *conflicts))
     return settings, tuple(msgspec.structs.replace(e, object=f"configmap/{name}") for e in ordered)
+
+
+def format_flag_error(error: FieldError, prefix: str = "") -> str:
+    """Format an error of ``read`` for a key from the command line, where no value is kept."""
+    key = error.field.removeprefix("data[").removesuffix("]")
+    problem = error.problem.partition(_KEEPING)[0]
+    return f"{prefix}{key} is {error.value!r}: {problem}; {error.remedy}"
 
 
 def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timing:
@@ -411,11 +418,12 @@ def _enforce_ordering(
         timing = msgspec.structs.replace(settings.timing, **previous)
         settings = msgspec.structs.replace(settings, timing=timing)
         remedy = f"keep {' <= '.join(keys)}"
-        problem = "conflicting values, keeping the last valid ones"
+        problem = f"conflicting values{_KEEPING}the last valid ones"
         errors.append(FieldError("", f"data[{keys[0]}]", shown, problem, remedy))
     return settings, errors
 
 
+_KEEPING = ", keeping "
 _ASCENDING = (
     ("lease_retry_interval_s", "lease_renew_timeout_s", "lease_duration_s"),
     ("eviction_backoff_s", "max_eviction_backoff_s"),
