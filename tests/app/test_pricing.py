@@ -206,6 +206,6 @@ async def test_empty_sim_up_prints_cost_summary(tmp_path: Path) -> None:
 
     run_command = f"unmoor run --cloud simulated --kubeconfig {path} --prices=+10%"
     assert run_command in " ".join(banner.decode().split())
-    assert b"Prices: catalogue " in banner
+    assert b"Prices: catalog " in banner
     cost = b"cost now: 0 USD/h; at startup: 0 USD/h\nspent: 0 USD"
     assert cost in summary

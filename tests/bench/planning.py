@@ -66,7 +66,7 @@ def _measure_large(file: Path) -> dict[str, float]:
     read_s, found_at = watch.cpu_s, []
 
     def on_progress(line: str) -> None:
-        if line.startswith("command "):
+        if line.startswith("planned command "):
             found_at.append(watch.cpu_s)
 
     with with_rare_gc():

@@ -30,7 +30,12 @@ def round_usd(amount: float) -> float:
 def format_usd_per_h(price: float | None, book: str = "") -> str:
     """Format an hourly price (None: unknown) with the name of its price book."""
     text = f"price {UNKNOWN}" if price is None else f"{format_usd(price)} USD/h"
-    return f"{text} ({book})" if book else text
+    return f"{text} ({format_price_book(book)})" if book else text
+
+
+def format_price_book(name: str) -> str:
+    """Reword a price book's name for people. Annotations and JSON keep the released spelling."""
+    return name.replace("catalogue ", "catalog ").replace("spot assumed", "spot estimated")
 
 
 def format_dollars(amount: float) -> str:

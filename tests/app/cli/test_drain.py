@@ -45,7 +45,7 @@ async def test_drain_respects_pdb_and_leaves_node_cordoned(cluster: LoopbackClus
 
     assert (code, err) == (0, "")
     assert lines[0] == "node/a cordoned"
-    assert sum(line.endswith(" gone") for line in lines) == 2
+    assert sum(line.endswith(" deleted") for line in lines) == 2
     assert lines[-1].startswith("node/a drained: 2 pods in ")
     assert cluster.running_pods("a") == []
     assert is_cordoned(cluster, "a")
@@ -211,7 +211,7 @@ async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) 
 
     assert code == 0
     assert lines[0] == "node/a would be cordoned"
-    assert [line.split()[0] for line in lines[1:3]] == ["evicted", "evicted"]
+    assert [line.split()[:2] for line in lines[1:3]] == [["would", "evict"]] * 2
     assert lines[3] == (
         "  note: PDB default/web allows 1 disruption at a time, and covers 2 pods on this node"
     )

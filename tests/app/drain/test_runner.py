@@ -208,7 +208,7 @@ def test_daemonset_pods_are_not_waited_for() -> None:
 @pytest.mark.parametrize(
     ("finalizers", "expected"),
     [
-        ([], ["gone"]),
+        ([], ["deleted"]),
         (["example.com/keep"], ["finished: waiting for finalizers: example.com/keep"]),
     ],
 )
@@ -226,7 +226,7 @@ def test_terminal_pod_kept_by_finalizer_is_finished(
         result = await harness.drain()
 
         assert result.is_drained
-        suffixes = [line.partition("pod/default/one ")[2] for line in harness.printed_lines()]
+        suffixes = [line.partition("pod default/one ")[2] for line in harness.printed_lines()]
         assert [suffix for suffix in suffixes if suffix][2:] == expected
 
     run_scenario(scenario)

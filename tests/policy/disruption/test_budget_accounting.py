@@ -147,8 +147,8 @@ def test_empty_and_underutilized_nodes_share_a_budget(nodes: str, allowed: int) 
             2,
             "unmoor.maxDisruptedNodes allows disrupting 2 nodes at once",
         ),
-        ({"max_disrupted_nodes": 2}, 1, 1, "; 2 in use"),
-        ({"max_disrupted_nodes": 1}, 1, 0, "; 1 in use"),
+        ({"max_disrupted_nodes": 2}, 1, 1, "; 2 disrupted now"),
+        ({"max_disrupted_nodes": 1}, 1, 0, "; 1 disrupted now"),
         (
             {"max_disrupted_nodes": 0},
             0,
@@ -161,7 +161,12 @@ def test_empty_and_underutilized_nodes_share_a_budget(nodes: str, allowed: int) 
             4,
             "unmoor.maxDisruptedNodesPerProvisioner allows disrupting 2 nodes",
         ),
-        ({"max_disrupted_nodes_per_provisioner": 2}, 1, 3, "nodes of default at once; 2 in use"),
+        (
+            {"max_disrupted_nodes_per_provisioner": 2},
+            1,
+            3,
+            "nodes of default at once; 2 disrupted now",
+        ),
         (
             {"max_disrupted_nodes_per_provisioner": 2, "max_disrupted_nodes": 3},
             0,

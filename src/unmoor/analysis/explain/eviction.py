@@ -69,7 +69,7 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
         elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
             yield gate
     for unreadable in view.unreadable_pods_on(node.name):
-        yield GateCheck("pod decoding", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
+        yield GateCheck("pod specs", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
     yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)
     if not plan.waiting and (volumes := volume_detach.pending_volumes(view, node)):
         yield GateCheck("volumes", GateResult.REFUSE, f"still attached: {join_limited(volumes)}")

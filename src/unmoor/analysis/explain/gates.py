@@ -59,7 +59,7 @@ PROTECTION = (
         "no recent command excluded it",
         (Reason.MANUALLY_UNCORDONED, Reason.NODE_UPDATE_REJECTED),
     ),
-    GateSpec("pod decoding", "all of its pods can be decoded", (Reason.UNREADABLE_POD,)),
+    GateSpec("pod specs", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
 )
@@ -205,7 +205,7 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: 
     nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
     now = ctx.moment.wall
     budget = budgets.get_allowed(provisioner, reason, nodes, now).message
-    message = f"{budget}; {disrupting} in use" if budget else "no budget applies now"
+    message = f"{budget}; {disrupting} disrupted now" if budget else "no budget applies now"
     until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
     if until == now:
         return GateCheck(reason, GateResult.PASS, message)

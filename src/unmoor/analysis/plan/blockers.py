@@ -89,7 +89,10 @@ def rank_blockers(
     # Settings block many nodes and need many passes, so they are evaluated last.
     for cause in sorted(blocked, key=lambda c: (c.kind == SETTING_KIND, -(upper[c] or 0), c)):
         saving, is_simulated = upper[cause], not unblocked[cause]
-        progress(f"blocker {len(blockers) + 1} of {len(blocked)}: {cause.kind} {cause.name}")
+        progress(
+            f"estimating the saving of blocker {len(blockers) + 1} of {len(blocked)}: {cause.kind} "
+            f"{cause.name}"
+        )
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
         if exact is not None:
             saving, is_simulated = exact, True

@@ -49,7 +49,8 @@ def build_plan(
     for command in planner:
         commands.append(command)
         progress(
-            f"command {len(commands)}: {command.method} of {pluralize(len(command.nodes), 'node')}"
+            f"planned command {len(commands)}: {command.method} of "
+            f"{pluralize(len(command.nodes), 'node')}"
         )
     baseline = None
     if without_what_if is not None and planner.is_complete:

@@ -162,7 +162,7 @@ class Planner:
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
-            self.end_reason += f" for {minutes}; raise --wait to plan beyond that"
+            self.end_reason += f" in the next {minutes}; use a longer --wait to plan further"
         return None
 
     def _stop(self, reason: str) -> None:

@@ -54,7 +54,7 @@ def check(
 ) -> None:
     """Find PDBs, pods and provisioners that block or harm node disruption.
 
-    Each finding names the object, why it is a problem, what it costs and how to fix it. Incomplete
+    Each finding names the object, why it is a problem, its impact and how to fix it. Incomplete
     input counts as an error. Read-only.
 
     Shutdown checks use the configuration that each node's agent reports, or --config and the

@@ -291,9 +291,10 @@ def _print_dry_run(result: NodeDryRun) -> None:
     cordon_state = "is already cordoned" if result.is_cordoned else "would be cordoned"
     click.echo(f"node/{result.node} {cordon_state}")
     width = max((len(pod.pod) for pod in result.pods), default=0)
+    labels = {"evicted": "would evict", "awaited": "would await", "held": "blocked"}
     for pod in result.pods:
-        action = "blocked" if pod.action == "held" else pod.action
-        click.echo(f"  {action:<8} {pod.pod:<{width}}  {pod.reason}")
+        action = labels.get(pod.action, pod.action)
+        click.echo(f"  {action:<11} {pod.pod:<{width}}  {pod.reason}")
     for note in result.notes:
         click.echo(f"  note: {note}")
     click.echo("  nothing was changed")

@@ -70,7 +70,7 @@ def price_options(function: F) -> F:
     function = click.option(
         "--keep-rest",
         is_flag=True,
-        help="Use catalog prices for offerings that the price file omits.",
+        help="Keep the catalog prices of offerings that the --prices file omits.",
     )(function)
     return click.option(
         "--prices",

@@ -93,7 +93,7 @@ class RescueOptions(msgspec.Struct, frozen=True, kw_only=True):
 @cluster_options
 @output_option
 def rescue(node: str, **kwargs: Any) -> None:
-    """Free the pods and volumes of a powered-off node with the out-of-service taint.
+    """Fail over the pods and volumes of a powered-off node with the out-of-service taint.
 
     Checks that the node is not Ready, that its kubelet has stopped sending heartbeats, and that the
     cloud or a fencing plug-in reports the machine as powered off. Refuses while the machine is

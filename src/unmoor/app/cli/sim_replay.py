@@ -20,7 +20,13 @@ from unmoor.app.cli.source_options import (
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model.config import aliases, settings
-from unmoor.model.formatting import format_names, format_usd, format_usd_per_h, pluralize
+from unmoor.model.formatting import (
+    format_names,
+    format_price_book,
+    format_usd,
+    format_usd_per_h,
+    pluralize,
+)
 
 if TYPE_CHECKING:
     from unmoor.app.replay.run import ReplayReport
@@ -121,7 +127,7 @@ def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
     )
     yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
     yield f"  price         {before} -> {after}"
-    yield f"  spent         {spent} (prices: {prices})"
+    yield f"  spent         {spent} (prices: {format_price_book(prices)})"
     yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} per pod"
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
     yield f"\nViolations: {len(report.violations) or 'none'}"

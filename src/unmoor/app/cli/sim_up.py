@@ -13,7 +13,7 @@ from unmoor.app.bundled import find_example
 from unmoor.app.cli import controller_manager_options
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
 from unmoor.app.render.json_output import print_json
-from unmoor.model.formatting import pluralize
+from unmoor.model.formatting import format_price_book, pluralize
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -111,7 +111,10 @@ EXAMPLES = (
 @click.option(
     "--faults",
     metavar="LIST",
-    help=f"Comma-separated faults to inject at random. `--faults {HELP}` lists them.",
+    help=(
+        "Comma-separated faults to inject at random; node-dies, for example, terminates an "
+        f"instance. `--faults {HELP}` lists them."
+    ),
 )
 @click.option(
     "--seed", type=int, default=1, show_default=True, help="Seed for names, delays and faults."
@@ -126,9 +129,10 @@ def up(
     """Serve a simulated Kubernetes cluster until SIGTERM or Ctrl-C.
 
     It has four nodes in three zones, a scheduler, controllers, hollow kubelets, a simulated cloud
-    and, by default, unmoor. Any client can use the kubeconfig that is written once the nodes are
-    ready. No containers run: a pod becomes ready after a few seconds and stops within its grace
-    period. All state is lost on exit.
+    and, by default, unmoor. Any client can use the kubeconfig that is written after startup.
+    Startup fast-forwards two minutes so that unmoor can launch the first nodes, and object ages
+    include that time; --no-controller launches none. No containers run: a pod becomes ready after
+    a few seconds and stops within its grace period. All state is lost on exit.
 
     Loaded nodes get hollow kubelets. Services, Secrets, Roles and similar kinds are stored, but no
     controller acts on them; see docs/reference/kinds.md. Kinds that the cluster does not serve are
@@ -346,7 +350,7 @@ class _TextPrinter:
                 "unmoor is not running. To start it, run in another terminal:\n\n  unmoor run "
                 f"--cloud simulated --kubeconfig {path}{self._prices}\n"
             )
-        echo(f"Prices: {info.prices}.")
+        echo(f"Prices: {format_price_book(info.prices)}.")
         echo("Node templates are optional: any providerRef is accepted.")
         echo("Press Ctrl-C to stop. Events follow (negative times are from startup):\n")
 

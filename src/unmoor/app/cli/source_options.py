@@ -68,7 +68,9 @@ _LIVE_OPTIONS: tuple[Callable[[Any], Any], ...] = (
         ),
     ),
     click.option(
-        "--keep-rest", is_flag=True, help="Use the catalog for offerings that the price file omits."
+        "--keep-rest",
+        is_flag=True,
+        help="Keep the catalog prices of offerings that the --prices file omits.",
     ),
     click.option(
         "--cloud",
@@ -197,7 +199,7 @@ async def _read_live(source: SourceOptions, objects: Inventory) -> None:
         async with connect(source.kubeconfig, source.context, clock) as api:
             await live.read_cluster(api, clock, objects)
     except ConfigError as error:
-        raise Failure(f"{error}; or read a dump with --from FILE, or try --sample") from None
+        raise Failure(f"{error}. Without a cluster, use --from FILE or --sample") from None
 
 
 @contextmanager

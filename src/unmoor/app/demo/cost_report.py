@@ -8,7 +8,14 @@ from __future__ import annotations
 
 import msgspec
 
-from unmoor.model.formatting import MAX_LISTED_NAMES, UNKNOWN, format_usd, pluralize, round_usd
+from unmoor.model.formatting import (
+    MAX_LISTED_NAMES,
+    UNKNOWN,
+    format_price_book,
+    format_usd,
+    pluralize,
+    round_usd,
+)
 
 SECONDS_PER_HOUR = 3600.0
 MAX_UNPRICED_NAMES = 1_000
@@ -57,7 +64,7 @@ class CostReport(msgspec.Struct, frozen=True, kw_only=True):
         spent = CostSum(self.spent_usd or 0.0, self.unpriced_spent).describe("USD")
         lines = (
             f"cost now: {after}; {baseline_label}: {before}",
-            f"{spent_label} {spent} (prices: {self.prices})",
+            f"{spent_label} {spent} (prices: {format_price_book(self.prices)})",
         )
         return (*lines, f"without a price: {self._unpriced_names}") if self.unpriced else lines
 

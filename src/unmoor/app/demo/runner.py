@@ -340,7 +340,7 @@ class Demo:
         cost_before = timeline.costs.hourly_cost()
         timeline.add("cluster", f"cluster cost: {cost_before.describe('USD/h')}")
         for ref, replicas in scale_targets:
-            timeline.highlight("you", f"kubectl scale {ref} --replicas={replicas}")
+            timeline.highlight("you", _format_scale(ref, replicas))
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
@@ -388,7 +388,7 @@ class Demo:
         timeline, store = self._timeline, self._store
         await self._enable_interruptions()
         for ref, replicas in scaled:
-            timeline.highlight("you", f"kubectl scale {ref} --replicas={replicas}")
+            timeline.highlight("you", _format_scale(ref, replicas))
             await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
         self._changed_at = timeline.at_s
         await self._wait_for_scheduling()
@@ -485,3 +485,7 @@ class Demo:
             return await self._env.api.get(ref)
         except ApiError:
             return None
+
+
+def _format_scale(ref: Ref, replicas: int) -> str:
+    return f"kubectl -n {ref.namespace} scale {ref.kind.lower()}/{ref.name} --replicas={replicas}"

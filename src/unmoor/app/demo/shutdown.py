@@ -183,11 +183,11 @@ class ShutdownDemo:
         if new is None:
             node = self._view.node(old.node_name)
             if node is not None and get_out_of_service_taints(node) and not node.is_ready:
-                yield "is force deleted"
+                yield "was force-deleted"
         elif is_ended_by_shutdown(new) and old.status.phase == "Running":
             self._terminated_priorities.append(get_priority(new))
             phase = sum(bucket.priority <= get_priority(new) for bucket in CONFIG.buckets)
-            yield f"has stopped in phase {phase}: {new.status.reason}"
+            yield f"stopped in shutdown phase {phase} (reason: {new.status.reason})"
         elif new.is_ready and not old.is_ready:
             yield f"is ready on {new.node_name}"
 

@@ -22,6 +22,7 @@ STYLES = {
 }
 PROBLEM_STATES = {"held": "blocked", "stuck": "stuck"}
 """The label of each state whose message is a sentence that names the pod and its problem."""
+LABELS = PROBLEM_STATES | {"waiting": "waiting for eviction", "gone": "deleted"}
 FINAL_STATES = {"gone", "finished"}
 """States of a pod that the drain no longer waits for."""
 
@@ -134,7 +135,7 @@ class LiveTablePrinter:
             style = STYLES.get(event.state, "")
             grid.add_row(
                 Text(pod),
-                Text(PROBLEM_STATES.get(event.state, event.state), style=style),
+                Text(LABELS.get(event.state, event.state), style=style),
                 Text(f"{event.at:%H:%M:%S}"),
                 Text(event.message),
             )
@@ -142,7 +143,7 @@ class LiveTablePrinter:
 
 
 def format_event(event: DrainEvent) -> str:
-    subject = f"pod/{event.pod}" if event.pod else f"node/{event.node}"
+    subject = f"pod {event.pod}" if event.pod else f"node/{event.node}"
     if event.state == "note":
         return f"{event.at:%H:%M:%S} {subject}: {event.message}"
     if event.state == "cordoned" and event.message:
@@ -150,7 +151,7 @@ def format_event(event: DrainEvent) -> str:
     if event.state in PROBLEM_STATES and event.message:
         return f"{event.at:%H:%M:%S} {event.message}"
     suffix = f": {event.message}" if event.message else ""
-    return f"{event.at:%H:%M:%S} {subject} {event.state}{suffix}"
+    return f"{event.at:%H:%M:%S} {subject} {LABELS.get(event.state, event.state)}{suffix}"
 
 
 def format_result(result: DrainResult) -> str:

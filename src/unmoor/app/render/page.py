@@ -60,7 +60,7 @@ def _page_data(plan: PlanDocument) -> dict[str, object]:
             {
                 "name": f"{blocker.kind} {blocker.name}",
                 "saving": plan_summary.describe_blocker_saving(plan, blocker),
-                "reason": blocker.reason,
+                "reason": plan_summary.BLOCKER_PHRASES.get(blocker.reason, blocker.reason),
                 "remedy": blocker.remedy,
                 "nodes": blocker.nodes,
             }

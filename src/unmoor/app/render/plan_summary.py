@@ -19,9 +19,17 @@ from unmoor.analysis.plan.schema import (
     PlanIgnoredInput,
     PlanNode,
     PlanReplacement,
+    PlanRisk,
+    RiskKind,
 )
 from unmoor.model.config.aliases import IGNORED_KEYS
-from unmoor.model.formatting import HOURS_PER_MONTH, format_monthly, format_names, pluralize
+from unmoor.model.formatting import (
+    HOURS_PER_MONTH,
+    format_monthly,
+    format_names,
+    format_price_book,
+    pluralize,
+)
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import Method, Reason
@@ -29,6 +37,7 @@ from unmoor.policy.verdict import Method, Reason
 LabeledText = tuple[str, str]
 """A label and its text."""
 
+COMMANDS_NOTE = "A command removes one or more nodes together, after launching any replacements."
 ESTIMATES_NOTE = (
     "Commands after the first are estimates: the cluster's own scheduler places the evicted pods."
 )
@@ -56,6 +65,25 @@ BLOCKING_REASONS = {
     Reason.NODE_POOL_CONSTRAINT,
 }
 """Reasons for which a budget or an annotation blocks an otherwise eligible node."""
+BLOCKER_PHRASES: dict[str, str] = {
+    Reason.PDB_BLOCKED: "the PDB does not allow the evictions",
+    Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
+    Reason.BUDGET_EXHAUSTED: "the node disruption budget is used up",
+    Reason.NOT_CONFIGURED: "consolidation is disabled",
+    Reason.NOT_WORTH_IT: "a cooldown or a minimum saving applies",
+}
+"""Phrases for the reason codes that are unclear on their own."""
+RISK_PHRASES: dict[str, str] = {
+    RiskKind.SINGLE_REPLICA: "downtime of a single replica",
+    RiskKind.BARE_POD: "pod is not recreated",
+    RiskKind.LONG_GRACE: "long grace period",
+    RiskKind.CUT_OFF: "cut off by the drain deadline",
+    RiskKind.VOLUME_MOVES: "volume is reattached",
+    RiskKind.PREFERENCE_RELAXED: "scheduling preference not met",
+    RiskKind.MAY_RETURN: "pod may return to the node",
+    RiskKind.UNSCHEDULABLE: "unschedulable pod",
+    RiskKind.MAY_STAY_PENDING: "pod may stay Pending",
+}
 BOUND_METHODS = {"linear-program": "a linear program", "resources": "total resource requests"}
 
 
@@ -141,13 +169,9 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
     rows += _blocked_rollout_rows(plan)
     rows += _scale_up_rows(plan)
     if top := next((blocker for blocker in plan.blockers if not is_cooldown(blocker)), None):
-        if_lifted = " if removed" * ((top.saving_per_month or 0) > 0)
-        rows.append(
-            (
-                "Top blocker",
-                f"{top.kind} {top.name}: {describe_blocker_saving(plan, top)}{if_lifted}",
-            )
-        )
+        verb = "removing it saves " * ((top.saving_per_month or 0) > 0)
+        saving = describe_blocker_saving(plan, top)
+        rows.append(("Top blocker", f"{top.kind} {top.name}: {verb}{saving}"))
         rows.append(("Fix", top.remedy))
     rows.append(("End" if plan.is_complete else "Truncated", plan.end))
     return rows
@@ -238,7 +262,7 @@ def list_cautions(plan: PlanDocument) -> list[str]:
 
 def describe_bound(plan: PlanDocument) -> str:
     if plan.bound is None:
-        return f"No lower bound is available. Prices: {plan.prices}."
+        return f"No lower bound is available. Prices: {format_price_book(plan.prices)}."
     monthly_bound = plan.bound.price_per_hour * HOURS_PER_MONTH
     text = (
         f"Lower bound: {format_monthly(monthly_bound)}, from "
@@ -250,13 +274,13 @@ def describe_bound(plan: PlanDocument) -> str:
         text += " Removing a blocker may lower the bound."
     if note := plan.bound.note.rstrip("."):
         text += f" {note[0].upper()}{note[1:]}."
-    return f"{text} Prices: {plan.prices}."
+    return f"{text} Prices: {format_price_book(plan.prices)}."
 
 
 def describe_action(command: PlanCommand) -> str:
     """Describe a command without naming its nodes."""
     nodes, new = pluralize(len(command.nodes), "node"), len(command.replacements)
-    change = f"replace {nodes} with {new:,}" if new else f"delete {nodes}"
+    change = f"replace {nodes} with {pluralize(new, 'new node')}" if new else f"delete {nodes}"
     return f"{command.method}: {change}{' (estimate)' * command.is_estimate}"
 
 
@@ -288,7 +312,9 @@ def describe_command(
     lists = {
         "launches": [_describe_replacement(r, limit) for r in command.replacements],
         "evicts first": [f"{o.kind} {o.namespace}/{o.name}" for o in command.evict_first],
-        "risks": [f"{risk.kind}: {risk.pod}: {risk.message}" for risk in command.risks],
+        "risks": [
+            f"{RISK_PHRASES[risk.kind]}: {risk.pod}: {risk.message}" for risk in command.risks
+        ],
         "budgets": [_describe_budget(budget) for budget in command.budgets],
         "moves": [f"{move.pod} -> {move.to}" for move in command.moves],
     }
@@ -296,9 +322,13 @@ def describe_command(
         shown = texts[:limit]
         rows += [("" if index else label, text) for index, text in enumerate(shown)]
         if omitted := len(texts) - len(shown):
-            kinds = sorted({risk.kind for risk in command.risks[limit:] if label == "risks"})
-            rows.append(("", f"and {omitted:,} more" + (f": {', '.join(kinds)}" if kinds else "")))
+            kinds = f": {describe_risk_kinds(command.risks[limit:])}" if label == "risks" else ""
+            rows.append(("", f"and {omitted:,} more{kinds}"))
     return rows
+
+
+def describe_risk_kinds(risks: Sequence[PlanRisk]) -> str:
+    return ", ".join(sorted({RISK_PHRASES[risk.kind] for risk in risks}))
 
 
 def _worst_case_rows(plan: PlanDocument, command: PlanCommand) -> Iterator[LabeledText]:
@@ -321,14 +351,16 @@ def _describe_replacement(new: PlanReplacement, limit: int | None) -> str:
 def _describe_budget(budget: BudgetUse) -> str:
     suffix = ", so in batches" * (budget.used > budget.allowed > 0)
     return (
-        f"{budget.kind} {budget.name}: uses {budget.used:,}, allows {budget.allowed:,} at "
-        f"once{suffix}"
+        f"{budget.kind} {budget.name}: {pluralize(budget.used, 'disruption')} needed, "
+        f"{budget.allowed:,} allowed at a time{suffix}"
     )
 
 
 def describe_blocker_estimates(plan: PlanDocument) -> str:
     """Explain the assumptions behind the blockers' savings."""
     text = "The additional saving from removing each blocker on its own"
+    if any(map(is_cooldown, plan.blockers)):
+        text = f"Cooldowns expire by themselves, so they rank below other savings. {text}"
     if all(blocker.is_replanned for blocker in plan.blockers):
         return f"{text}: the difference from a full plan without it, with the same --wait."
     return (
@@ -353,7 +385,7 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
         f"{'' if blocker.is_simulated else 'at most '}{format_monthly(blocker.saving_per_month)}"
     )
     if blocker.is_simulated and not blocker.is_replanned:
-        amount += " (estimate for --wait 1h)"
+        amount += " (estimated with --wait 1h)"
     elif not blocker.is_simulated:
         amount += " (not simulated: the price of its nodes)"
     return amount if plan.is_safe else f"{amount} (unverified)"

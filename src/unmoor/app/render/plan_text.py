@@ -186,7 +186,8 @@ def _format_monthly(usd_per_h: float | None) -> str:
 def _print_commands(out: _Printer, plan: PlanDocument) -> None:
     if not plan.commands:
         return
-    out.heading("Commands, in order", plan_summary.ESTIMATES_NOTE if plan.commands[1:] else "")
+    estimates = plan_summary.ESTIMATES_NOTE if plan.commands[1:] else ""
+    out.heading("Commands, in order", f"{plan_summary.COMMANDS_NOTE} {estimates}")
     numbered = list(enumerate(plan.commands, 1))
     detailed = numbered[: out.limit(MAX_DETAILED)]
     for number, command in detailed:
@@ -203,7 +204,7 @@ def _print_commands(out: _Printer, plan: PlanDocument) -> None:
         if types := [name for r in command.replacements for name in r.instance_types[:1]]:
             attributes.append(f"launches {plan_summary.join_names(types, MAX_LISTED_NAMES)}")
         if command.risks:
-            attributes.append(f"risks: {', '.join(sorted({risk.kind for risk in command.risks}))}")
+            attributes.append(f"risks: {plan_summary.describe_risk_kinds(command.risks)}")
         out.paragraph(f"{plan_summary.describe_action(command)}: {nodes}", f"{number:3}. ")
         out.paragraph("; ".join(attributes), "     ", "dim")
 
@@ -292,7 +293,8 @@ def _print_blockers(out: _Printer, plan: PlanDocument) -> None:
             "bold",
         )
         nodes = plan_summary.join_names(blocker.nodes, out.limit(MAX_LISTED_NAMES))
-        out.rows([("why", blocker.reason), ("blocks", nodes), ("fix", blocker.remedy)], 5, 10)
+        why = plan_summary.BLOCKER_PHRASES.get(blocker.reason, blocker.reason)
+        out.rows([("why", why), ("blocks", nodes), ("fix", blocker.remedy)], 5, 10)
 
 
 def _print_remaining_nodes(out: _Printer, plan: PlanDocument) -> None:

@@ -25,7 +25,14 @@ from unmoor.app.render import shutdown_timeline
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model.duration import format_duration
-from unmoor.model.formatting import format_cost, format_names, format_usd, join_limited, pluralize
+from unmoor.model.formatting import (
+    format_cost,
+    format_names,
+    format_price_book,
+    format_usd,
+    join_limited,
+    pluralize,
+)
 from unmoor.model.moment import rfc3339
 from unmoor.policy.verdict import Reason
 
@@ -43,7 +50,7 @@ def print_report(
         print_json(msgspec.to_builtins(report) | {"input": snapshot.summary()})
         return
     head = [] if snapshot.is_safe else ["The input is incomplete: see the notes at the end.", ""]
-    prices, warnings = f"; prices: {snapshot.prices}", snapshot.warnings()
+    prices, warnings = f"; prices: {format_price_book(snapshot.prices)}", snapshot.warnings()
     if isinstance(report, ShutdownExplanation):
         prices, warnings = ("", [w for w in warnings if w not in snapshot.price_notes])
     source = f"As of {rfc3339(snapshot.moment.wall)}, from {snapshot.source}{prices}."
@@ -97,8 +104,8 @@ def _format_section(section: GateSection, width: int, now: datetime) -> Iterator
             )
         else:
             for gate in gates:
-                status = result.upper() if result is GateResult.REFUSE else str(result)
-                status = "no" if gate.reason in _NOT_TRIGGERED else status
+                status = "BLOCKED" if result is GateResult.REFUSE else str(result)
+                status = "n/a" if gate.reason in _NOT_TRIGGERED else status
                 yield from _format_gate(
                     f"  {status:<8}{gate.name:<{width}}  ", gate.message, gate, now
                 )
@@ -109,7 +116,8 @@ def _format_gate(prefix: str, text: str, gate: GateCheck, now: datetime) -> Iter
     indent = " " * len(prefix)
     for label, at in (("Since", gate.since), ("Until", gate.until)):
         if at is not None:
-            span = format_duration(round(abs((at - now).total_seconds())))
+            days, rest_s = divmod(round(abs((at - now).total_seconds())), 86_400)
+            span = f"{days}d{rest_s // 3600}h" if days else format_duration(rest_s)
             yield f"{indent}{label}: {rfc3339(at)} ({f'in {span}' if at > now else f'{span} ago'})"
     yield from _wrap(f"{indent}Fix: ", gate.remedy)
 
@@ -140,11 +148,11 @@ def format_findings(findings: Sequence[Finding], *, show_all: bool) -> Iterator[
             yield from ("", f"{finding.severity.upper()} {finding.object} [{finding.rule}]")
             parts = {
                 "Why:": finding.why,
-                "Cost:": finding.cost,
+                "Impact:": finding.cost,
                 "Nodes:": format_names(finding.nodes),
             }
             for label, text in (parts | {"Fix:": finding.fix}).items():
-                yield from _wrap(f"  {label:<7}", text)
+                yield from _wrap(f"  {label:<8}", text)
         if omitted := len(group) - len(shown):
             yield from ("", f"... and {omitted:,} more of {group[0].rule}; --all lists them.")
 

@@ -1,4 +1,4 @@
-"""Fetches on-demand and spot prices, and falls back to the bundled catalogue without them."""
+"""Fetches on-demand and spot prices, and falls back to the bundled catalog without them."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ class AcceleratorSpec(msgspec.Struct, frozen=True, array_like=True):
 
 
 class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
-    """What EC2 publishes about an instance type, in any region. A row of the bundled catalogue."""
+    """What EC2 publishes about an instance type, in any region. A row of the bundled catalog."""
 
     name: str
     arch: str

@@ -70,7 +70,7 @@ def remaining_pod_verdicts(
         node,
         method,
         Reason.PODS_REMAINING,
-        f"{pluralize(count, 'pod')} remaining: {pod_names}{priority_note}",
+        f"drain in progress, {pluralize(count, 'pod')} remaining: {pod_names}{priority_note}",
         pods=count,
         terminating=sum(pod.is_deleting for pod in plan.waiting),
         asked_now=len(plan.to_evict),
@@ -187,7 +187,7 @@ def eviction_error_verdict(
         reason = Reason.EVICTION_REJECTED
         message = (
             f"eviction of pod {pod.namespace}/{pod.name} failed ({problem.kind}): "
-            f"{problem.message}; retrying"
+            f"{problem.message.rstrip('.')}; retrying"
         )
     verdict = drain_warning(
         node,

@@ -261,7 +261,7 @@ def evict_due(
             break
         count = attempt.count if attempt is not None and not is_relaxed else 0
         wait_s = _backoff_s(view, count)
-        effects.append(Evict(ref=object_ref(pod), cause=f"attempt {count + 1}"))
+        effects.append(Evict(ref=object_ref(pod), cause=f"draining its node, attempt {count + 1}"))
         wake_times.append(moment.after(wait_s))
         attempts[pod.uid] = EvictionAttempt(
             ref=object_ref(pod),

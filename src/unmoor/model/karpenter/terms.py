@@ -22,7 +22,7 @@ class PoolTerms(NamedTuple):
     requirements: str = "spec.requirements"
     budgets: str = f"metadata.annotations[{names.BUDGETS}]"
     no_expiration: str = "does not set ttlSecondsUntilExpired"
-    no_emptiness: str = "does not set ttlSecondsAfterEmpty, or has consolidation enabled"
+    no_emptiness: str = "does not set ttlSecondsAfterEmpty"
     no_consolidation: str = "does not set consolidation.enabled"
 
     def format_ref(self, name: str) -> str:

@@ -140,7 +140,7 @@ class _BudgetTracker:
         counts = self._counts
         allowed = self._get_allowed(candidate.provisioner, reason)
         if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
-            in_use = f"; {counts.unavailable[name]} in use" if allowed.max_nodes else ""
+            in_use = f"; {counts.unavailable[name]} disrupted now" if allowed.max_nodes else ""
             return reject_candidate(
                 candidate, method, Reason.BUDGET_EXHAUSTED, allowed.message + in_use
             )
@@ -156,7 +156,7 @@ class _BudgetTracker:
         for limit, disrupting, scope, key in limits:
             if limit is not None and disrupting >= limit:
                 message = f"{key} allows disrupting {pluralize(limit, 'node')}{scope} at once"
-                message += f"; {disrupting} in use" if limit else ""
+                message += f"; {disrupting} disrupted now" if limit else ""
                 return reject_candidate(
                     candidate, method, Reason.CONCURRENCY_LIMIT, message, setting=key
                 )
