@@ -133,7 +133,7 @@ def test_ignored_setting_is_reported_as_having_no_effect() -> None:
 
     assert result.exit_code == 0
     assert "No effect unmoor ignores cadence.nodeMetrics" in " ".join(result.stdout.split())
-    assert "a longer --wait" not in result.stdout
+    assert "may change that" not in " ".join(result.stdout.split())
 
 
 def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:

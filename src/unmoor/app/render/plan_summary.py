@@ -70,7 +70,7 @@ BLOCKER_PHRASES: dict[str, str] = {
     Reason.MULTIPLE_PDBS: "more than one PDB selects a pod",
     Reason.BUDGET_EXHAUSTED: "the node disruption budget is used up",
     Reason.NOT_CONFIGURED: "consolidation is disabled",
-    Reason.NOT_WORTH_IT: "a cooldown or a minimum saving applies",
+    Reason.LOW_SAVINGS_OR_COOLDOWN: "a cooldown or a minimum saving applies",
 }
 """Phrases for the reason codes that are unclear on their own."""
 RISK_PHRASES: dict[str, str] = {
@@ -169,7 +169,8 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
     rows += _blocked_rollout_rows(plan)
     rows += _scale_up_rows(plan)
     if top := next((blocker for blocker in plan.blockers if not is_cooldown(blocker)), None):
-        verb = "removing it saves " * ((top.saving_per_month or 0) > 0)
+        verb = "removing it saves " if plan.is_safe else "removing it might save "
+        verb *= (top.saving_per_month or 0) > 0
         saving = describe_blocker_saving(plan, top)
         rows.append(("Top blocker", f"{top.kind} {top.name}: {verb}{saving}"))
         rows.append(("Fix", top.remedy))

@@ -10,7 +10,6 @@ from __future__ import annotations
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.machine import MACHINE_EMPTY
-from unmoor.model.karpenter.provisioner import DeprovisioningPolicy
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.policy.disruption import budget_accounting, budgets, candidates
 from unmoor.policy.disruption.context import DisruptionContext
@@ -40,8 +39,8 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     if ttl_s is None:
         # R6: unset means never.
         message = f"{provisioner.display_name} {provisioner.terms.no_emptiness}"
-        if provisioner.policy is DeprovisioningPolicy.WHEN_UNDERUTILIZED:
-            message = f"{provisioner.display_name} uses consolidation to remove empty nodes"
+        if provisioner.spec.ttl_seconds_after_empty is not None:
+            message = f"{provisioner.display_name} enables consolidation, which overrides its TTL"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)
     since = candidate.machine.since(MACHINE_EMPTY)
     if since is None:
