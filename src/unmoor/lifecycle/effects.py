@@ -38,11 +38,9 @@ class MetricSample(msgspec.Struct, frozen=True):
     value: float | None = 1.0
 
 
+# Logs name an effect by its msgspec tag, which defaults to the class name.
 class Effect(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Base class. ``cause`` is a short clause for logs; ``metrics`` are recorded on success.
-
-    Logs name an effect by its msgspec tag, which defaults to the class name.
-    """
+    """Base class. ``cause`` is a short clause for logs; ``metrics`` are recorded on success."""
 
     cause: str = msgspec.field(default="", name="why")
     metrics: tuple[MetricSample, ...] = msgspec.field(default=(), name="facts")

@@ -292,10 +292,8 @@ def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
         return (
             "set consolidationPolicy to WhenEmptyOrUnderutilized and consolidateAfter to a duration"
         )
-    ttl_remedy = (
-        "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
-    )
-    return f"set spec.consolidation.enabled to true{ttl_remedy}"
+    also = "" if provisioner.ttl_after_empty_s is None else ", and remove spec.ttlSecondsAfterEmpty"
+    return f"set spec.consolidation.enabled to true{also}"
 
 
 def _clear_empty_ttl(provisioner: Provisioner) -> _Edit:
