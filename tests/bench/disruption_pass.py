@@ -36,7 +36,7 @@ from unmoor.runtime.gc_tuning import GcTuner
 from unmoor.runtime.reconcile.executor import ThreadExecutor
 from unmoor.sim.clusters.profile import ClusterProfile
 
-INFEASIBLE_PLAN: SchedulingResult = SchedulingResult(unschedulable={("", "nobody"): ()})
+INFEASIBLE_PLAN: SchedulingResult = SchedulingResult(unschedulable={("", "nonexistent"): ()})
 
 
 class RejectingSimulation(SchedulingSimulation):

@@ -35,12 +35,12 @@ async def test_created_object_can_be_read(env: ApiEnv) -> None:
     ids=["node", "pod", "custom"],
 )
 async def test_missing_object_is_not_found(env: ApiEnv, resource: Resource[Any], name: str) -> None:
-    error = await expect_api_error(env.api.get(env.ref(resource, "nobody")))
+    error = await expect_api_error(env.api.get(env.ref(resource, "nonexistent")))
 
     assert (error.code, error.reason) == (404, "NotFound")
-    assert error.message == f'{name} "nobody" not found'
+    assert error.message == f'{name} "nonexistent" not found'
     assert error.status["details"]["kind"] == resource.plural
-    assert error.status["details"]["name"] == "nobody"
+    assert error.status["details"]["name"] == "nonexistent"
 
 
 async def test_list_is_sorted_by_name_and_decoded(env: ApiEnv) -> None:

@@ -79,7 +79,7 @@ async def test_hanging_plugin_times_out(plugin: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["nobody", "exec:/nowhere", "no.such:thing", "builtins:object", "sys:exit"]
+    "name", ["nonexistent", "exec:/nowhere", "no.such:thing", "builtins:object", "sys:exit"]
 )
 def test_invalid_plugin_error_names_it(name: str) -> None:
     with pytest.raises(fencing.PluginError, match=name.removeprefix("exec:")):

@@ -319,7 +319,7 @@ async def test_eviction_blocked_by_pdb(api: KubeApi) -> None:
     await api.patch(pdb, {"status": {"disruptionsAllowed": 1}}, subresource="status")
     response = await api.create(ref, eviction, subresource="eviction", dry_run=True)
     assert response["status"] == "Success"
-    eviction["deleteOptions"] = {"preconditions": {"uid": "somebody-else"}}
+    eviction["deleteOptions"] = {"preconditions": {"uid": "another-uid"}}
     with pytest.raises(ApiError, match="409 Conflict"):
         await api.create(ref, eviction, subresource="eviction")
 
@@ -339,7 +339,7 @@ async def test_already_exists_and_conflict_are_distinguished(api: KubeApi) -> No
     assert await error_status(api.create(ref, config_map("contended"))) == (409, "AlreadyExists")
     stale_patch = {"metadata": {"resourceVersion": stale}, "data": {"word": "newer"}}
     assert await error_status(api.patch(ref, stale_patch)) == (409, "Conflict")
-    for options in (DeleteOptions(uid="somebody-else"), DeleteOptions(resource_version=stale)):
+    for options in (DeleteOptions(uid="another-uid"), DeleteOptions(resource_version=stale)):
         assert await error_status(api.delete(ref, options)) == (409, "Conflict")
     assert (await api.get(ref))["data"] == {"word": "new"}
 

@@ -56,7 +56,9 @@ def test_long_status_is_truncated(notify_socket: tuple[socket.socket, str]) -> N
     assert len(listener.recv(65536)) == len("STATUS=") + MAX_STATUS_CHARS
 
 
-@pytest.mark.parametrize("address", ["", "/nowhere/at/all", "@unmoor-nobody", "vsock:2:1", "x"])
+@pytest.mark.parametrize(
+    "address", ["", "/nowhere/at/all", "@unmoor-nonexistent", "vsock:2:1", "x"]
+)
 def test_without_a_listener_nothing_happens(address: str) -> None:
     notifier = SystemdNotifier({"NOTIFY_SOCKET": address} if address else {})
 

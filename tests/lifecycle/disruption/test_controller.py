@@ -239,7 +239,7 @@ def test_recreated_node_with_same_name_is_not_deleted() -> None:
     env = FakeEnvironment(
         node(), machine(), pod(), disruption(phase=DisruptionPhase.DELETING), provisioner()
     )
-    env.change(env.view.node("a"), metadata__uid="uid-successor")
+    env.change(env.view.node("a"), metadata__uid="uid-recreated")
     env.settle(DISRUPTION)
 
     assert only_command(env).phase is DisruptionPhase.SUCCEEDED

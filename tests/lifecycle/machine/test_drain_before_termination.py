@@ -25,7 +25,7 @@ def test_recreated_node_is_registered_again() -> None:
     env = FakeEnvironment(machine(startup_taints=(STARTUP,)), node(), instances=[instance()])
     env.settle(MACHINE)
     env.drop(get_node(env))
-    env.put(builders.replace_fields(node(is_joined=False), metadata__uid="uid-successor"))
+    env.put(builders.replace_fields(node(is_joined=False), metadata__uid="uid-recreated"))
     env.settle(MACHINE)
 
     assert get_node(env).metadata.finalizers == (FINALIZER,)

@@ -124,11 +124,11 @@ def test_replacement_pod_with_same_name_has_no_backoff() -> None:
     env = deleted_node_env(pod(), pdb())
     env.run(TERMINATION, for_s=60)
     env.drop(env.view._objects["Pod"]["shop", "web-1"])
-    env.put(pod(uid="uid-successor"))
+    env.put(pod(uid="uid-recreated"))
     before = len(evicted(env))
     env.settle(TERMINATION)
 
-    assert [effect.ref.uid for effect in env.effects_by_type(Evict)][before:] == ["uid-successor"]
+    assert [effect.ref.uid for effect in env.effects_by_type(Evict)][before:] == ["uid-recreated"]
 
 
 def test_accepted_eviction_publishes_one_event() -> None:

@@ -21,7 +21,7 @@ def test_recreated_node_does_not_inherit_drain_state() -> None:
     assert terminated_ids(env) == ["sim:///a"]
 
     recreated = node(deleted_at=env.moment.wall, provider_id="sim:///b")
-    env.put(builders.replace_fields(recreated, metadata__uid="uid-successor"))
+    env.put(builders.replace_fields(recreated, metadata__uid="uid-recreated"))
     env.put(machine("m-b", finalizers=()))
     env.cloud["sim:///b"] = instance("b")
     env.run(TERMINATION, for_s=4)
@@ -47,7 +47,7 @@ def test_recreated_pod_on_another_node_is_not_evicted() -> None:
     env = deleted_node_env(pod(), pdb())
     env.run(TERMINATION, for_s=5)
     env.drop(env.view.get(PODS, "web-1", "shop"))
-    env.put(pod(on="b", uid="uid-successor"))
+    env.put(pod(on="b", uid="uid-recreated"))
     env.run(TERMINATION, for_s=20)
 
     assert {effect.ref.uid for effect in env.effects_by_type(Evict)} == {"uid-pod-shop-web-1"}

@@ -364,7 +364,7 @@ def test_stale_pass_effects_fail_their_preconditions() -> None:
 
     async def scenario() -> None:
         await advance_time(2.0)
-        env.add("Node", "a", meta={"labels": {"somebody": "else"}})
+        env.add("Node", "a", meta={"labels": {"unrelated": "label"}})
         await advance_time(20.0)
 
     env.run([env.reconciler(step, mode=ExecutionMode.WORKER, is_singleton=True)], scenario)

@@ -237,7 +237,7 @@ PATHS = {
     "/api/v1//configmaps": 404,
     "/apis/apps": 200,
     "/apis/": 200,
-    "/apis/nobody.example/v1": 404,
+    "/apis/nonexistent.example/v1": 404,
     "/apis/apps/v1/deployments/a/b/c/d": 404,
     "/api/v1/pods/a": 404,
     "/api/v1/namespaces/default/nodes": 404,
@@ -245,7 +245,7 @@ PATHS = {
     "/api/v1/namespaces/default/configmaps/a%2Fb": 404,
     "/api/v1/namespaces/default/configmaps/%00": 404,
     "/api/v1/namespaces/%2e%2e/configmaps/a": 404,
-    "/openapi/v3/apis/nobody/v1": 404,
+    "/openapi/v3/apis/nonexistent/v1": 404,
 }
 
 

@@ -170,14 +170,14 @@ async def test_write_hook_gets_name_user_agent_and_error() -> None:
         created = await client.send("POST", CONFIG_MAPS_PATH, body, agent)
         await client.send("POST", f"{CONFIG_MAPS_PATH}?dryRun=All", body, agent)
         await client.get(CONFIG_MAPS_PATH)
-        await client.send("DELETE", f"{CONFIG_MAPS_PATH}/nobody", headers=agent)
+        await client.send("DELETE", f"{CONFIG_MAPS_PATH}/nonexistent", headers=agent)
 
     summary = [
         (write.verb, write.resource, write.name, write.user_agent, code) for write, code in writes
     ]
     assert summary == [
         ("create", "configmaps", created.body["metadata"]["name"], "kubectl", 0),
-        ("delete", "configmaps", "nobody", "kubectl", 404),
+        ("delete", "configmaps", "nonexistent", "kubectl", 404),
     ]
 
 

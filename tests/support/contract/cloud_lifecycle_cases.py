@@ -104,7 +104,7 @@ async def list_is_scoped_to_cluster(env: CloudEnv) -> None:
 async def unknown_cluster_has_no_instances(env: CloudEnv) -> None:
     await env.cloud.create(request(env))
 
-    assert await env.cloud.list(f"{env.cluster}-nobody") == ()
+    assert await env.cloud.list(f"{env.cluster}-nonexistent") == ()
 
 
 @case
@@ -253,7 +253,7 @@ async def discovery_finds_resources_and_is_stable(env: CloudEnv) -> None:
 
 @case
 async def selector_without_matches_is_not_an_error(env: CloudEnv) -> None:
-    ids = {"aws-ids": "subnet-nobody-made"}
+    ids = {"aws-ids": "subnet-nonexistent"}
     discovered = await env.cloud.discover(SelectorTerms(subnets=ids, is_launch_template=True))
 
     assert discovered == Selection()

@@ -90,7 +90,7 @@ async def scenario(kubelets: HollowKubelets) -> AsyncIterator[tuple[str, float]]
     for case in DELETED:
         await delete(f"{case}-0")
         await delete(f"{case}-witness")
-    unscheduled_spec = fixtures.pod_spec(schedulerName="nobody")
+    unscheduled_spec = fixtures.pod_spec(schedulerName="nonexistent")
     await api.create(
         *fixtures.bare_pod("unscheduled", "default", unscheduled_spec, finalizers=FINALIZERS)
     )

@@ -205,7 +205,7 @@ def add_preferred_pod_affinity(pod: JSON, rng: Random) -> None:
 
 def add_preferred_node_affinity(pod: JSON, rng: Random) -> None:
     """Add preferred node affinity by label or by name."""
-    name = {"matchFields": [expression("metadata.name", "NotIn", "nobody")]}
+    name = {"matchFields": [expression("metadata.name", "NotIn", "nonexistent")]}
     preferences: Sequence[JSON] = (
         {"matchExpressions": [expression(RACK, "In", "1")]},
         {"matchExpressions": [expression(RACK, "Exists"), expression(ZONE, "Exists")]},

@@ -120,7 +120,7 @@ async def cluster_queries(k: Kubectl) -> None:
     await k("auth can-i --list", is_subset=True, unordered=True)
     await k("version -o=json", only='"(major|minor|gitVersion|gitTreeState)"')
     for kind in ("pod", "nodes", "deploy", "machine", "disrupt", "pdb", "events"):
-        await k(f"get {kind} nobody --ignore-not-found")
+        await k(f"get {kind} nonexistent --ignore-not-found")
 
 
 async def proxy(k: Kubectl) -> None:

@@ -26,7 +26,7 @@ async def taint(k: Kubectl) -> None:
         taint node node-taint late=yes:NoExecute --dry-run=server
         taint nodes -l sim.unmoor.dev/hollow=true some=yes:NoSchedule
         taint nodes --all some-
-        taint node nobody a=b:NoSchedule
+        taint node nonexistent a=b:NoSchedule
         get node node-taint -o=jsonpath={.spec.taints}
         """
     )
@@ -46,7 +46,7 @@ async def cordon(k: Kubectl) -> None:
         uncordon node-cordon
         cordon -l sim.unmoor.dev/hollow=true
         uncordon node-cordon node-other
-        cordon nobody
+        cordon nonexistent
         cordon
         label node node-cordon node-role.kubernetes.io/worker=
         get nodes
@@ -75,7 +75,7 @@ async def drain(k: Kubectl) -> None:
     await k("wait pod/lonely pod/writer pod/other --for=condition=Ready --timeout=20s")
     await k("label pod other app=other --overwrite")
     await k("uncordon node-other")
-    await k("drain nobody")
+    await k("drain nonexistent")
     await k("drain node-drain", unordered=True)
     await k("uncordon node-drain")
     await k("drain node-drain --ignore-daemonsets", unordered=True)
@@ -122,7 +122,7 @@ async def scale(k: Kubectl) -> None:
         scale rs -l app=set --replicas=0
         scale deployment --all --replicas=1
         scale deployment web --replicas=-1
-        scale deployment nobody --replicas=1
+        scale deployment nonexistent --replicas=1
         scale ds agent --replicas=1
         scale node node-scale --replicas=1
         """
@@ -180,7 +180,7 @@ async def rollout(k: Kubectl) -> None:
         """
     )
     await _wait_for_rollout(k, "deployment/web")
-    await k("rollout status deployment/nobody")
+    await k("rollout status deployment/nonexistent")
     await k("create configmap a")
     await k("rollout history cm/a")
 
@@ -270,7 +270,7 @@ async def set_(k: Kubectl) -> None:
         f"""
         set image deployment/web main=img:2
         set image deployment/web main=img:2
-        set image deployment/web nobody=img:2
+        set image deployment/web nonexistent=img:2
         set image sts/db ds/agent *=img:3 --dry-run=server
         set image deployment,sts,ds --all main=img:4
         set resources deployment/web --requests=cpu=10m,memory=1Mi --limits=memory=2Mi

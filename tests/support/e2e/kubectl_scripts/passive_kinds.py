@@ -19,7 +19,7 @@ async def expose(k: Kubectl) -> None:
         get services --selector=app=web -o=name
         get services {PORTS}
         get service web again -o=wide
-        expose deployment nobody --port=80
+        expose deployment nonexistent --port=80
         delete services --all
         """
     )

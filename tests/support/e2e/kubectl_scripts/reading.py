@@ -46,13 +46,13 @@ async def get(k: Kubectl) -> None:
         get cm -l tier=web --sort-by='{.metadata.name}' -o=name
         get cm -l tier=web --chunk-size=1
         get cm -l tier=web -o=yaml
-        get cm nobody
-        get cm nobody --ignore-not-found
+        get cm nonexistent
+        get cm nonexistent --ignore-not-found
         get cm/a cm/b
         get cm/a nothings/b
         get nothings
-        get --raw /api/v1/namespaces/get/configmaps/nobody
-        get --raw /api/v1/nodes/nobody
+        get --raw /api/v1/namespaces/get/configmaps/nonexistent
+        get --raw /api/v1/nodes/nonexistent
         get --raw /livez
         get --raw /readyz
         get --raw /nowhere
@@ -198,7 +198,7 @@ async def describe(k: Kubectl) -> None:
         describe machine one
         describe provisioner shown
         describe disruption two
-        describe pod nobody
+        describe pod nonexistent
         describe pdb/web cm/a
         """
     )
@@ -278,7 +278,7 @@ async def wait(k: Kubectl) -> None:
         wait --for=create cm/never --timeout=1s
         wait --for=delete cm/never --timeout=5s
         wait --for=delete cm/a --timeout=1s
-        wait --for=condition=Ready machine/nobody
+        wait --for=condition=Ready machine/nonexistent
         wait --for=nonsense cm/a
         """
     )

@@ -23,7 +23,7 @@ async def create(k: Kubectl) -> None:
     unknown_field = json.dumps(manifest("ConfigMap", "c", dat={"k": "v"}, data={"a": "b"}))
     wrong_type = json.dumps(workload("Deployment", "bad", replicas="many"))
     duplicate_key = '{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"d","name":"e"}}'
-    unserved = json.dumps(manifest("Gadget", "a", "nobody.example/v1"))
+    unserved = json.dumps(manifest("Gadget", "a", "nonexistent.example/v1"))
     await k(
         """
         create -f a.json
@@ -142,7 +142,7 @@ async def apply(k: Kubectl) -> None:
     no_selector = workload("Deployment", "bad")
     del no_selector["spec"]["selector"]
     unknown_field = json.dumps(manifest("ConfigMap", "c", dat={"k": "v"}, data={"a": "b"}))
-    unserved = json.dumps(manifest("Gadget", "a", "nobody.example/v1"))
+    unserved = json.dumps(manifest("Gadget", "a", "nonexistent.example/v1"))
     await k("apply -f -", stdin=to_documents(deployment, config_map("a", k="1", l="2")))
     await k("apply -f -", stdin=to_documents(deployment, config_map("a", k="1", l="2")))
     await k("apply -f -", stdin=to_list(with_sidecar, config_map("a", k="2")))
@@ -252,7 +252,7 @@ async def patch(k: Kubectl) -> None:
         {names}
         patch deployment web --subresource=scale --type=merge -p '{{"spec":{{"replicas":1}}}}'
         patch deployment web --subresource=nothing --type=merge -p '{{}}'
-        patch machine nobody --type=merge -p '{{}}'
+        patch machine nonexistent --type=merge -p '{{}}'
         """
     )
 
@@ -262,7 +262,7 @@ async def replace(k: Kubectl) -> None:
     await k("create -f -", stdin=to_documents(config_map("a", k="1", l="2")))
     before = (await k.run("get cm a -o=jsonpath={.metadata.uid}")).out
     await k("replace -f -", stdin=to_documents(config_map("a", new="1")))
-    await k("replace -f -", stdin=to_documents(config_map("nobody", new="1")))
+    await k("replace -f -", stdin=to_documents(config_map("nonexistent", new="1")))
     await k("get cm a -o=jsonpath={.data}")
     stale = manifest("ConfigMap", "a", metadata={"resourceVersion": "1"})
     await k("replace -f -", stdin=json.dumps(stale))
@@ -288,7 +288,7 @@ async def edit(k: Kubectl) -> None:
         """
         edit cm a
         edit cm a
-        edit cm nobody
+        edit cm nonexistent
         edit machine edited
         annotate deployment web note=before
         edit deployment web --output-patch
@@ -320,7 +320,7 @@ async def label(k: Kubectl) -> None:
         label cm -l tier everyone=yes --dry-run=server
         label cm --all everyone=yes --field-selector=metadata.name=b
         label cm a once=more --resource-version=1
-        label cm nobody a=b
+        label cm nonexistent a=b
         get cm a b --show-labels
         """
     )
@@ -339,7 +339,7 @@ async def annotate(k: Kubectl) -> None:
         annotate cm a seen-
         annotate cm a 'not ok=x'
         annotate cm a late=yes --dry-run=server
-        annotate cm nobody a=b
+        annotate cm nonexistent a=b
         """
     )
     await k("annotate cm a --list", unordered=True)
@@ -362,7 +362,7 @@ async def delete(k: Kubectl) -> None:
         delete cm a --ignore-not-found
         delete -f b.json
         delete cm/c cm/d
-        delete cm c nobody
+        delete cm c nonexistent
         delete cm --field-selector=metadata.name=e
         patch cm f --type=merge -p '{add_finalizer}'
         delete cm f --timeout=1s
