@@ -224,7 +224,7 @@ def test_a_killed_test_run_leaves_no_process(tmp_path: Path) -> None:
         os.kill(run.pid, signal.SIGKILL)
 
     controlplane.eventually(
-        "all processes have exited", lambda: not any(is_alive(p) for p in pids.values())
+        "exit of all processes", lambda: not any(is_alive(p) for p in pids.values())
     )
     shutil.rmtree(tmp_path / "etcd")  # 128 MB that pytest would keep for three runs
 

@@ -122,7 +122,7 @@ async def run_observing(cluster: KubectlCluster, scope: str) -> list[WriteReques
         with run_process(proxy_kubeconfig, log, *RUN, f"--metrics-port={port}", *flags):
             recorded = partial(is_recorded, cluster)
             await asyncio.to_thread(
-                eventually, "both commands are recorded", recorded, timeout_s=TIMEOUT_S
+                eventually, "record of both commands", recorded, timeout_s=TIMEOUT_S
             )
             reads = proxy.reads
             await asyncio.sleep(OBSERVATION_S)

@@ -160,7 +160,7 @@ def test_plan_is_applied_directly_and_then_through_controller(cluster: KubectlCl
     with run_process(
         cluster.token_kubeconfig, cluster.directory / "run.log", *RUN, "--metrics-port=0"
     ):
-        eventually("unmoor terminates the machine", lambda: len(cluster.get("nodes")["items"]) == 1)
+        eventually("termination of the machine", lambda: len(cluster.get("nodes")["items"]) == 1)
         result = run_recorded(user, f"apply {file} --yes")
     assert (result.code, states(result)) == (0, ["already-done", "done"]), result.out
     assert [(write.method, write.kind) for write in result.writes] == [("POST", "disruptions")]
