@@ -10,6 +10,7 @@ import msgspec
 
 from unmoor.app.errors import Failure
 from unmoor.cloud.catalog.instance_types import SPOT_NOTE, ec2_types, list_name
+from unmoor.inputs.files import InputError, read_text
 from unmoor.model.cloudprovider import price_file, pricing
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import InstanceType
@@ -47,11 +48,12 @@ def describe_unused(book: PriceBook, file: str) -> str:
 
 
 def load_price_book(
-    spec: str, *, keep_rest: bool = False, base: PriceBook | None = None
+    spec: str, *, keep_rest: bool = False, base: PriceBook | None = None, text: str | None = None
 ) -> PriceBook:
     """Return only the price book; parameters and errors are as for :func:`load_catalog`.
 
-    ``base`` names the prices that the types already have, by default the catalog's.
+    ``base`` names the prices that the types already have, by default the catalog's. ``text`` is the
+    result of :func:`read_price_text`, since a pipe can be read only once.
     """
     if keep_rest and (not spec or pricing.is_percentage(spec)):
         raise click.UsageError(
@@ -64,25 +66,27 @@ def load_price_book(
         elif pricing.is_percentage(spec):
             book = pricing.adjusted_book(base.name, spec, base.spot_note)
         else:
-            book = _read_price_file(spec, base if keep_rest else None)
+            text = read_price_text(spec) if text is None else text
+            book = _parse_price_file(spec, text, base if keep_rest else None)
     except PriceError as error:
         raise Failure(f"--prices: {error}") from None
     return book
 
 
-def _read_price_file(file: str, fallback: PriceBook | None) -> PriceBook:
-    path = Path(file)
+def read_price_text(spec: str) -> str:
+    """Return the text of the file that ``spec`` names; "" if it names none. Raises Failure."""
     try:
-        with path.open("rb") as stream:
-            data = stream.read(price_file.MAX_BYTES + 1)
-    except (OSError, ValueError) as error:  # a NUL byte in the path raises ValueError
-        reason = error.strerror if isinstance(error, OSError) else str(error)
-        if number := _NUMBER.fullmatch(file):
-            remedy = f"write {file if number[1] else f'+{file}'}% for a percentage"
-            raise Failure(f"--prices: file {file} not found: {remedy}") from None
-        raise Failure(f"--prices: {file}: {reason}: check the path and its permissions") from None
-    name = "".join(char if char.isprintable() else "?" for char in path.name)
-    book = price_file.read(name, data, fallback_factor=1.0 if fallback else None)
+        return read_text(spec) if spec and not pricing.is_percentage(spec) else ""
+    except InputError as error:
+        if number := _NUMBER.fullmatch(spec):
+            remedy = f"write {spec if number[1] else f'+{spec}'}% for a percentage"
+            raise Failure(f"--prices: file {spec} not found: {remedy}") from None
+        raise Failure(f"--prices: {spec}: {error}") from None
+
+
+def _parse_price_file(file: str, text: str, fallback: PriceBook | None) -> PriceBook:
+    name = "".join(char if char.isprintable() else "?" for char in Path(file).name)
+    book = price_file.read(name, text, fallback_factor=1.0 if fallback else None)
     if not fallback:
         return book
     name = f"{book.name}, otherwise {fallback.name}"

@@ -159,9 +159,9 @@ ALIAS_BOMB = "a0: &a0 [x]\n" + "".join(
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        pytest.param("a: [", "is neither YAML nor JSON", id="not-yaml"),
-        pytest.param("a: [", "a.yaml is neither YAML nor JSON: while parsing", id="which-file"),
-        pytest.param("a: 1\nb: ]", "in line 2, column", id="which-line"),
+        pytest.param("a: [", "neither JSON nor valid YAML", id="not-yaml"),
+        pytest.param("a: [", "a.yaml: line 2, column 1: neither JSON", id="which-file"),
+        pytest.param("a: 1\nb: ]", "line 2, column 4", id="which-line"),
         pytest.param("a: 1", "is not a Kubernetes object: add a kind", id="no-kind"),
         pytest.param("- 1", "expected an object with a kind, got list", id="a-list"),
         pytest.param(
@@ -179,19 +179,21 @@ ALIAS_BOMB = "a0: &a0 [x]\n" + "".join(
             id="rejected-by-the-server",
         ),
         pytest.param("kind: List\nitems: 3", "items of a List is 3", id="list-without-array"),
-        pytest.param(f"{POD}, labels: {{1: a}}}}", "key 1 is not a string", id="key-is-a-number"),
+        pytest.param(f"{POD}, labels: {{[1]: a}}}}", "key is not a string", id="key-is-a-list"),
         pytest.param(
             f"{POD}, labels: {{a: .nan}}}}", "nan is not a valid JSON number", id="not-a-number"
         ),
         pytest.param(
-            f"{POD}, labels: {{a: .inf}}}}", "inf is not a valid JSON value", id="infinite"
+            f"{POD}, labels: {{a: .inf}}}}", "inf is not a valid JSON number", id="infinite"
         ),
         pytest.param(f"{POD}, labels: !!set {{a}}}}", "is not a valid JSON value", id="set"),
         pytest.param(
-            f"{POD}}}\nspec: &again [*again]", "too deep or too large", id="recursive-alias"
+            f"{POD}}}\nspec: &again [*again]",
+            "*again is undefined or contains itself",
+            id="recursive-alias",
         ),
-        pytest.param(f"{POD}}}\nspec: {'[' * 101}{']' * 101}", "too deep or too large", id="deep"),
-        pytest.param(ALIAS_BOMB, "too deep or too large", id="alias-bomb"),
+        pytest.param(f"{POD}}}\nspec: {'[' * 101}{']' * 101}", "limit of 100 levels", id="deep"),
+        pytest.param(ALIAS_BOMB, "limit of 10 MiB", id="alias-bomb"),
         pytest.param(
             f"{POD}, labels: [a]}}\nspec: {{nodeNam: a, hostNetwork: 1e30}}",
             "Pod a: metadata.labels is ['a']: expected an object; spec.containers is required: "
@@ -231,7 +233,7 @@ ALIAS_BOMB = "a0: &a0 [x]\n" + "".join(
             id="too-many-pods",
         ),
         pytest.param("", "contains no manifests", id="empty"),
-        pytest.param("\x00", "is neither YAML nor JSON", id="binary"),
+        pytest.param("\x00", "neither JSON nor valid YAML", id="binary"),
     ],
 )
 def test_invalid_manifest_is_one_line_error(tmp_path: Path, text: str, expected: str) -> None:

@@ -57,6 +57,15 @@ async def test_server_signed_by_ca_is_trusted(tmp_path: Path) -> None:
         assert await get_node(server, ca_data=CA.certificate) == node("a")
 
 
+async def test_intermediate_ca_is_trusted_without_its_root(tmp_path: Path) -> None:
+    intermediate, sibling = CertificateAuthority("one", CA), CertificateAuthority("two", CA)
+    identity = intermediate.issue("server", x509.IPAddress(ip_address("127.0.0.1")))
+    async with new_tls_server(tmp_path, identity) as server:
+        assert await get_node(server, ca_data=intermediate.certificate) == node("a")
+        with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):
+            await get_node(server, ca_data=sibling.certificate)
+
+
 @pytest.mark.parametrize("ca_pem", [OTHER_CA.certificate, ""])
 async def test_server_with_unknown_ca_is_rejected(tmp_path: Path, ca_pem: str) -> None:
     async with new_tls_server(tmp_path, SERVER) as server:

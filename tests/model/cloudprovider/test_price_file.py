@@ -8,13 +8,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from unmoor.inputs.files import to_text
 from unmoor.model.cloudprovider import price_file
 from unmoor.model.cloudprovider.price_file import (
-    MAX_BYTES,
     MAX_PRICE_USD_PER_H,
     MIN_PRICE_USD_PER_H,
 )
 from unmoor.model.cloudprovider.pricing import PriceError
+from unmoor.model.cloudprovider.types import Offering
 
 Key = tuple[str, str, str]
 
@@ -54,7 +55,7 @@ EXPECTED = {
     ],
 )
 def test_json_and_csv_are_parsed(file: str, data: bytes) -> None:
-    book = price_file.read(file, data)
+    book = price_file.read(file, to_text(data))
 
     assert (book.name, book.listed, book.fallback_factor) == (file, EXPECTED, None)
 
@@ -62,11 +63,11 @@ def test_json_and_csv_are_parsed(file: str, data: bytes) -> None:
 def test_columns_come_in_any_order() -> None:
     text = "usd_per_hour,type,capacity type,zone\n0.1,m5.large,spot,a\n"
 
-    assert price_file.read("p.csv", text.encode()).listed == {("m5.large", "a", "spot"): 0.1}
+    assert price_file.read("p.csv", text).listed == {("m5.large", "a", "spot"): 0.1}
 
 
 def test_fallback_factor_is_passed_to_the_book() -> None:
-    assert price_file.read("p.json", JSON.encode(), fallback_factor=1.0).fallback_factor == 1.0
+    assert price_file.read("p.json", JSON, fallback_factor=1.0).fallback_factor == 1.0
 
 
 def json_with_price(value: str) -> str:
@@ -158,15 +159,15 @@ FORMAT_HINT = price_file.JSON_FORMAT_HINT
         ),
         pytest.param('{"*": {"a": {"spot": 1}}}', "*/a/spot, type is '*'", id="wildcard type"),
         pytest.param(
-            '{"m5.large": {"a": {"Spot": 1}}}',
-            "m5.large/a/Spot, capacity type is 'Spot': unknown capacity type; use on-demand or",
+            '{"m5.large": {"a": {"Spott": 1}}}',
+            "m5.large/a/Spott, capacity type is 'Spott': unknown capacity type; use on-demand or",
             id="unknown capacity type",
         ),
     ],
 )
 def test_bad_json(text: str, message: str) -> None:
     with pytest.raises(PriceError) as caught:
-        price_file.read("p.json", text.encode())
+        price_file.read("p.json", text)
 
     assert message in str(caught.value)
     assert len(str(caught.value)) < 1000
@@ -191,7 +192,7 @@ HEADER = "type,zone,capacity type,USD per hour\n"
         pytest.param(
             HEADER + "m5.large,a,spot,1e999", "is 'inf': not a finite number", id="too large"
         ),
-        pytest.param(HEADER + "m5.large,a,spot,$1", "is '$1': not a number", id="a currency"),
+        pytest.param(HEADER + "m5.large,a,spot,€1", "is '€1': not a number", id="another currency"),
         pytest.param(HEADER + "m5.large,a,spot,1_0", "is '1_0': not a number", id="grouped"),
         pytest.param(HEADER + "m5.large,a,spot,\u0661", "is '\u0661': not a number", id="digits"),
         pytest.param(HEADER + "m5.large,a,spot,", "row 2: not a number", id="no price"),
@@ -219,10 +220,17 @@ HEADER = "type,zone,capacity type,USD per hour\n"
         ),
         pytest.param("type,zone,type,zone", "invalid header", id="columns twice"),
         pytest.param(
-            "type;zone;capacity type;USD per hour",
+            "type:zone:capacity type:USD per hour",
             "start with the line type,zone,capacity type,USD per hour",
             id="other separators",
         ),
+        pytest.param(HEADER + 'm5,a,spot,"1,536"', "row 2 is '1,536': ',' may separate thousands"),
+        pytest.param(HEADER + 'a,a,spot,"0,5"\nb,a,spot,1.536', "row 3 is '1.536': '.' may sep"),
+        pytest.param(HEADER[:-1] + ",\nm5,a,spot,1,25", "row 2 is '1,25': the price is split"),
+        pytest.param(HEADER[:-1] + ",a,b\nm5,a,spot,1,25,x,", "is '1,25': the price is split"),
+        pytest.param(f"a,a,spot,1\n{HEADER}b,a,spot,1", "row 1 is 'a,a,spot,1': invalid header"),
+        pytest.param("Prices\ntype,zone,capacity type,EUR", "row 2 is 'type,zone,capacity type,E"),
+        pytest.param(HEADER + "m5,a,spot,1\nM5,A,Spot,2", "duplicates the price in row 2"),
         pytest.param(HEADER + '"m5.large,a,spot,1', "row 2: invalid CSV", id="open quotes"),
         pytest.param(HEADER + "x" * 200_000, "row 2: invalid CSV", id="a huge cell"),
         pytest.param(HEADER + "\0,a,spot,1", "row 2, type is", id="NUL byte"),
@@ -230,25 +238,56 @@ HEADER = "type,zone,capacity type,USD per hour\n"
 )
 def test_bad_csv(text: str, message: str) -> None:
     with pytest.raises(PriceError) as caught:
-        price_file.read("p.csv", text.encode())
+        price_file.read("p.csv", text)
 
     assert message in str(caught.value)
     assert len(str(caught.value)) < 1000
 
 
+SHEET = HEADER + "m5.large,*,on-demand,0.25\nm5.metal,a,spot,1.536\n"
+SHEETS = {
+    "semicolons": SHEET.replace(",", ";"),
+    "decimal commas": SHEET.replace(",", ";").replace("0.", "0,").replace("1.", "1,"),
+    "tabs": SHEET.replace(",", "\t"),
+    "sep line": "sep=|\n" + SHEET.replace(",", "|"),
+    "title": "Spot and on-demand prices,,,\n,,,\n" + SHEET,
+    "extra column": SHEET.replace("\n", ",note\n"),
+    "trailing comma": SHEET.replace("\n", ",\n"),
+    "empty first column": "".join(f",{line}\n" for line in SHEET.splitlines()),
+    "dollars": SHEET.replace("0.25", "$ 0.25").replace("1.536", "1.536 USD"),
+    "upper case": SHEET.upper(),
+    "other spellings": SHEET.replace("on-demand", "On Demand").replace("type", "InstanceType", 1),
+    "comment and repeated header": f"{SHEET}# old\n{HEADER}---\n",
+}
+
+
+@pytest.mark.parametrize("form", SHEETS)
+def test_spreadsheet_forms_give_the_same_prices(form: str) -> None:
+    assert price_file.read("prices.txt", SHEETS[form]).listed == {
+        ("m5.large", "*", "on-demand"): 0.25,
+        ("m5.metal", "a", "spot"): 1.536,
+    }
+
+
 @pytest.mark.parametrize(
-    ("file", "data", "message"),
+    ("zone", "price"),
     [
-        pytest.param("p.json", b"{\xff}", "p.json: byte 1: invalid UTF-8", id="encoding"),
-        pytest.param("prices", b"{}", "prices: the file: unknown file extension", id="name"),
-        pytest.param("p.json", b" " * (MAX_BYTES + 1), "larger than 16,777,216", id="size"),
+        ("us-east-1a", 1),
+        ("us-east-1b", 2),
+        ("europe-west1-b", 3),
+        ("eastus-1", 4),
+        ("us-east-2a", 5),
+        ("us-east-1-bos-1a", 5),
     ],
 )
-def test_bad_files(file: str, data: bytes, message: str) -> None:
-    with pytest.raises(PriceError) as caught:
-        price_file.read(file, data)
+def test_a_region_stands_for_its_zones(zone: str, price: int) -> None:
+    scopes = ("us-east-1a", "us-east-1", "europe-west1", "eastus", "*")
+    rows = (f"Standard_D2,{scope},spot,{usd}\n" for usd, scope in enumerate(scopes, start=1))
+    offering = Offering(zone=zone, capacity_type="spot", price_usd_per_h=None)
 
-    assert message in str(caught.value)
+    book = price_file.read("p.csv", HEADER + "".join(rows))
+
+    assert book.price_usd_per_h("Standard_D2", offering) == price
 
 
 def test_too_many_prices() -> None:
@@ -256,7 +295,7 @@ def test_too_many_prices() -> None:
     text = HEADER + "\n".join(rows)
 
     with pytest.raises(PriceError, match="row 100002: more than 100,000 prices; remove unused"):
-        price_file.read("p.csv", text.encode())
+        price_file.read("p.csv", text)
 
 
 NAMES = st.from_regex(r"\A[a-z0-9]([a-z0-9.-]{0,8}[a-z0-9])?\Z")
@@ -277,8 +316,8 @@ def test_json_and_csv_yield_the_same_book(listed: dict[Key, float]) -> None:
     for (instance_type, zone, capacity_type), price in listed.items():
         tree.setdefault(instance_type, {}).setdefault(zone, {})[capacity_type] = price
         writer.writerow((instance_type, zone, capacity_type, price))
-    from_json = price_file.read("p.json", json.dumps(tree).encode())
-    from_csv = price_file.read("p.csv", cells.getvalue().encode())
+    from_json = price_file.read("p.json", json.dumps(tree))
+    from_csv = price_file.read("p.csv", cells.getvalue())
 
     assert from_json.listed == from_csv.listed == listed
 
@@ -290,6 +329,6 @@ def test_any_bytes_are_a_book_or_a_price_error(file: str, data: bytes) -> None:
 
 def read_outcome(file: str, data: bytes) -> str:
     try:
-        return f"prices: {len(price_file.read(file, data).listed)}"
+        return f"prices: {len(price_file.read(file, data.decode(errors='replace')).listed)}"
     except PriceError as error:
         return str(error)

@@ -23,11 +23,11 @@ class IssuedCertificate:
 class CertificateAuthority:
     """A CA that deliberately lacks the extensions that Python 3.13 requires."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, parent: "CertificateAuthority | None" = None) -> None:
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         self._key = ec.generate_private_key(ec.SECP256R1())
         constraints = x509.BasicConstraints(ca=True, path_length=None)
-        self.certificate = self._sign(self._name, self._key, [(constraints, True)])
+        self.certificate = (parent or self)._sign(self._name, self._key, [(constraints, True)])
 
     def issue(self, name: str, *sans: x509.GeneralName) -> IssuedCertificate:
         key = ec.generate_private_key(ec.SECP256R1())

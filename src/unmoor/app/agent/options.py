@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import msgspec
-import yaml
 
+from unmoor.inputs.documents import load_documents
+from unmoor.inputs.files import is_special, read_text
 from unmoor.policy.shutdown import config
 
 
@@ -42,11 +42,19 @@ class AgentOptions(ConfigOptions, frozen=True, kw_only=True):
 def load_config(options: ConfigOptions) -> config.Parsed:
     """Read the file, the drop-ins and the flags. Errors are collected, never raised."""
     errors: list[str] = []
-    document = (
-        _read_document("--config", options.config_file, errors) if options.config_file else {}
-    )
-    for path in _list_drop_ins(options.config_dir, errors) if options.config_dir else ():
-        document = _merge(document, _read_document("--config-dir", path, errors))
+    warnings: list[str] = []
+    paths = [("--config", options.config_file)] if options.config_file else []
+    if options.config_dir:
+        paths += (("--config-dir", path) for path in _list_drop_ins(options.config_dir, errors))
+    document: dict[str, object] = {}
+    for flag, path in paths:
+        try:
+            if documents := load_documents(read_text(path)):
+                document = _merge(document, config.select_document(documents))
+            else:
+                warnings.append(f"{flag} {path}: the file is empty, so it sets nothing")
+        except ValueError as error:
+            errors.append(f"{flag} {path}: {error}; expected a {config.KIND} in YAML or JSON")
     table = [
         {"priority": _parse_scalar(priority), config.SECONDS: _parse_scalar(seconds)}
         for priority, seconds in _parse_pairs(options.by_priority)
@@ -66,9 +74,10 @@ def load_config(options: ConfigOptions) -> config.Parsed:
     if isinstance(in_file := document.get("featureGates") or {}, dict):
         document["featureGates"] = in_file | gates
     parsed = config.parse(document)
+    warnings += parsed.warnings
     if errors:
-        return config.Parsed(errors=(*errors, *parsed.errors), warnings=parsed.warnings)
-    return parsed
+        return config.Parsed(errors=(*errors, *parsed.errors), warnings=tuple(warnings))
+    return msgspec.structs.replace(parsed, warnings=tuple(warnings))
 
 
 def _list_drop_ins(directory: Path, errors: list[str]) -> Iterator[Path]:
@@ -77,6 +86,8 @@ def _list_drop_ins(directory: Path, errors: list[str]) -> Iterator[Path]:
         for path in sorted(directory.iterdir()):
             if path.is_dir() and not path.is_symlink():
                 yield from _list_drop_ins(path, errors)
+            elif path.name.endswith(".conf") and is_special(path):
+                errors.append(f"--config-dir {path}: not a regular file; remove it")
             elif path.name.endswith(".conf"):
                 yield path
     except OSError as error:
@@ -89,31 +100,6 @@ def _merge(document: dict[str, object], override: dict[str, object]) -> dict[str
     if isinstance(old, dict) and isinstance(new, dict):
         return document | override | {"featureGates": old | new}
     return document | override
-
-
-def _decode(content: bytes) -> object:
-    try:
-        return json.loads(content)  # PyYAML rejects JSON that is indented with tabs
-    except ValueError:
-        return yaml.safe_load(content)
-
-
-def _read_document(flag: str, path: Path, errors: list[str]) -> dict[str, object]:
-    try:
-        document = _decode(path.read_bytes()) or {}
-    except OSError as error:
-        reason = str(error.strerror)
-    except Exception as error:  # noqa: BLE001 - PyYAML lets the errors of its constructors through
-        reason = " ".join(str(error).split())
-    else:
-        if not isinstance(document, dict):
-            reason = "not a mapping"
-        elif document.get("kind", "KubeletConfiguration") != "KubeletConfiguration":
-            reason = f"unexpected kind {config.quote_value(document['kind'])}"
-        else:
-            return document
-    errors.append(f"{flag} {path}: {reason}; expected a KubeletConfiguration in YAML or JSON")
-    return {}
 
 
 def _parse_pairs(text: str) -> list[tuple[str, str]]:

@@ -2,24 +2,35 @@
 
 from __future__ import annotations
 
-import json
+from typing import IO
 
 import msgspec
 
 from unmoor.analysis.plan.schema import API_VERSION, PlanDocument, with_digest
 from unmoor.app.errors import Failure
+from unmoor.inputs.documents import load_document
+from unmoor.inputs.files import MAX_DOCUMENT_BYTES, LimitError, read_bytes, to_text
 from unmoor.model import resources
 from unmoor.model.requirement import Requirements
 
 REMEDY = "create a new one with `unmoor plan -o json`"
 
 
-def read_plan(text: bytes, name: str) -> PlanDocument:
-    """Decode the JSON (UTF-8, -16 or -32) of the file ``name``. Raises Failure."""
+def read_plan_file(stream: IO[bytes]) -> PlanDocument:
+    """Read a file or standard input. Raises Failure."""
+    name = getattr(stream, "name", "standard input")
     try:
-        plan = msgspec.convert(json.loads(text), PlanDocument)
+        return read_plan(read_bytes(stream.read, MAX_DOCUMENT_BYTES), name)
+    except LimitError as error:
+        raise Failure(f"{name}: {error}") from None
+
+
+def read_plan(text: bytes, name: str) -> PlanDocument:
+    """Decode the content of the file ``name``. Raises Failure."""
+    try:
+        plan = msgspec.convert(load_document(to_text(text)), PlanDocument)
         problem = _validate(plan)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+    except (msgspec.MsgspecError, ValueError) as error:
         raise Failure(f"{name} is not a plan: {error}; {REMEDY}") from None
     if problem:
         raise Failure(f"{name} {problem}; {REMEDY}")

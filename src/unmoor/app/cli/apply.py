@@ -65,7 +65,7 @@ def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: A
     only deletions are executed, and no instance is terminated. Run it again to resume after an
     interruption.
     """
-    plan = plan_file.read_plan(file.read(), getattr(file, "name", "standard input"))
+    plan = plan_file.read_plan_file(file)
     if not (dry_run or yes or sys.stdin.isatty()):
         raise click.UsageError("cannot prompt without a terminal: use --yes or --dry-run")
     session = _ApplySession(plan, **kwargs)

@@ -82,9 +82,10 @@ def check(
     is_incomplete = not snapshot.is_safe and fail_on != "never"
     counts = {level: sum(f.severity == level for f in findings) for level in _LEVELS[1:]}
     report = {"findings": findings, "counts": counts, "passed": not (is_failing or is_incomplete)}
-    reports.print_report(
-        snapshot, output, report, reports.format_findings(findings, show_all=shows_all)
-    )
+    lines = list(reports.format_findings(findings, show_all=shows_all))
+    if is_incomplete and not findings:
+        lines = ["The check fails: the input has no findings, but is incomplete."]
+    reports.print_report(snapshot, output, report, lines)
     if is_failing:
         raise click.exceptions.Exit(1)
     if is_incomplete:

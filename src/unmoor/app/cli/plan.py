@@ -163,7 +163,7 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
     notes = overrides.remaining_notes(snapshot, projection)
     redundant_note = controller_note(snapshot.controller)  # the plan has its own field for this
     kept = tuple(line for line in notes if line != redundant_note)
-    input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings()
+    input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings(with_skipped=False)
     edits = {
         "set": options.edits,
         "delete": options.deletions,

@@ -11,13 +11,15 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, ClassVar, TypeAlias
+from typing import IO, Any, NoReturn, TypeAlias
 
 import msgspec
-import yaml
 
 from unmoor.app.errors import Failure
 from unmoor.app.manifests import validation
+from unmoor.inputs import files
+from unmoor.inputs.archives import Unpacker
+from unmoor.inputs.documents import load_documents
 from unmoor.model import names
 from unmoor.model.core.meta import JSON, Ref, without_nulls
 from unmoor.model.kinds import Resource
@@ -28,15 +30,10 @@ from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 ManifestList: TypeAlias = list[tuple[Ref, JSON]]
 
 SUFFIXES = (".yaml", ".yml", ".json")
-MAX_BYTES = 100_000_000
-MAX_VALUES = 10_000_000
-"""YAML aliases can expand a small file beyond the available memory."""
-MAX_DEPTH = 100
 MAX_ERRORS_SHOWN = 5
 """Per object."""
 POD_COUNT_FIELDS = ("replicas", "parallelism", "completions")
 MAX_PODS_PER_OBJECT = 10_000
-INFINITIES = (float("inf"), float("-inf"))
 CREATED_FIRST = (
     CRD_RESOURCE.kind,
     "Namespace",
@@ -47,8 +44,6 @@ CREATED_FIRST = (
 )
 """Kinds that other objects refer to."""
 STDIN = "-"
-YAML_SOURCE_PREFIX = '"<unicode string>", '
-"""PyYAML's placeholder for the file name in its error messages."""
 LIST = "List"
 
 
@@ -118,15 +113,14 @@ def read_manifests(*paths: Path, report: ManifestReport | None = None) -> Manife
 def _read_objects(path: Path) -> Iterator[tuple[str, Any]]:
     """Yield each unvalidated object with its location."""
     if str(path) == STDIN:
-        yield from _parse(sys.stdin.buffer.read(MAX_BYTES + 1), "standard input")
+        yield from _parse(sys.stdin.buffer, "standard input")
         return
     for file in _list_files(path):
         try:
-            with file.open("rb") as stream:
-                text = stream.read(MAX_BYTES + 1)
-        except OSError as error:
-            raise Failure(f"{file}: {error.strerror}: check the path and its permissions") from None
-        yield from _parse(text, str(file))
+            with files.open_file(file) as stream:
+                yield from _parse(stream, str(file))
+        except files.InputError as error:
+            _fail(str(file), error)
 
 
 def _empty_input_message(folder: Path) -> str:
@@ -143,75 +137,32 @@ def _list_files(folder: Path) -> list[Path]:
     try:
         if not folder.is_dir():
             return [folder]
-        return sorted(file for file in folder.iterdir() if file.suffix in SUFFIXES)
+        return sorted(
+            file
+            for file in folder.iterdir()
+            if file.suffix.lower() in SUFFIXES and not files.is_special(file)
+        )
     except OSError as error:
         raise Failure(f"{folder}: {error.strerror}: check the path and its permissions") from None
 
 
-def _parse(text: bytes, file: str) -> Iterator[tuple[str, Any]]:
-    if len(text) > MAX_BYTES:
-        raise Failure(f"{file} exceeds {MAX_BYTES:,} bytes: split it")
+def _fail(file: str, error: files.InputError) -> NoReturn:
+    raise Failure(f"{file}: {error}") from None
+
+
+def _parse(stream: IO[bytes], name: str) -> Iterator[tuple[str, Any]]:
+    file, unpacker = name, Unpacker(_fail, max_json_bytes=files.MAX_DOCUMENT_BYTES)
     try:
-        documents = _try_json(text) or list(yaml.load_all(text.decode(), Loader=_Loader))
-    except (yaml.YAMLError, ValueError, RecursionError) as error:
-        reason = truncate_text(" ".join(str(error).replace(YAML_SOURCE_PREFIX, "").split()))
-        raise Failure(f"{file} is neither YAML nor JSON: {reason}") from None
-    counter = ValueCounter()
-    for number, document in enumerate(documents, start=1):
-        location = f"{file}, document {number}"
-        _check_json_compatible(document, location, counter)
-        for body in _expand_list(document, location):
-            yield location, body
-
-
-def _try_json(text: bytes) -> list[Any]:
-    """Return the single document of a JSON file, or [] so that YAML reports the error."""
-    try:
-        return [msgspec.json.decode(text)]
-    except (msgspec.DecodeError, RecursionError):
-        return []
-
-
-_Base: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-
-
-class _Loader(_Base):  # type: ignore[misc]  # the base class depends on libyaml
-    """The safe loader, except that timestamps stay strings, as in JSON."""
-
-    yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {
-        first: [(tag, regexp) for tag, regexp in resolvers if tag != "tag:yaml.org,2002:timestamp"]
-        for first, resolvers in _Base.yaml_implicit_resolvers.items()
-    }
-
-
-class ValueCounter(msgspec.Struct):
-    """Counts the values in a file, with aliases expanded."""
-
-    values: int = 0
-
-
-def _check_json_compatible(value: Any, where: str, counter: ValueCounter, depth: int = 0) -> None:
-    """Reject values that JSON cannot represent, and excessive depth or size."""
-    counter.values += 1
-    if depth > MAX_DEPTH or counter.values > MAX_VALUES:
-        raise Failure(f"{where} is too deep or too large: split it, and use aliases sparingly")
-    if isinstance(value, dict):
-        for key, inner in value.items():
-            if not isinstance(key, str):
-                raise Failure(f"{where}: key {truncate_text(repr(key))} is not a string: quote it")
-            _check_json_compatible(inner, where, counter, depth + 1)
-    elif isinstance(value, list):
-        for inner in value:
-            _check_json_compatible(inner, where, counter, depth + 1)
-    elif not (value is None or isinstance(value, str | int | float)) or value in INFINITIES:
-        raise Failure(f"{where}: {truncate_text(repr(value))} is not a valid JSON value: quote it")
-    elif value != value:  # noqa: PLR0124 - not a number
-        raise Failure(f"{where}: nan is not a valid JSON number: quote it")
+        for file, data in unpacker.unpack(stream, name):
+            documents = load_documents(files.to_text(data), splits_objects=True)
+            for number, document in enumerate(documents, start=1):
+                location = f"{file}, document {number}"
+                yield from ((location, body) for body in _expand_list(document, location))
+    except files.InputError as error:
+        _fail(file, error)
 
 
 def _expand_list(document: Any, where: str) -> list[Any]:
-    if document is None:
-        return []
     kind = document.get("kind") if isinstance(document, dict) else None
     if not isinstance(kind, str) or not (
         kind == LIST or (kind.endswith(LIST) and "items" in document)

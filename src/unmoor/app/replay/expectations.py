@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from fnmatch import filter as matching
 from math import inf, isfinite
-from pathlib import Path
 
 import msgspec
 
 from unmoor.app.errors import Failure
 from unmoor.app.replay.run import ReplayReport, ReplayStats
 from unmoor.app.replay.violations import ViolationKind
+from unmoor.inputs.documents import load_document
+from unmoor.inputs.files import InputError, read_text
 from unmoor.model import kinds
 from unmoor.model.formatting import format_names
 from unmoor.model.state.snapshot import View
@@ -32,10 +33,10 @@ class ReplayExpectations(msgspec.Struct, frozen=True, rename="camel", forbid_unk
 def read_expectations(path: str) -> ReplayExpectations:
     """Read YAML or JSON. Raises Failure."""
     try:
-        expected = msgspec.yaml.decode(Path(path).read_bytes(), type=ReplayExpectations)
-    except OSError as error:
-        raise Failure(f"cannot read {path}: {error.strerror}") from None
-    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        expected = msgspec.convert(load_document(read_text(path)), ReplayExpectations)
+    except InputError as error:
+        raise Failure(f"cannot read {path}: {error}") from None
+    except msgspec.ValidationError as error:
         raise Failure(f"{path}: {error}; see docs/replay.md") from None
     if expected == ReplayExpectations():
         raise Failure(

@@ -8,7 +8,6 @@ types (docs/input.md). Prices are never guessed.
 
 from __future__ import annotations
 
-import codecs
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -21,12 +20,11 @@ from msgspec.structs import replace
 from unmoor.app import pricing
 from unmoor.app.errors import Failure
 from unmoor.app.pricing import PricedCatalog
-from unmoor.app.snapshot.types import DECODE_ERRORS
 from unmoor.cloud.catalog import instance_types
 from unmoor.engine.snapshot.state_node import effective_capacity
+from unmoor.inputs.files import InputError
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.price_file import (
-    MAX_BYTES,
     MAX_PRICE_USD_PER_H,
     MIN_PRICE_USD_PER_H,
 )
@@ -61,32 +59,27 @@ class _TypeEntry(msgspec.Struct):
     labels: dict[str, str] = {}
 
 
-def read_type_file(file: str) -> tuple[InstanceType, ...] | None:
+def read_type_file(file: str, text: str) -> tuple[InstanceType, ...] | None:
     """Return the types, or None if ``file`` is not a JSON list and may be a price book.
 
     Raises Failure naming the file and the field.
     """
-    path = Path(file)
-    try:
-        with path.open("rb") as stream:
-            data = stream.read(MAX_BYTES + 1)
-    except (OSError, ValueError):
+    if not text.lstrip().startswith("["):
         return None
-    text = data.removeprefix(codecs.BOM_UTF8).lstrip()
-    if len(data) > MAX_BYTES or not text.startswith(b"["):
-        return None
+    from unmoor.inputs.documents import load_document  # noqa: PLC0415 - slow to import
+
     try:
-        entries = msgspec.json.decode(
-            text, type=Annotated[list[_TypeEntry], msgspec.Meta(min_length=1)]
+        entries = msgspec.convert(
+            load_document(text), Annotated[list[_TypeEntry], msgspec.Meta(min_length=1)]
         )
-    except DECODE_ERRORS as error:
+    except (InputError, msgspec.ValidationError) as error:
         raise Failure(f"--prices: {file}: {error}; {FORMAT_HINT}") from None
     by_name: dict[str, InstanceType] = {}
     for entry in entries:
         if entry.name in by_name:
             raise Failure(f"--prices: {file}: {entry.name} is listed twice; remove one")
         try:
-            by_name[entry.name] = _to_instance_type(entry, path.name)
+            by_name[entry.name] = _to_instance_type(entry, Path(file).name)
         except QuantityError as error:
             raise Failure(f"--prices: {file}: {entry.name}: {error}") from None
     return tuple(by_name.values())
@@ -141,12 +134,13 @@ class PriceSource:
 
         ``cloud`` names the provider whose types and prices replace the bundled catalog.
         """
-        self._types = (read_type_file(spec) if spec else None) or ()
+        text = pricing.read_price_text(spec)
+        self._types = read_type_file(spec, text) or ()
         self._uses_catalog = keep_rest or not self._types
         self._read_book = (
             partial(pricing.load_price_book, "")
             if self._types
-            else partial(pricing.load_price_book, spec, keep_rest=keep_rest)
+            else partial(pricing.load_price_book, spec, keep_rest=keep_rest, text=text)
         )
         self._book = self._read_book()
         self._cloud: CloudCatalogReader | None = None

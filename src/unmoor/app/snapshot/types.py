@@ -105,11 +105,11 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
             return False
         return all(gap.is_safe for gap in self.unread) and all(gap.is_safe for gap in self.left_out)
 
-    def warnings(self) -> list[str]:
+    def warnings(self, *, with_skipped: bool = True) -> list[str]:
         """Return the lines to print with any result, worst first."""
         lines = [] if self.is_safe else ["the input is incomplete, so savings are unverified"]
         lines += map(str, self.unread)
-        worst_first = sorted(self.left_out, key=lambda gap: gap.is_safe)
+        worst_first = sorted(self.left_out if with_skipped else (), key=lambda gap: gap.is_safe)
         lines += [f"skipped: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
         if omitted := worst_first[MAX_SKIPPED_SHOWN:]:
             lines.append(f"skipped: {len(omitted):,} more; -o json lists them")

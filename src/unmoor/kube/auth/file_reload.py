@@ -11,6 +11,7 @@ import errno
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from unmoor.inputs.files import LimitError, read_bytes, to_utf8
 from unmoor.runtime.ports import Clock
 
 RELOAD_INTERVAL_S = 60.0
@@ -23,10 +24,10 @@ MAX_FILE_BYTES = 2**20
 def read_small_file(path: Path, encoding: str = "utf-8") -> str:
     """Read a text file. Raises OSError (also if too large) or UnicodeDecodeError."""
     with path.open("rb") as file:
-        data = file.read(MAX_FILE_BYTES + 1)
-    if len(data) > MAX_FILE_BYTES:
-        raise OSError(errno.EFBIG, "File too large")
-    return data.decode(encoding)
+        try:
+            return to_utf8(read_bytes(file.read, MAX_FILE_BYTES)).decode(encoding)
+        except LimitError:
+            raise OSError(errno.EFBIG, "File too large (the limit is 1 MiB)") from None
 
 
 class ReloadingFiles:

@@ -24,7 +24,9 @@ import msgspec
 import structlog
 import yaml
 
-from unmoor.kube.auth.file_reload import ReloadingFiles, read_small_file
+from unmoor.inputs.documents import load_document
+from unmoor.inputs.files import InputError, read_text
+from unmoor.kube.auth.file_reload import ReloadingFiles
 from unmoor.kube.auth.refresh import IssuedCredentials, RequestCredentials
 from unmoor.kube.auth.tls import is_valid_ca, new_verifying_context
 from unmoor.kube.auth.types import AuthError, OidcAuth, is_valid_token
@@ -37,7 +39,7 @@ from unmoor.runtime.ports import Clock
 def read_stored_tokens(file: Path, user: str) -> dict[str, str]:
     """Return the user's current auth-provider config, or {} if it is unreadable."""
     try:
-        config = _find_provider_config(_parse_yaml(read_small_file(file)), user)
+        config = _find_provider_config(load_document(read_text(file)), user)
     except (OSError, ValueError):
         return {}
     return {key: value for key, value in config.items() if isinstance(value, str)}
@@ -54,9 +56,11 @@ def write_stored_tokens(file: Path, user: str, tokens: Mapping[str, Secret]) -> 
     except OSError as error:
         return f"{lock}: {error.strerror}"
     try:
-        _replace_atomically(resolved, _substitute_tokens(read_small_file(resolved), user, tokens))
+        _replace_atomically(resolved, _substitute_tokens(read_text(resolved), user, tokens))
     except OSError as error:
         return f"{resolved}: {error.strerror}"
+    except InputError:
+        return f"{resolved}: it cannot be read as one YAML document"
     except ValueError:
         return f"{resolved}: the user entry no longer exists"
     finally:
@@ -65,7 +69,7 @@ def write_stored_tokens(file: Path, user: str, tokens: Mapping[str, Secret]) -> 
 
 
 def _substitute_tokens(text: str, user: str, tokens: Mapping[str, Secret]) -> str:
-    expected = _parse_yaml(text)
+    expected = load_document(text)
     config = _find_provider_config(expected, user)
     edited = text
     for key, token in tokens.items():
@@ -75,7 +79,7 @@ def _substitute_tokens(text: str, user: str, tokens: Mapping[str, Secret]) -> st
             edited = edited.replace(str(old), token.reveal())
         config[key] = token.reveal()
     with suppress(ValueError):
-        if _parse_yaml(edited) == expected:
+        if load_document(edited) == expected:
             return edited
     return yaml.safe_dump(expected, sort_keys=False)
 
@@ -90,13 +94,6 @@ def _find_provider_config(document: Any, user: str) -> dict[str, Any]:
     except (KeyError, TypeError):
         pass
     raise ValueError("no such user")
-
-
-def _parse_yaml(text: str) -> Any:
-    try:
-        return yaml.safe_load(text)
-    except yaml.YAMLError:
-        raise ValueError("not YAML") from None
 
 
 def _replace_atomically(file: Path, text: str) -> None:

@@ -122,6 +122,8 @@ def _new_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # Many cluster CAs lack the extensions that Python 3.13 and later require.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # As in Go, a trusted certificate need not be a root.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 

@@ -11,15 +11,14 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import yaml
 
+from unmoor.inputs.documents import load_documents
+from unmoor.inputs.files import InputError, LimitError, read_text
 from unmoor.kube.auth.types import Secret
 from unmoor.kube.config import auth_info
 from unmoor.kube.config.cluster import parse_cluster
 from unmoor.kube.config.entry import EntryReader, KubeconfigEntry
 from unmoor.kube.rest_config import ConfigError, RestConfig
-
-MAX_KUBECONFIG_BYTES = 16 * 2**20
 
 
 class _Context(msgspec.Struct, frozen=True, rename="kebab"):
@@ -99,26 +98,17 @@ def _merge_file(merged: _MergedConfig, path: Path) -> None:
 
 def _parse_file(path: Path) -> dict[str, Any]:
     try:
-        with path.open("rb") as file:  # bounded read: it may be an endless device
-            text = file.read(MAX_KUBECONFIG_BYTES + 1)
-    except OSError as error:
-        raise ConfigError(
-            str(path), "kubeconfig", str(error.strerror), "check the path and permissions"
-        ) from None
-    if len(text) > MAX_KUBECONFIG_BYTES:
-        raise ConfigError(str(path), "kubeconfig", "file is too large", "check the path")
-    loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+        text = read_text(path)
+    except InputError as error:
+        problem, _, remedy = error.problem.partition(": ")
+        raise ConfigError(str(path), "kubeconfig", problem, remedy) from None
     try:
-        document = yaml.load(text, loader)  # noqa: S506 - one of the two safe loaders
-    except yaml.MarkedYAMLError as error:
-        # Report only the position: the parser's message may quote a token.
-        mark = error.problem_mark
-        position = f"line {mark.line + 1}, column {mark.column + 1}" if mark else "unknown position"
-        raise ConfigError(str(path), position, "not YAML", "correct the file") from None
-    except (yaml.YAMLError, ValueError, RecursionError):
-        raise ConfigError(str(path), "kubeconfig", "not YAML", "correct the file") from None
-    if document is None:
-        return {}
+        document = next(iter(load_documents(text)), {})  # kubectl reads only the first
+    except InputError as error:
+        # The parser's message may quote a token.
+        problem = error.problem if isinstance(error, LimitError) else "not YAML"
+        position = error.position or "kubeconfig"
+        raise ConfigError(str(path), position, problem, "correct the file") from None
     if not isinstance(document, dict) or document.get("kind", "Config") != "Config":
         raise ConfigError(
             str(path), "kind", "not a kubeconfig", "it must be a mapping of kind: Config"

@@ -1,7 +1,8 @@
 """Parses price files in JSON or CSV.
 
 JSON: ``{type: {zone or "*": {capacity type: USD per hour}}}``. CSV: one row per price, under a
-header with the columns type, zone, capacity type and USD per hour, in any order.
+header with the columns type, zone, capacity type and USD per hour, in any order. It is read as
+spreadsheets save it: any common separator, title rows, extra columns, $ signs and decimal commas.
 
 Duplicate, non-numeric and zero prices are rejected. A free instance type is always worth launching
 and never worth removing, so a typo would fill the cluster with it.
@@ -14,13 +15,13 @@ import io
 import json
 import re
 from collections.abc import Iterator
+from itertools import islice
 from math import isfinite
 
 from unmoor.model import names
 from unmoor.model.cloudprovider.pricing import ANY_ZONE, CAPACITY_TYPES, PriceBook, PriceError
 from unmoor.model.validation import FieldError, truncate_text
 
-MAX_BYTES = 16 * 2**20
 MAX_PRICES = 100_000
 """One EC2 region has about 16,000 prices."""
 MIN_PRICE_USD_PER_H = 1e-6
@@ -28,10 +29,19 @@ MAX_PRICE_USD_PER_H = 100_000.0
 """Over a hundred times the price of the most expensive EC2 type."""
 COLUMNS = ("type", "zone", "capacity type", "usd per hour")
 JSON_FORMAT_HINT = 'use the format {type: {zone or "*": {capacity type: USD per hour}}}'
-FORMATS = (".json", ".csv")
+DELIMITERS = ",;\t|"
+MAX_TITLE_ROWS = 50
 
 _NUMBER = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]{1,4})?")
 _SEPARATORS = re.compile(r"[\s_-]+")
+_DOLLARS = re.compile(r"\A(?:US ?\$|USD|\$)|(?:US ?\$|USD|\$)\Z", re.IGNORECASE)
+_MAYBE_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
+_END_MARKER = re.compile(r"^(?:---|\.\.\.)\s*\Z", re.MULTILINE)
+_SPELLINGS = {
+    **{_SEPARATORS.sub("", name): name for name in (*COLUMNS, *CAPACITY_TYPES)},
+    "instancetype": "type",
+    "availabilityzone": "zone",
+}
 
 
 class _Object(list[tuple[str, object]]):
@@ -42,34 +52,24 @@ _Entry = tuple[str, tuple[str, str, str], object]
 """(location in the file, offering, raw price)."""
 
 
-def read(file: str, data: bytes, *, fallback_factor: float | None = None) -> PriceBook:
-    """Parse a price file into a book named after it. The extension selects the format.
+def read(file: str, text: str, *, fallback_factor: float | None = None) -> PriceBook:
+    """Parse a price file into a book named after it.
 
     ``fallback_factor``: see PriceBook. Raises PriceError naming file, location, value and remedy.
     """
-    if len(data) > MAX_BYTES:
-        raise _error(file, "", "", f"larger than {MAX_BYTES:,} bytes", "split it, or shorten it")
-    try:
-        text = data.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
-        location = f"byte {error.start}"
-        raise _error(file, location, "", "invalid UTF-8", "save it as UTF-8") from None
-    lowered = file.lower()
-    if lowered.endswith(".json"):
-        rows = _json_entries(file, text)
-    elif lowered.endswith(".csv"):
-        rows = _csv_entries(file, text)
-    else:
-        remedy = f"use {' or '.join(FORMATS)}"
-        raise _error(file, "", "", "unknown file extension", remedy)
+    text = _END_MARKER.sub("", text)
+    is_json = file.lower().endswith(".json") or text.lstrip().startswith(("{", "["))
+    rows = _json_entries(file, text) if is_json else _csv_entries(file, text)
     return PriceBook(name=file, listed=_collect_prices(file, rows), fallback_factor=fallback_factor)
 
 
 def _collect_prices(file: str, entries: Iterator[_Entry]) -> dict[tuple[str, str, str], float]:
     prices: dict[tuple[str, str, str], float] = {}
     locations: dict[tuple[str, str, str], str] = {}
-    for location, key, value in entries:
-        _check_names(file, location, key)
+    for location, (instance_type, zone, spelling), value in entries:
+        capacity_type = _canonical(spelling)
+        _check_names(file, location, (instance_type, zone, capacity_type))
+        key = instance_type.lower(), zone.lower(), capacity_type
         if key in locations:
             problem = f"duplicates the price in {locations[key]}"
             raise _error(file, location, " ".join(key), problem, "remove one of them")
@@ -150,38 +150,85 @@ def _members(file: str, path: str, value: object) -> _Object:
     return value
 
 
+def _canonical(word: str) -> str:
+    """Return a column or capacity type in its standard spelling, and anything else unchanged."""
+    return _SPELLINGS.get(_SEPARATORS.sub("", word).lower(), word)
+
+
 def _csv_entries(file: str, text: str) -> Iterator[_Entry]:
-    rows = csv.reader(io.StringIO(text, newline=""), strict=True)
-    order: list[int] = []
+    rows = list(_csv_rows(file, text))
+    prices = [_DOLLARS.sub("", cells[-1]).strip() for _, cells in rows]
+    clear = [price for price in prices if not _MAYBE_THOUSANDS.fullmatch(price)]
+    marks = {mark for mark in ".," if any(mark in price for price in clear)} or {"."}
+    for (location, (instance_type, zone, capacity_type, cell)), price in zip(
+        rows, prices, strict=True
+    ):
+        if _MAYBE_THOUSANDS.fullmatch(price) and marks != {price[-4]}:
+            problem = f"{price[-4]!r} may separate thousands or decimals"
+            raise _error(file, location, cell, problem, "use a decimal point in every price")
+        number = price.replace(",", ".")
+        value = float(number) if _NUMBER.fullmatch(number) else cell
+        yield location, (instance_type, zone, capacity_type), value
+
+
+def _csv_rows(file: str, text: str) -> Iterator[tuple[str, list[str]]]:
+    """Yield the location and the cells of each row below the header, in the order of COLUMNS."""
+    if not text.strip():
+        return
+    lines = io.StringIO(text, newline="")
+    header_row, delimiter, header = _find_header(file, lines)
+    order = [header.index(column) for column in COLUMNS]
+    rows = csv.reader(lines, delimiter=delimiter, skipinitialspace=True, strict=True)
     try:
         for row in rows:
             cells = [cell.strip() for cell in row]
-            location = f"row {rows.line_num}"
-            if not any(cells):
+            location = f"row {header_row + rows.line_num}"
+            if not any(cells) or cells[0].startswith("#") or _canonical_row(cells) == header:
                 continue
-            if not order:
-                order = _parse_header(file, location, cells)
-                continue
-            if len(cells) != len(COLUMNS):
-                problem = f"has {len(cells)} cells, expected {len(COLUMNS)}"
-                remedy = "separate cells with commas, and use a decimal point in prices"
-                raise _error(file, location, ",".join(cells), problem, remedy)
-            instance_type, zone, capacity_type, price = (cells[index] for index in order)
-            value = float(price) if _NUMBER.fullmatch(price) else price
-            yield location, (instance_type, zone, capacity_type), value
+            if len(cells) <= max(order) or any(cells[len(header) :]):
+                problem = f"has {len(cells)} cells, expected {len(header)}"
+                remedy = f"separate cells with {delimiter!r}, and use a decimal point in prices"
+                raise _error(file, location, delimiter.join(cells), problem, remedy)
+            pair = cells[order[-1] : order[-1] + 2]
+            is_split = delimiter == "," and len(pair) > 1 and all(map(_is_digits, pair))
+            if is_split and (len(cells) != len(header) or not header[order[-1] + 1]):
+                problem = "the price is split into two cells"
+                raise _error(file, location, ",".join(pair), problem, "use a decimal point")
+            if rows.line_num > 2 * MAX_PRICES:
+                remedy = f"keep at most {MAX_PRICES:,} prices"
+                raise _error(file, location, "", f"more than {2 * MAX_PRICES:,} rows", remedy)
+            yield location, [cells[index] for index in order]
     except csv.Error as error:
-        remedy = "close all quotes, and separate cells with commas"
-        bad_row = f"row {rows.line_num}"
-        raise _error(file, bad_row, "", f"invalid CSV: {error}", remedy) from None
+        bad_row = f"row {header_row + rows.line_num}"
+        raise _error(file, bad_row, "", f"invalid CSV: {error}", "close all quotes") from None
 
 
-def _parse_header(file: str, location: str, cells: list[str]) -> list[int]:
-    """Return the index of each column; accepts ``capacity-type`` and ``USD_per_hour``."""
-    header = [_SEPARATORS.sub(" ", cell).lower() for cell in cells]
-    if sorted(header) != sorted(COLUMNS):
-        remedy = "start with the line type,zone,capacity type,USD per hour"
-        raise _error(file, location, ",".join(cells), "invalid header", remedy)
-    return [header.index(column) for column in COLUMNS]
+def _is_digits(cell: str) -> bool:
+    return _DOLLARS.sub("", cell).strip().isdigit()
+
+
+def _canonical_row(cells: list[str]) -> list[str]:
+    return [_canonical(cell.strip()) for cell in cells]
+
+
+def _find_header(file: str, lines: Iterator[str]) -> tuple[int, str, list[str]]:
+    """Consume the lines up to the header; return its row number, delimiter and columns."""
+    closest = (-1, 0, "")
+    for number, line in enumerate(islice(lines, MAX_TITLE_ROWS + 1), start=1):
+        has_price = False
+        for delimiter in DELIMITERS:
+            row = csv.reader([line[:10_000]], delimiter=delimiter, skipinitialspace=True)
+            cells = _canonical_row(next(row, []))
+            found = sum(cells.count(column) == 1 for column in COLUMNS)
+            if found == len(COLUMNS):
+                return number, delimiter, cells
+            if line.strip() and found > closest[0]:
+                closest = found, number, line.strip()
+            has_price |= len(cells) >= len(COLUMNS) and not set(cells).isdisjoint(CAPACITY_TYPES)
+        if has_price:
+            break  # it must not be skipped as a title
+    remedy = "start with the line type,zone,capacity type,USD per hour"
+    raise _error(file, f"row {closest[1] or 1}", closest[2], "invalid header", remedy)
 
 
 def _error(file: str, location: str, value: object, problem: str, remedy: str) -> PriceError:

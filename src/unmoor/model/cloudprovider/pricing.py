@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import TypeAlias
 
 import msgspec
@@ -23,9 +24,17 @@ MIN_PERCENT = -99.0
 MAX_PERCENT = 1000.0
 
 PriceList: TypeAlias = Mapping[tuple[str, str, str], float]
-"""USD per hour by instance type, zone or ANY_ZONE, and capacity type."""
+"""USD per hour by instance type, zone, region or ANY_ZONE, and capacity type; in lower case."""
 
 _PERCENTAGE = re.compile(r"([+-][0-9]{1,6}(?:\.[0-9]{1,6})?) ?%")
+_ZONE_SUFFIX = re.compile(r"(?<=[0-9])-?[a-z]$|(?<=[a-z])-[0-9]$")
+"""As in us-east-1a, europe-west1-b and eastus-1."""
+
+
+@lru_cache(maxsize=1024)
+def _scopes(zone: str) -> tuple[str, ...]:
+    """The entries that apply to a zone, most specific first."""
+    return zone.lower(), _ZONE_SUFFIX.sub("", zone.lower()), ANY_ZONE
 
 
 class PriceError(ValueError):
@@ -49,8 +58,8 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.name}, {self.spot_note}" if self.spot_note else self.name
 
     def price_usd_per_h(self, instance_type: str, offering: Offering) -> float | None:
-        for zone in (offering.zone, ANY_ZONE):
-            listed = self.listed.get((instance_type, zone, offering.capacity_type))
+        for zone in _scopes(offering.zone):
+            listed = self.listed.get((instance_type.lower(), zone, offering.capacity_type))
             if listed is not None:
                 return listed
         if self.fallback_factor is None or offering.price_usd_per_h is None:
@@ -74,10 +83,10 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
     def unused_entries(self, types: Iterable[InstanceType]) -> tuple[str, ...]:
         """Return the sorted entries that match no offering of these types, and may be typos."""
         offered = {
-            (kind.name, zone, offering.capacity_type)
+            (kind.name.lower(), zone, offering.capacity_type)
             for kind in types
             for offering in kind.offerings
-            for zone in (offering.zone, ANY_ZONE)
+            for zone in _scopes(offering.zone)
         }
         return tuple(" ".join(entry) for entry in sorted(self.listed) if entry not in offered)
 

@@ -6,14 +6,16 @@ produce warnings. An invalid configuration disables the feature.
 
 from __future__ import annotations
 
+import re
 import reprlib
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from difflib import get_close_matches
 
 import msgspec
 
 from unmoor.model import duration
+from unmoor.model.validation import truncate_text
 
 PERIOD = "shutdownGracePeriod"
 CRITICAL_PERIOD = "shutdownGracePeriodCriticalPods"
@@ -27,6 +29,14 @@ MAX_TOTAL_S = duration.MAX_DURATION_NS // 10**9
 """The longest Go duration, 292 years. It limits both periods and the sum of all buckets."""
 _SIMILARITY = 0.8
 """An unknown key at least this similar to a known one counts as a misspelling."""
+_REPR = reprlib.Repr()
+_REPR.maxlevel = 2
+KIND = "KubeletConfiguration"
+_COMMON_FIELDS = re.compile(
+    r"(?i:.*shutdown.*)|featureGates|maxPods|clusterD.*|cgroup.*|eviction.*|.*Reserved|imageGC.*"
+    r"|containerLog.*|authentication|staticPodPath"
+)
+"""One of these identifies a KubeletConfiguration that lacks its kind."""
 
 
 class Bucket(msgspec.Struct, frozen=True, rename="camel"):
@@ -82,6 +92,67 @@ class Parsed(msgspec.Struct, frozen=True):
     config: Config = Config()
     errors: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+
+
+def select_document(documents: Sequence[object]) -> dict[str, object]:
+    """Return the one KubeletConfiguration, also from /configz, Talos or a kubeadm file.
+
+    Raises ValueError with what the documents are instead.
+    """
+    unwrapped = [_unwrap(document) for document in documents]
+    problems = [_describe_mismatch(document) for document in unwrapped]
+    if problems.count("") > 1:
+        raise ValueError(f"{problems.count('')} documents are a {KIND}: keep one")
+    for document, problem in zip(unwrapped, problems, strict=True):
+        if isinstance(document, dict) and not problem:
+            return document
+    raise ValueError(problems[0])
+
+
+def _get_path(value: object, *path: str) -> object:
+    for key in path:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value
+
+
+def _unwrap(document: object) -> object:
+    if isinstance(configz := _get_path(document, "kubeletconfig"), dict):
+        return {"kind": KIND} | configz
+    if _get_path(document, "kind") or not isinstance(_get_path(document, "machine"), dict):
+        return document
+    talos = _get_path(document, "machine", "kubelet", "extraConfig")
+    if any(_get_path(talos, field) is None for field in (PERIOD, CRITICAL_PERIOD)):
+        raise ValueError(
+            f"a Talos machine config without both {PERIOD} and {CRITICAL_PERIOD} under "
+            "machine.kubelet.extraConfig, so Talos's defaults apply: pass the node's /configz"
+        )
+    return talos
+
+
+def _describe_mismatch(document: object) -> str:
+    """Say why a document is not a KubeletConfiguration; "" if it is one."""
+    if not isinstance(document, dict):
+        return "not a mapping"
+    if "kind" in document:
+        is_expected = document["kind"] == KIND
+        return "" if is_expected else f"unexpected kind {quote_value(document['kind'])}"
+    if not {PERIOD, BY_PRIORITY} & document.keys() and (path := _find_nested(document)):
+        return f"{truncate_text(path)} is not at the top level: pass only the kubelet's part"
+    is_kubelet = str(document.get("apiVersion")).startswith("kubelet.config.k8s.io/")
+    if is_kubelet or not document or any(map(_COMMON_FIELDS.fullmatch, document)):
+        return ""
+    return f"it has no kind and no common kubelet field, only {quote_value(list(document))}"
+
+
+def _find_nested(value: object) -> str:
+    """Return the path of a shutdown field at any depth, or ""."""
+    if isinstance(value, dict | list):
+        for key, inner in value.items() if isinstance(value, dict) else enumerate(value):
+            if key in {PERIOD, BY_PRIORITY}:
+                return str(key)
+            if path := _find_nested(inner):
+                return f"{key}.{path}"
+    return ""
 
 
 def parse(document: object) -> Parsed:
@@ -189,7 +260,7 @@ def _format_field(field: str, seconds: float) -> str:
 
 def quote_value(value: object) -> str:
     try:
-        return reprlib.repr(value)
+        return truncate_text(_REPR.repr(value))
     except ValueError:  # Python prints no integer of over 4,300 digits
         return "(too large to show)"
 

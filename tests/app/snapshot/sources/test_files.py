@@ -21,7 +21,6 @@ from tests.support.app.kubectl_dumps import (
 )
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot.loader import from_files
-from unmoor.app.snapshot.sources import documents
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON
@@ -66,6 +65,10 @@ FORMATS = {
     "lines": "\n".join(map(json.dumps, ITEMS)).encode(),
     "appended": encode_list(*ITEMS[:2]) + encode_list(*ITEMS[2:]),
     "warning": b"Warning: v1 Endpoints is deprecated\n" + TEXT,
+    "trailing-separator": TEXT + b"\n---\n",
+    "yaml-warning": b"Warning: v1: deprecated\n" + as_yaml(TEXT),
+    "yaml-directive": b"%YAML 1.2\n---\n" + as_yaml(TEXT) + b"---\n",
+    "yaml-cr": yaml.safe_dump_all(ITEMS).encode().replace(b"\n", b"\r"),
     "yaml": as_yaml(TEXT),
     "yaml-merge": as_yaml(TEXT).replace(b"nodeName: a", b"<<: [{nodeName: a}, {nodeName: b}]"),
     "yaml-documents": yaml.safe_dump_all(ITEMS).encode(),
@@ -142,10 +145,6 @@ def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
     with pytest.raises(Failure, match="dump contains no nodes") as raised:
         read(tmp_path, INVALID_INPUTS[problem])
     assert problem in raised.value.details[0]
-
-
-def test_large_yaml_is_rejected_with_remedy() -> None:
-    assert "-o json" in read_inventory(b"a" * (documents.MAX_YAML_BYTES + 1)).skipped[0].problem
 
 
 @pytest.mark.parametrize(

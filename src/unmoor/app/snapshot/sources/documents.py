@@ -21,16 +21,15 @@ from unmoor.app.snapshot.types import (
     TypeMeta,
     resolve_resource,
 )
+from unmoor.inputs import files
 from unmoor.runtime.ports import Undecodable
 
-MAX_YAML_BYTES = 100_000_000
 MAX_SYNTAX_ERRORS = 20
 """The rest of a file is skipped after this many."""
 
 _SPACE = re.compile(rb"(?:\s|\xef\xbb\xbf)*")
 _BETWEEN_ITEMS = re.compile(rb"[\s,]*")
-_KUBECTL_NOISE = re.compile(rb"(?:\s*(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*)*\s*")
-_JSON = re.compile(rb'\{\s*["}]|\[')
+_BETWEEN_DOCUMENTS = re.compile(rb"(?:%b|\s++|\xef\xbb\xbf|---|\.\.\.)*" % files.KUBECTL_NOISE)
 _ITEMS = re.compile(rb'\[|\{[^\[]{0,2000}?"items"\s*:\s*\[|\{[^\n]*"items":\[\n')
 _LIST_KIND = re.compile(rb'"kind"\s*:\s*"(\w*)List"')
 _LIST_END = re.compile(rb"\][^\[\]]{0,2000}\Z|\][^\[\]]{0,2000}?\n\}")
@@ -72,23 +71,28 @@ def read_documents(data: bytes, file: str, inventory: Inventory) -> None:
     else:
         _add_document(document, memoryview(data), InputLocation(file), inventory)
         return
-    offset = _skip(_KUBECTL_NOISE, data, 0)
+    offset = files.content_start(data)
     if offset == len(data):
         inventory.report_unusable(
             InputLocation(file), "the file is empty: check the command that wrote it"
         )
-    elif _JSON.match(data, offset):
+    elif files.is_json(data):
         _read_json(data, offset, file, inventory)
-    elif len(data) > MAX_YAML_BYTES:
-        remedy = "use `kubectl get -o json` or `unmoor dump`"
-        inventory.report_unusable(
-            InputLocation(file), f"not JSON, and YAML is limited to 100 MB: {remedy}"
-        )
     else:
-        from unmoor.app.snapshot.sources import yaml_stream  # noqa: PLC0415 - slow to import
+        _read_yaml(data.decode(errors="replace"), file, inventory)
 
-        for location, text in yaml_stream.yaml_to_json(data, file, inventory):
-            _read_document(memoryview(text), location, inventory)
+
+def _read_yaml(text: str, file: str, inventory: Inventory) -> None:
+    from unmoor.inputs.yaml_stream import JsonWriter  # noqa: PLC0415 - slow to import
+
+    for position, document in JsonWriter(is_strict=False, splits_objects=True).convert(
+        text, lambda line: inventory.progress(f"reading {file}: line {line:,}")
+    ):
+        if isinstance(document, files.InputError):
+            location = InputLocation(file, document.position or position)
+            inventory.report_unusable(location, f"{document.problem}; correct it, or dump again")
+        else:
+            _read_document(memoryview(document), InputLocation(file, position), inventory)
 
 
 def _strip_logs(data: bytes) -> bytes:
@@ -123,7 +127,7 @@ def _read_json(data: bytes, offset: int, file: str, inventory: Inventory) -> Non
                 return
         else:
             _read_document(view[offset:end], location, inventory)
-        offset = _skip(_KUBECTL_NOISE, data, _skip(_SPACE, data, end))
+        offset = _skip(_BETWEEN_DOCUMENTS, data, end)
 
 
 def _value_end(view: memoryview, offset: int) -> tuple[int, str]:

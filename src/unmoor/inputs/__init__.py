@@ -1,0 +1,1 @@
+"""The reader of every file that users bring: shared encodings, formats and limits."""

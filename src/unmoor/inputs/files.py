@@ -1,0 +1,135 @@
+"""Bounded reads of files and streams, and their encodings."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import json
+import os
+import re
+import stat
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+MAX_FILE_BYTES = 16 * 2**20
+"""Kubeconfigs, kubelet configurations, price lists and expectations."""
+MAX_DOCUMENT_BYTES = 100 * 2**20
+"""Manifests, plans and YAML dumps."""
+MAX_DEPTH = 100
+CHUNK_BYTES = 2**20
+KUBECTL_NOISE = rb"\s*+(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*"
+"""A line that kubectl prints beside its output."""
+
+_SIZE_REMEDY = "check the path, or split the file"
+_LEADING_NOISE = re.compile(rb"(?:%b)*\s*" % KUBECTL_NOISE)
+_JSON_START = re.compile(rb'\{\s*+["}]|\[')
+_PACKED = {
+    b"\x1f\x8b": "a gzip archive: unpack it first",
+    b"BZh": "a bzip2 archive: unpack it first",
+    b"\xfd7zXZ": "an xz archive: unpack it first",
+    b"\x28\xb5\x2f\xfd": "a zstd archive: unpack it first",
+    b"PK\3\4": "a zip archive or a workbook: unpack it first, or save it as CSV",
+    b"\xd0\xcf\x11\xe0": "an Excel workbook: save it as CSV",
+}
+
+
+class InputError(ValueError):
+    """Unreadable input. The caller adds the file name; ``position`` may be ""."""
+
+    def __init__(self, problem: str, position: str = "") -> None:
+        super().__init__(f"{position}: {problem}" if position else problem)
+        self.problem, self.position = problem, position
+
+
+class LimitError(InputError):
+    """The input exceeds a limit. The message names it, and never quotes the input."""
+
+
+def too_large(limit: int, remedy: str = _SIZE_REMEDY) -> LimitError:
+    size = f"{limit >> 30} GiB" if limit >> 30 else f"{limit >> 20} MiB"
+    return LimitError(f"larger than the limit of {size}: {remedy}")
+
+
+@contextmanager
+def open_file(path: str | Path) -> Iterator[IO[bytes]]:
+    """Open a file; a failure to open or read it raises InputError."""
+    if "\0" in str(path):
+        raise InputError("embedded null byte: correct the path")
+    try:
+        with Path(path).open("rb") as stream:
+            yield stream
+    except OSError as error:
+        raise InputError(f"{error.strerror}: check the path and its permissions") from None
+
+
+def is_special(path: Path) -> bool:
+    """True for a FIFO, socket or device, which may block or never end."""
+    with suppress(OSError):
+        mode = path.stat().st_mode
+        return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
+    return False
+
+
+def known_size(stream: IO[bytes]) -> int:
+    """The size of a regular file; 0 for any other stream."""
+    with suppress(OSError):
+        return os.fstat(stream.fileno()).st_size
+    return 0
+
+
+def read_bytes(read: Callable[[int], bytes], limit: int, remedy: str = _SIZE_REMEDY) -> bytes:
+    """Read to the end. Raises LimitError as soon as ``limit`` is exceeded."""
+    with io.BytesIO() as buffer:  # grows in place and returns its content without a copy
+        while chunk := read(CHUNK_BYTES):
+            if buffer.tell() + len(chunk) > limit:
+                raise too_large(limit, remedy)
+            try:
+                buffer.write(chunk)
+            except MemoryError:
+                raise LimitError("larger than this process's memory limit: split it") from None
+        return buffer.getvalue()
+
+
+def read_text(path: str | Path, limit: int = MAX_FILE_BYTES) -> str:
+    """Read a text file in any supported encoding. Raises InputError."""
+    with open_file(path) as stream:
+        return to_text(read_bytes(stream.read, limit))
+
+
+def reject_packed(data: bytes) -> None:
+    """Raise InputError, with the name of the format, for an archive or a workbook."""
+    for magic, problem in _PACKED.items():
+        if data.startswith(magic):
+            raise InputError(problem)
+
+
+def to_utf8(data: bytes) -> bytes:
+    """Convert UTF-16 and UTF-32, drop a byte order mark, and turn CR line ends into LF."""
+    encoding = json.detect_encoding(data)
+    if not encoding.startswith("utf-8"):
+        data = data.decode(encoding, errors="replace").encode()
+    data = data.removeprefix(codecs.BOM_UTF8)
+    return data if b"\n" in data else data.replace(b"\r", b"\n")
+
+
+def to_text(data: bytes) -> str:
+    """Decode as :func:`to_utf8` does; what is not Unicode is taken for Windows-1252."""
+    reject_packed(data)
+    data = to_utf8(data)
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        return data.decode("cp1252", errors="replace")
+
+
+def content_start(data: bytes) -> int:
+    """The offset after leading white space and kubectl's warnings."""
+    match = _LEADING_NOISE.match(data)
+    return match.end() if match else 0
+
+
+def is_json(data: bytes) -> bool:
+    """Whether UTF-8 content starts as JSON does."""
+    return bool(_JSON_START.match(data, content_start(data)))
