@@ -112,6 +112,8 @@ def test_nesting_limit(prefix: str) -> None:
     [
         ('{\n"a": 1\n"b": 2}', "line 3, column 1: invalid JSON"),
         ("a: 1\n---\nb: ]", "line 3, column 4: neither JSON nor valid YAML"),
+        ("a:\n\tb: 1", "line 2, column 1: .*indent with spaces"),
+        ("a:\xa01\nb: 2", "replace the no-break space"),
         ('{"a": NaN}', "nan is not a valid JSON number"),
         ('{"a": "\\ud800"}', "an escape is invalid"),
     ],
@@ -136,6 +138,13 @@ def test_prices_may_come_from_a_pipe() -> None:
         writer.close()
         catalog, _ = PriceSource(f"/dev/fd/{source}").build_catalog((), is_managed=True)
     assert 0.25 in {o.price_usd_per_h for o in catalog.types_by_name["m5.large"].offerings}
+
+
+@pytest.mark.parametrize("name", ["", " big "])
+def test_type_name_that_matches_no_label_is_refused(tmp_path: Path, name: str) -> None:
+    (tmp_path / "file").write_text(json.dumps([TYPE | {"name": name}]))
+    with pytest.raises(Failure, match=r"\$\[0\]\.name"):
+        read_type_names(tmp_path / "file")
 
 
 def talos(**fields: Any) -> dict[str, Any]:

@@ -27,6 +27,7 @@ _SEPARATOR = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
 _NON_STRING = re.compile(r"[-+.0-9][-+._0-9a-fA-Fxo]{0,40}|(?i:true|false|yes|no|on|off|null|~|)")
 _MERGE = b'"<<"'
 _IGNORED = re.compile(r"^(?:\ufeff|%YAML .*)", re.MULTILINE)
+_HINTS = {"\n\t": " (indent with spaces, not tabs)", "\xa0": " (replace the no-break space)"}
 _NOT_FINITE = re.compile(r"[-+]?\.(?:inf|nan)", re.IGNORECASE)
 _TYPE_TAGS = {f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null")}
 _JSON_TAGS = {None, "!", *_TYPE_TAGS} | {
@@ -97,7 +98,7 @@ class JsonWriter:
                     if count % 100_000 == 0 and event.start_mark is not None:
                         progress(line + event.start_mark.line)
             except (yaml.YAMLError, ValueError, msgspec.DecodeError) as error:
-                yield position, _locate(error, event, line)
+                yield position, _locate(error, event, part, line)
                 self._salvage()
             yield from ((position, document) for document in self.documents if document != b"null")
             self.documents.clear()
@@ -160,8 +161,8 @@ def _check_json_compatible(event: Any) -> None:
         raise ValueError(f"{event.value} is not a valid JSON number")
 
 
-def _locate(error: Exception, event: Any, line: int) -> InputError:
-    """Add the position, in a document that starts at ``line``."""
+def _locate(error: Exception, event: Any, text: str, line: int) -> InputError:
+    """Add the position, in the document ``text`` that starts at ``line``."""
     is_syntax = isinstance(error, yaml.YAMLError)
     mark = getattr(error, "problem_mark", None) if is_syntax else getattr(event, "start_mark", None)
     position = f"line {line + mark.line}, column {mark.column + 1}" if mark else ""
@@ -170,4 +171,7 @@ def _locate(error: Exception, event: Any, line: int) -> InputError:
     problem = getattr(error, "problem", None) or str(error).partition("\n")[0]
     if "maximum nesting depth" in problem:  # libyaml looks ahead
         return LimitError(TOO_DEEP, position)
+    if mark and is_syntax:
+        near = text[max(mark.index - 100, 0) : mark.index + 1]
+        problem += next((hint for chars, hint in _HINTS.items() if chars in near), "")
     return InputError(f"neither JSON nor valid YAML: {truncate_text(problem)}", position)

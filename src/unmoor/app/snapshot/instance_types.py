@@ -50,7 +50,7 @@ class _OfferingEntry(msgspec.Struct, rename="camel"):
 
 
 class _TypeEntry(msgspec.Struct):
-    name: str
+    name: Annotated[str, msgspec.Meta(pattern=r"\A[!-~]+\Z")]
     resources: dict[str, str | int | float]
     offerings: list[_OfferingEntry]
     architecture: str = "amd64"

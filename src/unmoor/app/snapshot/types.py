@@ -143,6 +143,7 @@ PROGRESS_OBJECTS = 2_000
 PLAUSIBLE_YEARS = range(2000, 2200)
 """A time outside these is a placeholder, and does not date a dump."""
 _KIND_BY_TYPE = {resource.type: kind for kind, resource in INPUT_KINDS.items()}
+_KIND_BY_LOWER = {kind.lower(): kind for kind in INPUT_KINDS}
 _NON_OBJECT_KINDS = {"Status", "Table", "List", *(f"{kind}List" for kind in INPUT_KINDS)}
 """An API error or a nested list: the objects that it stands for are missing."""
 _STATUS_TIME_FIELDS = ("start_time", "last_pod_event_time", "finished_at")
@@ -254,6 +255,12 @@ class Inventory:
         elif type_meta.kind in _NON_OBJECT_KINDS:
             remedy = "pass the unmodified output of `kubectl get -o json`"
             self.report_unusable(location, f"found a {type_meta.kind} instead of objects: {remedy}")
+        elif (meant := _KIND_BY_LOWER.get(type_meta.kind.strip(" .").lower())) not in {
+            None,
+            type_meta.kind,
+        }:
+            kind = truncate_text(type_meta.kind)
+            self.report_unusable(location, f"unknown kind {kind!r}: did you mean {meant}?")
         elif (resource := resolve_resource(type_meta)) is None:
             group = type_meta.api_version.rpartition("/")[0]
             self.ignored[

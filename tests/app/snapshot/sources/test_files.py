@@ -166,6 +166,7 @@ def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
         ),
         ({"kind": "Status", "code": 403}, "found a Status instead of objects", False),
         ({"kind": "PodList", "items": PODS}, "found a PodList instead of objects", False),
+        (node("x") | {"kind": "NODE"}, "unknown kind 'NODE': did you mean Node?", False),
         (obj("Node", ""), "node: it has no metadata.name", False),
     ],
 )
