@@ -3,6 +3,8 @@
 import gzip
 import io
 import tarfile
+from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -48,6 +50,16 @@ def test_expansion_limit(first: bytes, filler: bytes) -> None:
     with pytest.raises(LimitError, match="limit of 200 times its size"):
         unpack(stream)
     assert stream.count < MIB
+
+
+def test_unpacked_size_is_estimated_early(tmp_path: Path) -> None:
+    block = gzip.compress(Random(0).randbytes(MIB // 100).ljust(MIB))
+    with (tmp_path / "f").open("w+b") as file:
+        file.write(gzip.compress(header("logs.txt", 2**40)) + block * 200)
+        file.truncate(len(block) * 20_000)  # sparse
+        file.seek(0)
+        with pytest.raises(LimitError, match="limit of 4 GiB: it would unpack to about 19 GiB"):
+            unpack(file)
 
 
 def test_text_that_is_not_json_has_the_yaml_limit() -> None:

@@ -24,6 +24,8 @@ MAX_MEMBERS = 20_000
 MAX_EXPANSION = 200
 FREE_EXPANSION_BYTES = 32 * 2**20
 """MAX_EXPANSION applies beyond this size."""
+ESTIMATE_AFTER_BYTES = 128 * 2**20
+"""From here on, a file whose ratio so far would give twice MAX_BYTES is refused."""
 FILE_NAME = re.compile(r"[^.].*\.(?:(?:json|jsonl|ndjson|ya?ml|tar)(?:\.gz)?|tgz)", re.IGNORECASE)
 """The files that are read from a directory or an archive."""
 
@@ -69,7 +71,7 @@ class Unpacker:
     ) -> None:
         """``report`` receives the name and the error of each corrupt or unsupported part."""
         self._report, self._progress, self._max_json_bytes = report, progress, max_json_bytes
-        self._read_bytes = self._expanded_bytes = self._members = 0
+        self._file_bytes = self._read_bytes = self._expanded_bytes = self._members = 0
 
     def unpack(self, stream: IO[bytes], name: str) -> Iterator[tuple[str, bytes]]:
         """Yield the name and content of each file, or of the stream itself. Raises LimitError."""
@@ -80,7 +82,8 @@ class Unpacker:
             self._check_size(name)
             return chunk
 
-        if files.known_size(stream) > MAX_BYTES:
+        self._file_bytes = files.known_size(stream)
+        if self._file_bytes > MAX_BYTES:
             raise files.too_large(self._max_json_bytes)
         yield from self._unpack(_Stream(read), name, 0)
 
@@ -92,6 +95,10 @@ class Unpacker:
             raise LimitError(
                 f"expands beyond the limit of {MAX_EXPANSION} times its size: unpack it first"
             )
+        estimate = size * self._file_bytes // max(self._read_bytes, 1)
+        if size > ESTIMATE_AFTER_BYTES and estimate > 2 * MAX_BYTES:
+            remedy = f"it would unpack to about {estimate >> 30} GiB; unpack and split it"
+            raise files.too_large(MAX_BYTES, remedy)
         self._progress(f"reading {name}: {size // 10**6:,} MB")
 
     def _unpack(self, stream: _Stream, name: str, layer: int) -> Iterator[tuple[str, bytes]]:
