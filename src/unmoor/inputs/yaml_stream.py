@@ -158,7 +158,7 @@ def _check_json_compatible(event: Any) -> None:
         raise ValueError(f"a value tagged {tag} is not a valid JSON value")
     is_plain = isinstance(event, yaml.ScalarEvent) and event.implicit[0]
     if is_plain and _NOT_FINITE.fullmatch(event.value):
-        raise ValueError(f"{event.value} is not a valid JSON number")
+        raise ValueError(f"{event.value} is not a valid JSON number: use a finite one, or quote it")
 
 
 def _locate(error: Exception, event: Any, text: str, line: int) -> InputError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from fnmatch import filter as matching
-from math import inf, isfinite
+from math import inf
 
 import msgspec
 
@@ -42,11 +42,9 @@ def read_expectations(path: str) -> ReplayExpectations:
         raise Failure(
             f"{path} contains no expectations; add one, such as `atMost: {{evictions: 20}}`"
         )
-    for name, limit in (*expected.at_most.items(), *expected.at_least.items()):
+    for name in (*expected.at_most, *expected.at_least):
         if name not in STAT_NAMES:
             raise Failure(f"{path}: {name!r} is not reported; use one of {', '.join(STAT_NAMES)}")
-        if not isfinite(limit):
-            raise Failure(f"{path}: the limit of {name} is {limit}; use a finite number")
     return expected
 
 
