@@ -142,9 +142,9 @@ INVALID_INPUTS = {
 
 @pytest.mark.parametrize("problem", INVALID_INPUTS)
 def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
-    with pytest.raises(Failure, match="dump contains no nodes") as raised:
+    with pytest.raises(Failure, match=problem) as raised:
         read(tmp_path, INVALID_INPUTS[problem])
-    assert problem in raised.value.details[0]
+    assert "dump contains no nodes" in raised.value.details[-1]
 
 
 @pytest.mark.parametrize(

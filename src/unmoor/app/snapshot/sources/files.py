@@ -40,11 +40,12 @@ def read_paths(paths: Sequence[str | Path], inventory: Inventory) -> None:
             except InputError as error:
                 inventory.report_unusable(InputLocation(str(file)), error.problem)
     if not inventory and not inventory.listed:
-        raise Failure(
+        summary = (
             f"{inventory.source} contains no nodes, pods or other usable objects: create a dump "
-            "with `unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`",
-            [str(skipped) for skipped in inventory.skipped[:5]],
+            "with `unmoor dump`, or `kubectl get nodes,pods,pdb,ds,rs,sts,pvc,pv -A -o json`"
         )
+        first, *rest = (*map(str, inventory.skipped[:5]), summary)  # the cause comes first
+        raise Failure(first, rest)
 
 
 def _list_files(path: Path, inventory: Inventory) -> list[Path]:
