@@ -241,7 +241,7 @@ async def test_risky_pods_are_listed_before_first_eviction(
     _, dry_run, _ = await drain(cluster, "a", "--dry-run")
     code, lines, _ = await drain(cluster, "a", "-o", "json")
 
-    assert dry_run[1].split(maxsplit=2)[2] == (
+    assert dry_run[1].split(maxsplit=3)[3] == (
         "grace period 30 s, it has no controller and is not recreated, its emptyDir data is lost, "
         "it is annotated karpenter.sh/do-not-evict, which a manual drain ignores"
     )
