@@ -309,6 +309,48 @@ def test_c06_spot_to_spot_needs_fifteen_cheaper_types(cheaper: int, *, is_disrup
         assert "found 14" in get_verdict(proposal, "a").message
 
 
+def small_types(prefix: str, count: int, **more: Any) -> list[Any]:
+    """Return types whose price falls as their number rises."""
+    return [
+        instance_type(f"{prefix}{i:02}", cpu=2, memory_gib=8, pods=100, price=0.5 - i / 100, **more)
+        for i in range(count)
+    ]
+
+
+def consolidate_spot(*types: Any, objects: tuple[Any, ...] = ()) -> Any:
+    spot_node = (node("a", kind="spot"), pod("web-1", "a"), *objects)
+    return consolidate(*spot_node, types=(*types, LARGE), settings=Settings(spot_to_spot=True))
+
+
+@pytest.mark.parametrize("spot", [0, 1, 14])
+def test_spot_to_spot_does_not_count_on_demand_types(spot: int) -> None:
+    on_demand = small_types("o", 20, capacity_types=("on-demand",))
+    proposal = consolidate_spot(*on_demand, *small_types("s", spot))
+
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").message.endswith(f"found {spot}")
+
+
+def test_spot_node_is_not_replaced_from_an_on_demand_pool() -> None:
+    on_demand = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
+    pool = consolidating_pool(requirements=[on_demand])
+    proposal = consolidate_spot(*small_types("s", 20), objects=(pool,))
+
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").reason is Reason.SPOT_TO_SPOT
+
+
+@pytest.mark.parametrize(("min_values", "count"), [(2, 15), (17, 17)])
+def test_spot_to_spot_launches_from_the_cheapest_types(min_values: int, count: int) -> None:
+    annotations = {names.MIN_VALUES: f"{names.INSTANCE_TYPE}={min_values}"}
+    annotations[names.CONVERTED_FROM] = "NodePool"
+    pool = builders.replace_fields(consolidating_pool(), metadata__annotations=annotations)
+    on_demand = small_types("o", 25, capacity_types=("on-demand",))
+    proposal = consolidate_spot(*on_demand, *small_types("s", 20), objects=(pool,))
+
+    assert replacement_types(proposal) == [tuple(f"s{19 - i:02}" for i in range(count))]
+
+
 @pytest.mark.parametrize(("share", "is_disrupted"), [(0.5, True), (0.51, False), (0.0, True)])
 def test_replacement_must_reach_min_savings_ratio(share: float, *, is_disrupted: bool) -> None:
     proposal = consolidate(

@@ -13,6 +13,7 @@ from math import inf
 import msgspec
 
 from unmoor.engine.results import NewMachine, SchedulingResult
+from unmoor.engine.scheduling.instance_selection import cheapest_offering
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -163,14 +164,23 @@ def _filter_cheaper_types(
     type_names = [name for name in planned.instance_types if prices[name] < price]
     if not type_names:
         return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
-    if any(map(cooldown.is_spot, nodes)) and (rejection := _check_spot_to_spot(type_names, ctx)):
-        return rejection
+    is_spot = any(map(cooldown.is_spot, nodes))
+    if is_spot and not ctx.view.settings.spot_to_spot:
+        message = f"spot nodes are only deleted, never replaced ({SPOT_TO_SPOT_SETTING} is off)"
+        return RemovalRejection(Reason.SPOT_TO_SPOT, message, {"setting": SPOT_TO_SPOT_SETTING})
     # Require spot: failing to launch is better than a more expensive on-demand fallback.
     only_spot = Requirements.all_of([Requirement.parse(names.CAPACITY_TYPE, IN, [names.SPOT])])
     narrowed = requirements.intersection(only_spot)
-    if spot := [name for name in type_names if available_offerings(types[name], narrowed)]:
+    spot = [name for name in type_names if available_offerings(types[name], narrowed)]
+    if spot or is_spot:
         type_names, requirements = spot, narrowed
     type_names = _filter_out_same_type(simulation, nodes, type_names, prices)
+    if is_spot and len(type_names) < MIN_SPOT_TO_SPOT_TYPES:
+        message = (
+            f"spot-to-spot replacement requires {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types "
+            f"with spot offerings to limit interruptions; found {len(type_names)}"
+        )
+        return RemovalRejection(Reason.SPOT_TO_SPOT, message)
     if not type_names:
         message = (
             "can't replace with a cheaper node: the replacement would have the type of a removed "
@@ -178,29 +188,30 @@ def _filter_cheaper_types(
         )
         return RemovalRejection(Reason.NOT_CHEAPER, message)
     cooling_down = cooldown.get_instance_type_cooldowns(ctx, nodes)
-    if not (others := [name for name in type_names if name not in cooling_down]):
-        return cooling_down[type_names[0]]
-    type_names = others
+    others = [name for name in type_names if name not in cooling_down]
+    if len(others) < (MIN_SPOT_TO_SPOT_TYPES if is_spot else 1):
+        return next(cooling_down[name] for name in type_names if name in cooling_down)
+    planned = msgspec.structs.replace(planned, requirements=requirements)
+    if is_spot:
+        others.sort(key=lambda name: cheapest_offering(types[name], requirements).sort_key)
+        others = _take_cheapest_spot_types(ctx, nodes, planned, others)
     return msgspec.structs.replace(
-        planned,
-        requirements=requirements,
-        instance_types=tuple(type_names),
-        price_usd_per_h=min(prices[name] for name in type_names),
+        planned, instance_types=tuple(others), price_usd_per_h=min(prices[name] for name in others)
     )
 
 
-def _check_spot_to_spot(type_names: list[str], ctx: DisruptionContext) -> RemovalRejection | None:
-    """Return why a spot node cannot be replaced by one of these types (R9)."""
-    if not ctx.view.settings.spot_to_spot:
-        message = f"spot nodes are only deleted, never replaced ({SPOT_TO_SPOT_SETTING} is off)"
-        return RemovalRejection(Reason.SPOT_TO_SPOT, message, {"setting": SPOT_TO_SPOT_SETTING})
-    if len(type_names) >= MIN_SPOT_TO_SPOT_TYPES:
-        return None
-    message = (
-        f"spot-to-spot replacement requires {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types to "
-        f"limit interruptions; found {len(type_names)}"
-    )
-    return RemovalRejection(Reason.SPOT_TO_SPOT, message)
+def _take_cheapest_spot_types(
+    ctx: DisruptionContext, nodes: tuple[Candidate, ...], planned: NewMachine, ranked: list[str]
+) -> list[str]:
+    """Return the 15 cheapest types, or as many as minValues requires (R9).
+
+    The cloud may launch any of them, and a type outside the 15 would be replaced again.
+    """
+    for count in range(MIN_SPOT_TO_SPOT_TYPES, len(ranked)):
+        machine = msgspec.structs.replace(planned, instance_types=tuple(ranked[:count]))
+        if not pool_limits.check_launch_limits(ctx, nodes, [machine]):
+            return ranked[:count]
+    return ranked
 
 
 def _filter_out_same_type(
