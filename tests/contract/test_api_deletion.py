@@ -3,11 +3,21 @@
 from datetime import datetime
 from typing import Any
 
+import msgspec
 import pytest
 
-from tests.support.contract.api_backends import WORKLOAD, ApiEnv, causes, exists, expect_api_error
+from tests.support.contract.api_backends import (
+    WORKLOAD,
+    ApiEnv,
+    causes,
+    exists,
+    expect_api_error,
+    wall,
+)
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.kinds import ATTACHMENTS, CONFIG_MAPS, CSI_NODES, DEPLOYMENTS, LEASES, PODS
+from unmoor.policy.termination import drain
+from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import DeleteOptions
 
 
@@ -198,6 +208,30 @@ async def test_second_deletion_only_shortens_grace_period(
     assert second["deletionGracePeriodSeconds"] == expected_s
     assert shortened_s == 30 - expected_s
     assert second["generation"] == first["generation"]
+
+
+@pytest.mark.slow
+async def test_shortened_grace_period_counts_from_first_deletion(env: ApiEnv) -> None:
+    late, timely = [await env.pod(name, phase="Running") for name in ("late", "timely")]
+    first = (await env.delete(late))["metadata"]
+    pod = msgspec.convert(await env.delete(timely), PODS.type)
+    await SystemClock().sleep(3)
+
+    over = (await env.delete(late, grace_s=2))["metadata"]
+    assert over["deletionGracePeriodSeconds"] == 1
+    assert seconds_between(over["deletionTimestamp"], first["deletionTimestamp"]) <= 27
+
+    now = wall()
+    kept = await env.delete(timely, grace_s=drain.get_shortened_grace_s(pod, 10, now))
+    assert 9 <= seconds_between(now.isoformat(), kept["metadata"]["deletionTimestamp"]) <= 10
+
+
+async def test_second_deletion_of_finished_pod_keeps_requested_period(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.delete(ref)
+    await env.set_status(ref, {"phase": "Succeeded"})
+
+    assert (await env.delete(ref, grace_s=20))["metadata"]["deletionGracePeriodSeconds"] == 20
 
 
 async def test_zero_grace_period_deletes_immediately(env: ApiEnv) -> None:

@@ -2,11 +2,13 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.support.contract.api_backends import ApiEnv, exists, expect_api_error
 from unmoor.model.core.meta import JSON
-from unmoor.model.kinds import PODS
+from unmoor.model.kinds import PDBS, PODS
+from unmoor.policy.termination import drain
 
 PDB_VIOLATION = "Cannot evict pod as it would violate the pod's disruption budget."
 
@@ -314,3 +316,64 @@ async def test_disruption_is_consumed_before_uid_check(env: ApiEnv) -> None:
     await expect_api_error(env.evict(ref, preconditions={"uid": "another"}))
 
     assert (await env.api.get(pdb))["status"]["disruptionsAllowed"] == 0
+
+
+POD_STATES = {
+    "pending": ("Pending", "False"),
+    "finished": ("Succeeded", "False"),
+    "terminating": ("Running", "True"),
+    "ready": ("Running", "True"),
+    "unready": ("Running", "False"),
+    "unknown": ("Unknown", "Unknown"),
+}
+FAILED_SYNC = {
+    "type": "DisruptionAllowed",
+    "status": "False",
+    "reason": "SyncFailed",
+    "message": "no controller",
+    "lastTransitionTime": "2026-01-01T00:00:00Z",
+}
+EXHAUSTED = {"disruptionsAllowed": 0, "currentHealthy": 1}
+PDB_STATES: dict[str, list[JSON]] = {
+    "allows": [{}],
+    "just met": [EXHAUSTED],
+    "not met": [EXHAUSTED | {"desiredHealthy": 2}],
+    "needs none": [EXHAUSTED | {"currentHealthy": 0, "desiredHealthy": 0}],
+    "needs none and allows": [{"desiredHealthy": 0}],
+    "stale": [{"lag": True}],
+    "stale and needs none": [{"lag": True, "desiredHealthy": 0}],
+    "never synced": [EXHAUSTED | {"lag": True, "desiredHealthy": 0, "conditions": [FAILED_SYNC]}],
+    "failed after a sync": [EXHAUSTED | {"conditions": [FAILED_SYNC]}],
+    "backlog": [{"disruptedPods": {f"p{i}": "2026-01-01T00:00:00Z" for i in range(2001)}}],
+    "two": [{}, {}],
+}
+
+
+@pytest.mark.parametrize("policy", ["IfHealthyBudget", "AlwaysAllow"])
+@pytest.mark.parametrize("pdb_state", PDB_STATES)
+async def test_prediction_agrees_with_server(env: ApiEnv, pdb_state: str, policy: str) -> None:
+    refs = [
+        await env.pdb(f"budget-{i}", spec={"unhealthyPodEvictionPolicy": policy}, **status)
+        for i, status in enumerate(PDB_STATES[pdb_state])
+    ]
+    for name, (phase, ready) in POD_STATES.items():
+        ref = await env.pod(name, phase=phase)
+        await env.set_status(ref, {"conditions": [{"type": "Ready", "status": ready}]})
+        if name == "terminating":
+            await env.delete(ref)
+        pod = msgspec.convert(await env.api.get(ref), PODS.type)
+        pdbs = tuple([msgspec.convert(await env.api.get(pdb), PDBS.type) for pdb in refs])
+        if drain.is_blocked_by_pdbs(pod, pdbs):
+            assert (await expect_api_error(env.evict(ref))).code in {403, 429, 500}, name
+            continue
+        await env.evict(ref)
+        allowed = (await env.api.get(refs[0]))["status"]["disruptionsAllowed"]
+        assert pdbs[0].status.disruptions_allowed - allowed == pdbs[0].is_consumed_by(pod), name
+
+
+async def test_other_pdb_condition_is_reported(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(disruptionsAllowed=0, conditions=[FAILED_SYNC | {"reason": "Other"}])
+    [reason] = cause_messages((await expect_api_error(env.evict(ref))).status)
+
+    assert reason.endswith("does not allow evicting pods currently (Other): no controller")

@@ -113,11 +113,12 @@ def test_a_short_deadline_keeps_its_length() -> None:
 def test_clock_ahead_leaves_minimum_grace_period() -> None:
     slow = pod("slow", grace_s=3600, gone_by=at(HOUR_S))
     env = skewed_env(2 * HOUR_S, slow, settings=Settings(drain_deadline_s=1800))
-    env.settle(TERMINATION)
+    env.run(TERMINATION, for_s=299)
+    assert deleted_pods(env) == []
+    assert env.names("Pod") == ["slow"]
 
-    assert [
-        effect.grace_s for effect in env.effects_by_type(Delete) if effect.ref.kind == "Pod"
-    ] == [300]
+    env.run(TERMINATION, for_s=3)
+    assert [e.grace_s for e in env.effects_by_type(Delete) if e.ref.kind == "Pod"] == [1]
 
 
 def test_volumes_are_awaited_when_deadline_only_seems_expired() -> None:

@@ -17,7 +17,7 @@ from unmoor.model.core.meta import Ref
 from unmoor.model.kinds import EVENTS, PODS
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.runtime.recorder import EventRecorder
-from unmoor.sim import virtual_time
+from unmoor.sim import fixtures, virtual_time
 from unmoor.sim.environment import Environment
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
@@ -394,5 +394,27 @@ def test_stuck_pod_is_not_counted_as_remaining() -> None:
         assert result.remaining != result.abandoned
         (blocker,) = result.blockers
         assert "is blocked by PDB default/web" in blocker
+
+    run_scenario(scenario)
+
+
+@pytest.mark.parametrize(("min_available", "is_drainable"), [(0, True), (1, False)])
+def test_dry_run_counts_bare_pods_together(min_available: int, *, is_drainable: bool) -> None:
+    """The server admits each dry run alone, but nothing restores the PDB after the first."""
+
+    async def scenario(harness: DrainHarness) -> None:
+        spec = {"nodeName": "a", "containers": [{"name": "c", "image": "c"}]}
+        for name in ("one", "two"):
+            await harness.api.create(
+                *fixtures.manifest(PODS, name, spec, "default", labels={"app": "bare"})
+            )
+        await harness.api.create(
+            *fixtures.pdb("bare", "default", "bare", minAvailable=min_available)
+        )
+        await harness.env.clock.sleep(60)
+        dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
+
+        assert dry_run.is_drainable == is_drainable
+        assert ["would stall" in pod.reason for pod in dry_run.pods] == [not is_drainable] * 2
 
     run_scenario(scenario)

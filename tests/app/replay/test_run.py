@@ -40,7 +40,7 @@ def violation_kinds(report: ReplayReport) -> set[str]:
     return {violation.kind for violation in report.violations}
 
 
-@pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet", "Job", "CloneSet"])
+@pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet", "CloneSet"])
 def test_pods_move_within_pdb_when_owner_is_missing(tmp_path: Path, owner: str) -> None:
     pods = [pod(f"web-{number}", "b", owner=owner) for number in range(3)]
     report = run_replay(tmp_path, protected_node("a"), node("b"), pdb("web", 1), *pods)

@@ -25,15 +25,25 @@ def test_e10_grace_period_is_shortened_to_deadline() -> None:
 
     assert evicted(env) == ["long"]
     assert {d.ref.name: d.grace_s for d in env.effects_by_type(Delete) if d.ref.kind == "Pod"} == {
-        "slow": 210,
+        "slow": 300,
         "long": 210,
     }
     deletion_times = {p.name: p.gone_by for p in env.view.pods_on("a")}
-    assert deletion_times == {
-        "long": at(300),
-        "slow": at(210),
-    }  # the server counts from the first deletion
+    assert deletion_times == {"long": at(300), "slow": at(300)}
     assert any("shortened from 600s to 210s" in event.message for event in env.events())
+
+
+def test_terminating_pod_keeps_the_time_until_the_deadline() -> None:
+    """The API server counts a grace period from the first deletion, here 45 s ago."""
+    env = deleted_node_env(
+        pod(gone_by=at(3555), grace_s=3600),
+        settings=Settings(drain_deadline_s=40, timing=Timing(min_drain_deadline_s=1)),
+    )
+    env.run(TERMINATION, for_s=39)
+
+    assert [d.grace_s for d in env.effects_by_type(Delete) if d.ref.kind == "Pod"] == [85]
+    assert [p.gone_by for p in env.view.pods_on("a")] == [at(40)]
+    assert any("from 3600s to 85s" in e.message and "in 40s" in e.message for e in env.events())
 
 
 def test_e12_pods_are_deleted_despite_pdb_at_deadline() -> None:

@@ -22,18 +22,12 @@ from unmoor.model import names
 
 
 def test_t010_always_allow_pdb_permits_evicting_unready_pods() -> None:
-    always = builders.replace_fields(
-        EXHAUSTED_PDB,
-        spec=builders.replace_fields(
-            EXHAUSTED_PDB.spec, unhealthy_pod_eviction_policy="AlwaysAllow"
-        ),
-    )
+    unmet = builders.replace_fields(EXHAUSTED_PDB, status__current_healthy=0)
+    always = builders.replace_fields(unmet, spec__unhealthy_pod_eviction_policy="AlwaysAllow")
     unready: dict[str, Any] = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
 
     assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a", **unready), always)) == ["a"]
-    assert (
-        disrupted_nodes(consolidate(node("a"), pod("web-1", "a", **unready), EXHAUSTED_PDB)) == []
-    )
+    assert disrupted_nodes(consolidate(node("a"), pod("web-1", "a", **unready), unmet)) == []
 
 
 def test_t017_provisioner_without_types_does_not_block_deletion() -> None:

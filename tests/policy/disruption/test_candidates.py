@@ -209,13 +209,15 @@ def test_pods_that_do_not_block(objects: list[Object]) -> None:
         ([pdb(selector={"app": "other"})], True, None),
         ([pdb(allowed=1)], True, None),
         ([pdb()], True, Reason.PDB_BLOCKED),
-        ([pdb()], False, Reason.PDB_BLOCKED),
+        ([pdb(healthy=0)], False, Reason.PDB_BLOCKED),
+        ([pdb()], False, None),
         ([pdb(policy="AlwaysAllow")], True, Reason.PDB_BLOCKED),
         ([pdb(policy="AlwaysAllow")], False, None),
         ([pdb(allowed=9), pdb("too", allowed=9)], True, Reason.MULTIPLE_PDBS),
     ],
     ids=[
         *("none", "other selector", "allowed", "exhausted", "exhausted and unready"),
+        "met without the unready pod",
         *("AlwaysAllow and ready", "AlwaysAllow and unready", "two"),
     ],
 )
@@ -371,3 +373,12 @@ def test_no_command_without_candidates() -> None:
     assert proposed.command is None
     assert proposed.eligible == {METHOD: 0}
     assert [verdict.reason for verdict in proposed.verdicts] == [Reason.NO_MACHINE]
+
+
+@pytest.mark.parametrize("other", [{"is_ready": False}, {"is_ready": False, "phase": "Pending"}])
+@pytest.mark.parametrize("name", ["web-0", "web-2"])
+def test_admitted_pod_does_not_hide_a_blocked_one(name: str, other: dict[str, Any]) -> None:
+    admitted = (node(), machine(), pdb(), pod(name, **other))
+
+    assert evaluate(*admitted).candidate is not None
+    assert evaluate(*admitted, pod("web-1")).verdict.reason is Reason.PDB_BLOCKED

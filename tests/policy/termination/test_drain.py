@@ -7,9 +7,19 @@ from typing import Any
 
 import pytest
 
-from tests.support.builders import at, daemon_pod, mirror_pod, moment, node, pdb, pod
+from tests.support.builders import (
+    at,
+    daemon_pod,
+    mirror_pod,
+    moment,
+    node,
+    pdb,
+    pod,
+    replace_fields,
+)
 from unmoor.model import names
 from unmoor.model.core.label_selector import LabelSelector, LabelSelectorRequirement
+from unmoor.model.core.meta import Condition
 from unmoor.model.core.pdb import PodDisruptionBudget, PodDisruptionBudgetSpec
 from unmoor.model.core.pod import Pod
 from unmoor.model.state.snapshot import View
@@ -76,6 +86,30 @@ def test_e10_grace_beyond_deadline_is_shortened() -> None:
     )
 
     assert pod_names(plan.to_shorten) == ["late"]
+
+
+@pytest.mark.parametrize(
+    ("used_s", "left_s", "expected_s"),
+    [(0, 39.5, 39), (45, 39.5, 84), (10, 300, 310), (45, 0.5, 1), (45, -9, 1), (-600, 39, 39)],
+)
+def test_shortened_grace_includes_time_used(used_s: int, left_s: float, expected_s: int) -> None:
+    terminating = pod(gone_by=at(3600 - used_s), grace_s=3600)
+
+    assert drain.get_shortened_grace_s(terminating, left_s, at(0)) == expected_s
+
+
+@pytest.mark.parametrize(
+    ("left_s", "granted_s", "expected"),
+    [(20, 85, []), (-1, 85, []), (-3, 85, ["web-1"]), (-3, 1, [])],
+)
+def test_pod_that_outlives_the_deadline_is_shortened_again(
+    left_s: float, granted_s: int, expected: list[str]
+) -> None:
+    shortened = replace_fields(
+        pod(gone_by=at(left_s), grace_s=3600), metadata__deletion_grace_period_seconds=granted_s
+    )
+
+    assert pod_names(make_plan(shortened, left_s=left_s).to_shorten) == expected
 
 
 def test_e12_all_pods_are_force_deleted_at_deadline() -> None:
@@ -240,7 +274,8 @@ def test_pdb_index_applies_full_selector() -> None:
         (pdb(allowed=1), True, False),
         (pdb(policy="AlwaysAllow"), True, True),
         (pdb(policy="AlwaysAllow"), False, False),
-        (pdb(), False, True),
+        (pdb(), False, False),
+        (pdb(healthy=0), False, True),
     ],
 )
 def test_c01_pdb_exhaustion(pdb: Any, *, is_ready: bool, is_exhausted: bool) -> None:
@@ -258,3 +293,21 @@ def test_pdb_message_includes_status() -> None:
 def test_deadline_is_converted_to_utc() -> None:
     annotated = node(annotations={names.DRAIN_DEADLINE: "2024-05-01T14:02:00+02:00"})
     assert f"{drain.get_deadline(annotated, None).at:%H:%M}" == "12:02"
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Running"])
+def test_pod_without_conditions_may_be_ready(phase: str) -> None:
+    assert drain.is_blocked_by_pdbs(pod(phase=phase, conditions=()), (pdb(),))
+
+
+def test_pdb_message_names_the_cause() -> None:
+    stale = replace_fields(pdb(allowed=1), metadata__generation=2, status__observed_generation=1)
+    failure = Condition(type="DisruptionAllowed", status="False", reason="SyncFailed", message="x")
+    failed = replace_fields(stale, status__conditions=(failure,))
+
+    assert "observedGeneration is 1, behind generation 2" in drain.describe_pdb_block(
+        pod(), (stale,)
+    )
+    assert "cannot be computed (x); use an integer" in drain.describe_pdb_block(pod(), (failed,))
+    assert "AlwaysAllow" in drain.describe_pdb_block(pod(is_ready=False), (pdb(healthy=0),))
+    assert "AlwaysAllow" not in drain.describe_pdb_block(pod(), (pdb(healthy=0),))

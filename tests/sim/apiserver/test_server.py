@@ -239,15 +239,18 @@ def test_delete_collection(server: ApiServer) -> None:
     assert deletion_times == ["2026-01-01T00:00:30Z", None, "2026-01-01T00:00:30Z"]
 
 
+@pytest.mark.parametrize(("grace_s", "ends_s", "granted_s"), [(25, 25, 25), (5, 20, 1)])
 def test_shortened_grace_period_counts_from_first_deletion(
-    server: ApiServer, clock: FakeWallClock
+    server: ApiServer, clock: FakeWallClock, grace_s: int, ends_s: int, granted_s: int
 ) -> None:
     ref = add_pod(server, "p", "n")
     server.delete(ref)
     clock.wall += timedelta(seconds=20)
-    server.delete(ref, DeleteOptions(grace_s=5))
+    server.delete(ref, DeleteOptions(grace_s=grace_s))
+    meta = server.get(ref)["metadata"]
 
-    assert server.get(ref)["metadata"]["deletionTimestamp"] == "2026-01-01T00:00:05Z"
+    assert meta["deletionTimestamp"] == f"2026-01-01T00:00:{ends_s}Z"
+    assert meta["deletionGracePeriodSeconds"] == granted_s
 
 
 def test_finalize_removes_namespace(server: ApiServer) -> None:

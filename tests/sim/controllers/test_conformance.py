@@ -131,6 +131,52 @@ async def pdb_status_counts(harness: Harness) -> None:
 
 
 @case
+async def pdb_over_owner_without_scale(harness: Harness) -> None:
+    """The sync fails, even if the pod has finished, until minAvailable is an integer."""
+    await harness.node(f"{harness.namespace}-a")
+    for name, timing in (("running", {}), ("finished", {RUN_SECONDS: "0.1"})):
+        spec = harness.workload(name, annotations=timing, restartPolicy="Never")
+        await harness.create(kinds.JOBS, name, {"template": spec["template"]})
+
+    async def succeeded() -> Any:
+        return (await harness.status(kinds.JOBS, "finished")).get("succeeded")
+
+    async def observed() -> list[tuple[Any, ...]]:
+        statuses = [await harness.status(kinds.PDBS, name) for name in ("running", "finished")]
+        return [
+            (status["disruptionsAllowed"], status["expectedPods"], c["reason"], c["message"])
+            for status in statuses
+            for c in status.get("conditions") or ()
+        ]
+
+    await harness.until("succeeded", succeeded, 1)
+    for name in ("running", "finished"):
+        selector = {"matchLabels": {"app": name}}
+        await harness.create(kinds.PDBS, name, {"selector": selector, "maxUnavailable": "30%"})
+    failed = (0, 0, "SyncFailed", "jobs.batch does not implement the scale subresource")
+    await harness.until("PDBs", observed, [failed, failed])
+    for name in ("running", "finished"):
+        patch = {"spec": {"maxUnavailable": None, "minAvailable": 0}}
+        await harness.api.patch(kinds.PDBS.ref(name, harness.namespace), patch)
+    await harness.until(
+        "PDBs", observed, [(1, 1, "SufficientPods", ""), (0, 1, "InsufficientPods", "")]
+    )
+
+
+@case
+async def pdb_without_amount_allows_nothing(harness: Harness) -> None:
+    await harness.node(f"{harness.namespace}-a")
+    await harness.create(kinds.DEPLOYMENTS, "web", harness.workload("web", 2))
+    await harness.create(kinds.PDBS, "web", {"selector": {"matchLabels": {"app": "web"}}})
+
+    async def counts() -> list[Any]:
+        status = await harness.status(kinds.PDBS, "web")
+        return [status.get(key) for key in ("currentHealthy", "expectedPods", "disruptionsAllowed")]
+
+    await harness.until("counts", counts, [2, 0, 0])
+
+
+@case
 async def stateful_pods_get_their_claims(harness: Harness) -> None:
     """The pod stays pending, because its volume is never provisioned."""
     spec: JSON = {"accessModes": ["ReadWriteOnce"], "storageClassName": "none"}

@@ -12,12 +12,13 @@ from math import ceil
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.model.core import label_selector
 from unmoor.model.core.meta import Key
-from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pdb import PodDisruptionBudget, find_scale_error
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.kinds import KINDS, PDBS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
+from unmoor.policy.termination import drain
 
 _AMOUNT = re.compile(r"([0-9]{1,10})(%?)")
 
@@ -67,9 +68,15 @@ def _check_pdb(
         yield cluster.make_finding("pdb-selects-nothing", name, message, fix)
     elif nodes and pdb.status.disruptions_allowed <= 0:
         replicas = max(len(pods), _count_desired_replicas(cluster.view, pods))
-        if replicas == 1 and _scale_amount(spec.min_available, 1) == 1:
+        if error := drain.get_sync_error(pdb, pods):
+            message = f"its status cannot be computed ({error})"
+            yield cluster.make_finding(
+                "pdb-never-allows", name, message, drain.SYNC_ERROR_REMEDY, nodes
+            )
+        elif replicas == 1 and _scale_amount(spec.min_available, 1) == 1:
             message = f"minAvailable is {spec.min_available}, and {pods[0].name} is its only pod"
-            fix = "run 2 replicas with minAvailable: 1, or accept downtime with maxUnavailable: 1"
+            relaxed = "maxUnavailable: 1" if _has_scale(pods) else "minAvailable: 0"
+            fix = f"run 2 replicas with minAvailable: 1, or accept downtime with {relaxed}"
             yield cluster.make_finding("pdb-single-replica", name, message, fix, nodes)
         elif diagnosis := _explain_never_allows(pdb, pods, replicas):
             yield cluster.make_finding("pdb-never-allows", name, *diagnosis, nodes)
@@ -80,7 +87,8 @@ def _explain_never_allows(
 ) -> tuple[str, str] | None:
     """Return why the PDB allows no eviction even when all pods are ready, and the fix."""
     min_available, max_down = pdb.spec.min_available, pdb.spec.max_unavailable
-    fix = "set maxUnavailable to 1 or more"
+    has_scale = _has_scale(pods)
+    fix = "set maxUnavailable to 1 or more" if has_scale else "set minAvailable to an integer"
     if min_available is None and max_down is None:
         return "it sets neither minAvailable nor maxUnavailable", fix
     if not isinstance(min_available, int) and all(pod.is_unmanaged for pod in pods):
@@ -93,7 +101,11 @@ def _explain_never_allows(
     if (needed := _scale_amount(min_available, replicas)) < replicas:
         return None
     message = f"minAvailable is {min_available}: it needs {needed} of {pluralize(replicas, 'pod')}"
-    return message, f"lower minAvailable, or remove it and {fix}"
+    return message, "lower minAvailable" + (f", or remove it and {fix}" if has_scale else "")
+
+
+def _has_scale(pods: Sequence[Pod]) -> bool:
+    return not (find_scale_error(pods) or all(pod.is_unmanaged for pod in pods))
 
 
 def _scale_amount(value: int | str | None, replicas: int) -> int:

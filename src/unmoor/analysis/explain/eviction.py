@@ -20,9 +20,13 @@ from unmoor.policy.verdict import Reason
 
 
 def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
-    pdbs = {pdb.key: pdb for pod in selected for pdb in drain.get_pdbs(view, pod)}
+    pairs = [(pdb, pod) for pod in selected for pdb in drain.get_pdbs(view, pod)]
+    pdbs = {pdb.key: pdb for pdb, _ in pairs}
+    consumed = {pdb.key for pdb, pod in pairs if pdb.is_consumed_by(pod)}
     message = join_limited(
         f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
+        if key in consumed
+        else f"{'/'.join(key)} allows evicting pods that are not ready"
         for key in sorted(pdbs)
     )
     return message or "no PodDisruptionBudget applies"

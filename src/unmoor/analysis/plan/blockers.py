@@ -206,6 +206,8 @@ def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause
         for index, pdb in enumerate(drain.get_pdbs(view, pod)):
             if index:
                 details = (Reason.MULTIPLE_PDBS, "make sure that only one PDB selects these pods")
+            elif drain.is_pdb_exhausted(pdb, pod) and drain.get_sync_error(pdb, [pod]):
+                details = (Reason.PDB_BLOCKED, drain.SYNC_ERROR_REMEDY)
             elif drain.is_pdb_exhausted(pdb, pod) or pdb in deadlocked:
                 details = (
                     Reason.PDB_BLOCKED,

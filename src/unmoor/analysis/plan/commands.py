@@ -167,7 +167,7 @@ def _get_node_budget_use(
 
 
 def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[BudgetUse]:
-    used = Counter(pdb.key for pod in evicted for pdb in drain.get_pdbs(projection, pod))
+    used = Counter(pdb.key for pod in evicted for pdb in drain.get_consumed_pdbs(projection, pod))
     for key, times in sorted(used.items()):
         allowed = projection.all(kinds.PDBS)[key].status.disruptions_allowed
         yield BudgetUse(kinds.PDBS.kind, "/".join(key), times, allowed)

@@ -32,6 +32,7 @@ from unmoor.model.karpenter.machine import MACHINE_DRIFTED
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
 from unmoor.policy.drift.static import get_template_name, is_drift_enabled
+from unmoor.policy.termination import drain
 
 KINDS: dict[str, Resource[Any]] = {
     "provisioner": kinds.PROVISIONERS,
@@ -118,12 +119,12 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
     for obj in edited.values():
         _validate(obj)
         if isinstance(obj, PodDisruptionBudget) and obj.spec != before[obj.key].spec:
-            projection.put(_recompute_pdb_status(obj))
+            projection.put(_recompute_pdb_status(projection, obj))
     if texts:
         projection.update_conditions(disruption_conditions.CHECKS)
 
 
-def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
+def _recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisruptionBudget:
     """Return the PDB with the status that the disruption controller would write."""
     spec, status, subject = pdb.spec, pdb.status, f"pdb/{'/'.join(pdb.key)}"
     amounts = [n for n in (spec.min_available, spec.max_unavailable) if n is not None]
@@ -137,10 +138,17 @@ def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
             f'{subject}: "{amounts[0]}" is not a pod count or percentage; use a value such as 2 or '
             "50%"
         )
+    selected = [pod for pod in view.all(kinds.PODS).values() if pdb in drain.get_pdbs(view, pod)]
+    if spec.needs_scale and drain.get_sync_error(pdb, selected):
+        return replace(pdb, status=replace(status, disruptions_allowed=0))
+    if pdb.sync_error:  # The counts of a failed sync are missing or old.
+        healthy = sum(pod.is_ready and not pod.is_deleting for pod in selected)
+        status = replace(
+            status, expected_pods=len(selected), current_healthy=healthy, conditions=()
+        )
     desired, allowed = compute_pdb_counts(spec, status.expected_pods, status.current_healthy)
-    return replace(
-        pdb, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
-    )
+    status = replace(status, desired_healthy=desired, disruptions_allowed=allowed)
+    return replace(pdb, status=replace(status, observed_generation=pdb.metadata.generation))
 
 
 def _set_settings(view: Projection, data: dict[str, str]) -> None:

@@ -2,13 +2,14 @@
 
 Pods are classified by the same policy as in a real drain, then checked with a dry-run eviction,
 which also covers admission webhooks and RBAC. A dry run does not consume a PDB, so each result
-applies to that pod alone.
+applies to that pod alone; pods that would exhaust a PDB for good are held nevertheless.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -25,6 +26,7 @@ from unmoor.model.kinds import NODES, PDBS, PODS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
+from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.termination import drain, drain_warnings
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
@@ -63,10 +65,17 @@ async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
     pdbs, _ = await _list_all(api, PDBS, Query())
     view = View.from_objects(node, *on_node, *pdbs)
     semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
+    evicted = pods.filter_evictable(view.pods_on(name), moment, pods.get_stuck_timeouts(view))
+    deadlocked = pdb_deadlock.find_deadlocked_pdbs(evicted, partial(drain.get_pdbs, view))
 
     async def predict(pod: Pod) -> PodDryRun:
         async with semaphore:
-            return await _dry_run_pod(api, view, pod, moment)
+            result = await _dry_run_pod(api, view, pod, moment)
+        stalled = [pdb for pdb in drain.get_consumed_pdbs(view, pod) if pdb in deadlocked]
+        if stalled and result.action == "evicted":
+            reason = pdb_deadlock.describe_deadlock(stalled[0])
+            return PodDryRun(pod=result.pod, action="held", reason=reason)
+        return result
 
     predictions = await asyncio.gather(*(predict(pod) for pod in view.pods_on(name)))
     unreadable = [
@@ -126,7 +135,8 @@ async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDry
     problem = await _try_eviction(api, pod)
     if problem is None:
         return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs))
-    if pdbs and (len(pdbs) > 1 or problem.code == HTTPStatus.TOO_MANY_REQUESTS):
+    is_from_pdb = len(pdbs) > 1 or problem.code == HTTPStatus.TOO_MANY_REQUESTS
+    if is_from_pdb and drain.is_blocked_by_pdbs(pod, pdbs):
         reason = drain.describe_pdb_block(pod, pdbs)
     else:
         reason = f"rejected by the API server: {problem.message}"
@@ -168,7 +178,7 @@ def _describe_limiting_pdbs(view: View, on_node: Iterable[Pod], moment: Moment) 
     for pod in on_node:
         if not pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view)).is_evicted:
             continue
-        for pdb in drain.get_pdbs(view, pod):
+        for pdb in drain.get_consumed_pdbs(view, pod):
             pod_counts[pdb.key] = pod_counts.get(pdb.key, 0) + 1
             allowed[pdb.key] = pdb.status.disruptions_allowed
     return tuple(

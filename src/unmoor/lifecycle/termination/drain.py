@@ -310,16 +310,18 @@ def _enforce_deadline(
     left_s = options.deadline.get_remaining_s(moment.wall)
     if left_s is None:
         return []
-    shortened_s = drain.get_shortened_grace_s(left_s)
     deletions: list[tuple[AnyEffect, Verdict]] = []
     for pod in (*plan.to_shorten, *plan.to_force_delete)[:MAX_DELETIONS_PER_STEP]:
-        pdb_note = "" if pod.is_deleting else "; deleting it regardless of its PDB"
+        shortened_s = drain.get_shortened_grace_s(pod, left_s, moment.wall)
+        remaining_s = max(int(left_s), drain.MIN_GRACE_S)
+        note = f", in {remaining_s}s" if remaining_s < shortened_s else ""
+        note += "" if pod.is_deleting else "; deleting it regardless of its PDB"
         verdict = events.drain_warning(
             pod,
             options.method,
             Reason.DRAIN_DEADLINE,
             f"grace period of pod {pod.namespace}/{pod.name} shortened from {pod.grace_s}s to "
-            f"{shortened_s}s: the drain deadline is {options.deadline.at:%H:%M:%S} UTC{pdb_note}",
+            f"{shortened_s}s: the drain deadline is {options.deadline.at:%H:%M:%S} UTC{note}",
             grace_s=shortened_s,
             asked_s=pod.grace_s,
         )

@@ -179,7 +179,7 @@ def eviction_error_verdict(
     method: Method,
     idle_s: float,
 ) -> Verdict:
-    if len(pdbs) > 1:
+    if len(pdbs) > 1 and is_blocked_by_pdbs(pod, pdbs):
         reason, message = Reason.MULTIPLE_PDBS, describe_pdb_block(pod, pdbs)
     elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):
         reason, message = Reason.PDB_BLOCKED, describe_pdb_block(pod, pdbs)

@@ -5,10 +5,22 @@ The API server decides each eviction. The status only predicts its response and 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import datetime
 
 from unmoor.model.core.label_selector import LabelSelector
-from unmoor.model.core.meta import Condition, Object, Struct
+from unmoor.model.core.meta import Condition, Object, Struct, find_condition
+from unmoor.model.core.pod import Pod
+
+DISRUPTION_ALLOWED = "DisruptionAllowed"
+SYNC_FAILED = "SyncFailed"
+MAX_DISRUPTED_PODS = 2000
+"""Limit on evictions that the disruption controller has not yet observed."""
+_RESOURCES_WITHOUT_SCALE = {
+    ("batch/v1", "Job"): "jobs.batch",
+    ("apps/v1", "DaemonSet"): "daemonsets.apps",
+    ("v1", "Node"): "nodes",
+}
 
 
 class PodDisruptionBudgetSpec(Struct):
@@ -18,6 +30,11 @@ class PodDisruptionBudgetSpec(Struct):
     max_unavailable: int | str | None = None
     selector: LabelSelector | None = None
     unhealthy_pod_eviction_policy: str = "IfHealthyBudget"
+
+    @property
+    def needs_scale(self) -> bool:
+        """Whether it counts from the owners' replicas, as all but an integer minAvailable do."""
+        return self.max_unavailable is not None or isinstance(self.min_available, str)
 
 
 class PodDisruptionBudgetStatus(Struct):
@@ -41,7 +58,50 @@ class PodDisruptionBudget(Object):
     @property
     def needs_all_pods(self) -> bool:
         """True if it would allow no disruption even with all its pods healthy."""
-        return self.status.desired_healthy >= self.status.expected_pods
+        return self.status.desired_healthy >= self.status.expected_pods or bool(self.sync_error)
+
+    @property
+    def is_stale(self) -> bool:
+        return self.status.observed_generation < self.metadata.generation
+
+    @property
+    def sync_error(self) -> str:
+        """Why the disruption controller cannot compute the status, or ""."""
+        condition = find_condition(self.status.conditions, DISRUPTION_ALLOWED)
+        is_failed = condition is not None and condition.reason == SYNC_FAILED
+        return (condition.message or SYNC_FAILED) if condition and is_failed else ""
+
+    def is_consumed_by(self, pod: Pod) -> bool:
+        """Return whether evicting a selected pod takes one of the allowed disruptions."""
+        if ignores_pdbs(pod):
+            return False
+        return (
+            pod.is_ready
+            or _lacks_status(pod)
+            or not (
+                self.spec.unhealthy_pod_eviction_policy == "AlwaysAllow"
+                or self.status.current_healthy >= self.status.desired_healthy > 0
+            )
+        )
+
+
+def ignores_pdbs(pod: Pod) -> bool:
+    """Return whether the Eviction API deletes the pod without looking at any PDB."""
+    is_pending = pod.status.phase == "Pending" and not _lacks_status(pod)
+    return is_pending or pod.is_terminal or pod.is_deleting
+
+
+def _lacks_status(pod: Pod) -> bool:
+    """A bound pod without conditions, as in a trimmed dump, may well be ready."""
+    return bool(pod.node_name) and not pod.status.conditions
+
+
+def find_scale_error(pods: Iterable[Pod]) -> str:
+    """Return the disruption controller's error for a built-in owner without scale, or ""."""
+    for owner in filter(None, (pod.metadata.controller for pod in pods)):
+        if resource := _RESOURCES_WITHOUT_SCALE.get((owner.api_version, owner.kind)):
+            return f"{resource} does not implement the scale subresource"
+    return ""
 
 
 def compute_pdb_counts(

@@ -27,7 +27,8 @@ def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[Po
     if not consumed:
         return []
     needed = Counter(pdb.key for pdb in consumed)
-    needed.update({pdb.key for p in evicted if not _is_ready_bare_pod(p) for pdb in get_pdbs(p)})
+    others = (pod for pod in evicted if not _is_ready_bare_pod(pod))
+    needed.update({pdb.key for pod in others for pdb in get_pdbs(pod) if pdb.is_consumed_by(pod)})
     pdbs = {pdb.key: pdb for pdb in consumed}.values()
     return [pdb for pdb in pdbs if 0 < pdb.status.disruptions_allowed < needed[pdb.key]]
 

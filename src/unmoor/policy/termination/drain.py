@@ -19,7 +19,12 @@ from unmoor.model import duration, names
 from unmoor.model.core.label_selector import SelectorError, matches
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node import Node
-from unmoor.model.core.pdb import PodDisruptionBudget
+from unmoor.model.core.pdb import (
+    MAX_DISRUPTED_PODS,
+    PodDisruptionBudget,
+    find_scale_error,
+    ignores_pdbs,
+)
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
@@ -33,6 +38,7 @@ TIERS = ("", names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
 DEADLINE_SLACK_S = 2.0
 """A pod may end this long after the deadline, because the API counts whole seconds."""
 MIN_GRACE_S = 1
+SYNC_ERROR_REMEDY = "use an integer minAvailable, or select only pods whose owner can be scaled"
 
 
 class DrainDeadline(msgspec.Struct, frozen=True):
@@ -148,7 +154,7 @@ def plan_drain(
     stuck = pods.filter_stuck(all_pods, moment, timeouts)
     if left_s is not None and left_s <= 0:
         return DrainPlan(
-            waiting, (), _find_overrunning(waiting, deadline, left_s), tuple(running), stuck
+            waiting, (), _find_overrunning(waiting, deadline, now), tuple(running), stuck
         )
     tier = min((get_tier(pod) for pod in waiting if pod.uid not in returning), default=0)
     to_evict = [
@@ -156,9 +162,7 @@ def plan_drain(
     ]
     if left_s is not None:
         to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
-    return DrainPlan(
-        waiting, tuple(to_evict), _find_overrunning(waiting, deadline, left_s), (), stuck
-    )
+    return DrainPlan(waiting, tuple(to_evict), _find_overrunning(waiting, deadline, now), (), stuck)
 
 
 def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None) -> bool:
@@ -178,27 +182,40 @@ def _is_urgent(pod: Pod, left_s: float | None) -> bool:
 
 
 def _find_overrunning(
-    waiting: tuple[Pod, ...], deadline: DrainDeadline, left_s: float | None
+    waiting: tuple[Pod, ...], deadline: DrainDeadline, now: datetime
 ) -> tuple[Pod, ...]:
+    """Return the terminating pods that would end too late, if a deletion can shorten that.
+
+    The kubelet restarts a shortened grace period, so a pod may outlive its deletionTimestamp.
+    """
+    left_s = deadline.get_remaining_s(now)
     if deadline.at is None or left_s is None:
         return ()
     limit = add_seconds(deadline.at, DEADLINE_SLACK_S)
     return tuple(
         pod
         for pod in waiting
-        if pod.gone_by is not None and pod.gone_by > limit and _can_shorten(left_s, pod)
+        if (ends_at := pod.stops_by if left_s < -DEADLINE_SLACK_S else pod.gone_by) is not None
+        and ends_at > limit
+        and get_shortened_grace_s(pod, left_s, now) < _get_granted_grace_s(pod)
     )
 
 
-def get_shortened_grace_s(left_s: float) -> int:
-    """Return the grace period to request. 0 would delete the pod while containers still run."""
-    return max(int(left_s), MIN_GRACE_S)
+def get_shortened_grace_s(pod: Pod, left_s: float, now: datetime) -> int:
+    """Return the grace period to request so that the pod ends in ``left_s``.
+
+    The API server counts it from the pod's first deletion. 0 would delete the pod while containers
+    still run.
+    """
+    if left_s < MIN_GRACE_S:
+        return MIN_GRACE_S
+    used_s = _get_granted_grace_s(pod) - (pod.gone_by - now).total_seconds() if pod.gone_by else 0
+    return int(left_s + max(used_s, 0))
 
 
-def _can_shorten(left_s: float, pod: Pod) -> bool:
-    """The API server only ever shortens a grace period."""
-    current_s = pod.metadata.deletion_grace_period_seconds
-    return current_s is None or get_shortened_grace_s(left_s) < current_s
+def _get_granted_grace_s(pod: Pod) -> int:
+    granted_s = pod.metadata.deletion_grace_period_seconds
+    return pod.grace_s if granted_s is None else granted_s
 
 
 def get_pdbs(view: View, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
@@ -219,14 +236,23 @@ def _selects(pdb: PodDisruptionBudget, pod: Pod) -> bool:
 
 def is_pdb_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> bool:
     """Return whether the PDB would reject the pod's eviction now (C01)."""
-    if pdb.spec.unhealthy_pod_eviction_policy == "AlwaysAllow" and not pod.is_ready:
-        return False
-    return pdb.status.disruptions_allowed <= 0
+    return pdb.is_consumed_by(pod) and (
+        pdb.status.disruptions_allowed <= 0
+        or pdb.is_stale
+        or len(pdb.status.disrupted_pods) > MAX_DISRUPTED_PODS
+    )
+
+
+def get_sync_error(pdb: PodDisruptionBudget, selected: Iterable[Pod]) -> str:
+    """Return why the PDB cannot be computed: from its status, else from these pods' owners."""
+    return pdb.sync_error or (find_scale_error(selected) if pdb.spec.needs_scale else "")
 
 
 def is_blocked_by_pdbs(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> bool:
     """Return whether the PDBs would reject the eviction now. Multiple PDBs always do."""
-    return len(pdbs) > 1 or any(is_pdb_exhausted(pdb, pod) for pdb in pdbs)
+    if len(pdbs) > 1:
+        return not ignores_pdbs(pod)
+    return any(is_pdb_exhausted(pdb, pod) for pdb in pdbs)
 
 
 def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
@@ -238,10 +264,31 @@ def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
             f"pod {name} matches {len(pdbs)} PDBs ({listed}), and the Eviction API rejects such "
             "pods: delete a PDB, or narrow its selector"
         )
-    status = pdbs[0].status
+    return f"pod {name} is blocked by PDB {listed}: {_describe_exhausted(pdbs[0], pod)}"
+
+
+def _describe_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> str:
+    status = pdb.status
+    if error := get_sync_error(pdb, [pod]):  # A failed sync also leaves the status stale.
+        return f"its status cannot be computed ({error}); {SYNC_ERROR_REMEDY}"
+    if pdb.is_stale:
+        return (
+            f"status.observedGeneration is {status.observed_generation}, behind generation "
+            f"{pdb.metadata.generation}; if that lasts, check kube-controller-manager"
+        )
+    if len(status.disrupted_pods) > MAX_DISRUPTED_PODS:
+        return (
+            f"status.disruptedPods has more than {MAX_DISRUPTED_PODS} entries; if that lasts, "
+            "check kube-controller-manager"
+        )
+    unready = "" if pod.is_ready else ", or set its unhealthyPodEvictionPolicy to AlwaysAllow"
     return (
-        f"pod {name} is blocked by PDB {listed}: "
         f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "
         f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); add ready pods "
-        "or relax the PDB"
+        f"or relax the PDB{unready}"
     )
+
+
+def get_consumed_pdbs(view: View, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+    """Return the PDBs from which the pod's eviction takes a disruption."""
+    return tuple(pdb for pdb in get_pdbs(view, pod) if pdb.is_consumed_by(pod))

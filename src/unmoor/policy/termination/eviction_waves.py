@@ -67,7 +67,7 @@ def build_eviction_waves(
     waves: dict[tuple[int, float, int], list[Pod]] = {}
     for pod in sorted(pods, key=rank):
         group, batch = get_group(pod), 0
-        for pdb in drain.get_pdbs(view, pod):
+        for pdb in drain.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
         waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)

@@ -156,22 +156,27 @@ def _remove(store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOp
 def _delete_pod(store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions) -> JSON:
     old = table.objects[key]
     meta = old["metadata"]
-    grace_s = _pod_grace_s(old, options)
+    now = store.wall()
     if "deletionTimestamp" in meta:
         old_grace_s = meta.get("deletionGracePeriodSeconds", 0)
         if old_grace_s == 0:  # Only finalizers block it, as for any other kind.
             return _delete_generic(store, table, key, options)
-        if options.grace_s is None or grace_s >= old_grace_s:
+        if options.grace_s is None or (grace_s := _clamp_grace_s(options.grace_s)) >= old_grace_s:
             # The grace period can only be shortened.
             return old
-        requested_at = _parse_timestamp(meta["deletionTimestamp"]) - timedelta(seconds=old_grace_s)
+        # It counts from the first deletion. If it is already over, the pod gets one second.
+        ends_at = datetime.fromisoformat(meta["deletionTimestamp"])
+        ends_at -= timedelta(seconds=old_grace_s - grace_s)
+        if ends_at < now:
+            ends_at, grace_s = now, min(grace_s, 1)
     else:
-        requested_at = store.wall()
+        grace_s = _pod_grace_s(old, options)
+        ends_at = now + timedelta(seconds=grace_s)
     finalizers = _compute_finalizers(meta, options)
     new_meta = _with_finalizers(meta, finalizers)
     if "deletionTimestamp" not in meta:
         _bump_generation(new_meta)
-    new_meta["deletionTimestamp"] = rfc3339(requested_at + timedelta(seconds=grace_s))
+    new_meta["deletionTimestamp"] = rfc3339(ends_at)
     new_meta["deletionGracePeriodSeconds"] = grace_s
     new = {**old, "metadata": new_meta}
     if options.dry_run:
@@ -189,11 +194,11 @@ def _pod_grace_s(pod: JSON, options: DeleteOptions) -> int:
     phase = (pod.get("status") or {}).get("phase")
     if not spec.get("nodeName") or phase in TERMINAL_PHASES:
         return 0
+    return _clamp_grace_s(grace_s)
+
+
+def _clamp_grace_s(grace_s: int) -> int:
     return int(grace_s) if grace_s >= 0 else 1
-
-
-def _parse_timestamp(timestamp: str) -> datetime:
-    return datetime.fromisoformat(timestamp)
 
 
 def _delete_namespace(

@@ -11,6 +11,7 @@ import msgspec
 
 from unmoor.model.core.label_selector import LabelSelector, SelectorError
 from unmoor.model.core.meta import JSON, Key
+from unmoor.model.core.pdb import MAX_DISRUPTED_PODS
 from unmoor.runtime.ports import ApiError, DeleteOptions
 from unmoor.sim.apiserver import delete, errors
 from unmoor.sim.apiserver.errors import StatusCause
@@ -19,8 +20,6 @@ from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
 RETRY_AFTER_S = 10
 """Retry-After while a PDB's status lags behind its spec."""
-MAX_DISRUPTED_PODS = 2000
-"""Limit on evictions that the disruption controller has not yet observed."""
 
 _PDB_VIOLATION_MESSAGE = "Cannot evict pod as it would violate the pod's disruption budget."
 _MULTIPLE_PDBS_MESSAGE = (
@@ -128,16 +127,18 @@ def _check_and_decrement(store: ApiStorage, pdb: JSON, pod: JSON, options: Delet
 
 
 def _format_exhausted_message(name: str, pdb_status: JSON) -> str:
-    for condition in pdb_status.get("conditions") or ():
-        if condition.get("reason") == "SyncFailed" and condition.get("status") == "False":
-            detail = f"because it failed sync: {condition.get('message', '')}"
-            return f"The disruption budget {name} does not allow evicting pods currently {detail}"
+    conditions = {c.get("type"): c for c in pdb_status.get("conditions") or ()}
+    condition = conditions.get("DisruptionAllowed", {})
+    detail = condition.get("message") if condition.get("status") == "False" else ""
+    text = f"The disruption budget {name} does not allow evicting pods currently"
+    if detail and condition.get("reason") == "SyncFailed":
+        return f"{text} because it failed sync: {detail}"
     desired, current = pdb_status.get("desiredHealthy", 0), pdb_status.get("currentHealthy", 0)
     if current <= desired:
         return (
             f"The disruption budget {name} needs {desired} healthy pods and has {current} currently"
         )
-    return f"The disruption budget {name} does not allow evicting pods currently"
+    return f"{text} ({condition.get('reason')}): {detail}" if detail else text
 
 
 def _set_disruption_disallowed(pdb: JSON, conditions: list[JSON], now: str) -> list[JSON]:

@@ -2,7 +2,8 @@
 
 The API server admits evictions from this status, and also writes to it. A pod that is terminating
 or was recently admitted for eviction is not healthy. The expected count is the owners' scale,
-except for an integer ``minAvailable``, which uses the number of pods.
+except for an integer ``minAvailable``, which uses the number of pods. If an owner is missing or has
+no scale, the sync fails: no disruption is allowed, and the rest of the status stays as it is.
 """
 
 from __future__ import annotations
@@ -12,10 +13,15 @@ from typing import Any, ClassVar
 
 from unmoor.model.core import label_selector
 from unmoor.model.core.meta import JSON, Object
-from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
+from unmoor.model.core.pdb import (
+    DISRUPTION_ALLOWED,
+    SYNC_FAILED,
+    PodDisruptionBudget,
+    compute_pdb_counts,
+    find_scale_error,
+)
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.workload import WorkloadSpec
-from unmoor.model.kinds import DEPLOYMENTS, JOBS, KINDS, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS
+from unmoor.model.kinds import DEPLOYMENTS, KINDS, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.runtime.reconcile.reconciler import new_or_old
 from unmoor.sim.controller import ControllerContext, Key, SimController
@@ -28,7 +34,7 @@ _SCALABLE_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind, DEPLOYMENTS.kind)
 class PdbController(SimController):
     """Maintains the status of every PodDisruptionBudget."""
 
-    kinds: ClassVar[tuple[str, ...]] = (PDBS.kind, PODS.kind, *_SCALABLE_KINDS, JOBS.kind)
+    kinds: ClassVar[tuple[str, ...]] = (PDBS.kind, PODS.kind, *_SCALABLE_KINDS)
 
     def __init__(self, ctx: ControllerContext) -> None:
         super().__init__(ctx)
@@ -42,12 +48,7 @@ class PdbController(SimController):
                 self.enqueue(new.key)
         elif kind == PODS.kind:
             self._on_pod_event(old, new)
-        elif (
-            old is None
-            or new is None
-            or kind == JOBS.kind
-            or _desired_replicas(old) != _desired_replicas(new)
-        ):
+        elif old is None or new is None or old.spec.desired != new.spec.desired:
             namespace = new_or_old(old, new).namespace
             for pdb in self.store.pdbs_in(namespace):
                 self.enqueue(pdb.key)
@@ -70,16 +71,23 @@ class PdbController(SimController):
         pdb = self.store.get(PDBS, key[1], key[0])
         if pdb is None:
             return None
-        pods = [pod for pod in self._pods_in(pdb.namespace) if _selects(pdb, pod)]
+        pods = [pod for pod in self._pods.get(pdb.namespace, {}).values() if _selects(pdb, pod)]
+        spec, status = pdb.spec, pdb.status
+        if spec.needs_scale and (error := self._find_sync_error(pdb, pods)):
+            if error != pdb.sync_error or status.disruptions_allowed:
+                failed = _condition(SYNC_FAILED, error, status.observed_generation, moment)
+                body: JSON = {"status": {"disruptionsAllowed": 0, "conditions": [failed]}}
+                await self.ctx.patch(pdb, body, subresource="status", precondition="this version")
+            return None
         admitted, requeue_at = _pending_disruptions(pdb, pods, moment)
         healthy = sum(
             pod.is_ready and not pod.is_deleting and pod.name not in admitted for pod in pods
         )
-        spec = pdb.spec
-        is_by_scale = spec.max_unavailable is not None or isinstance(spec.min_available, str)
-        expected = self._expected_pods(pods) if is_by_scale else len(pods)
+        if spec.needs_scale:
+            expected = sum(dict(filter(None, map(self._get_scale, _one_per_owner(pods)))).values())
+        else:
+            expected = 0 if spec.min_available is None else len(pods)
         desired, allowed = compute_pdb_counts(spec, expected, healthy)
-        status = pdb.status
         counts = (expected, healthy, desired, allowed, pdb.metadata.generation)
         current = (
             status.expected_pods,
@@ -89,34 +97,36 @@ class PdbController(SimController):
             status.observed_generation,
         )
         expired = sorted(status.disrupted_pods.keys() - admitted)
-        if counts != current or expired:
+        if counts != current or expired or pdb.sync_error:
             body = _status_patch(counts, expired, moment)
             await self.ctx.patch(pdb, body, subresource="status", precondition="this version")
         return requeue_at
 
-    def _pods_in(self, namespace: str) -> list[Pod]:
-        return [pod for pod in self._pods.get(namespace, {}).values() if not pod.is_terminal]
+    def _find_sync_error(self, pdb: PodDisruptionBudget, pods: list[Pod]) -> str:
+        del pdb
+        orphans = (pod for pod in _one_per_owner(pods) if self._get_scale(pod) is None)
+        errors = (f'found no controllers for pod "{pod.name}"' for pod in orphans)
+        return find_scale_error(pods) or next(errors, "")
 
-    def _expected_pods(self, pods: list[Pod]) -> int:
-        """Sum the scale of the pods' owners; bare pods do not count."""
-        pod_by_owner = {
-            controller.uid: pod
-            for pod in pods
-            if (controller := pod.metadata.controller) is not None
-        }
-        owners = [self._scale_owner(pod) for pod in pod_by_owner.values()]
-        replicas = {owner.uid: _desired_replicas(owner) for owner in owners if owner is not None}
-        return sum(replicas.values())
+    def _get_scale(self, pod: Pod) -> tuple[str, int] | None:
+        """Return the UID and replicas of the pod's controller, or of its Deployment."""
+        owner = self._get_controller(pod, _SCALABLE_KINDS)
+        if owner is None:
+            return None
+        owner = self._get_controller(owner, (DEPLOYMENTS.kind,)) or owner
+        return owner.uid, owner.spec.desired
 
-    def _scale_owner(self, obj: Object) -> Object | None:
-        """Return the owner whose scale counts: a ReplicaSet's Deployment, else the controller."""
+    def _get_controller(self, obj: Object, kinds: tuple[str, ...]) -> Any | None:
         reference = obj.metadata.controller
-        if reference is None or reference.kind not in {*_SCALABLE_KINDS, JOBS.kind}:
+        if reference is None or reference.kind not in kinds:
             return None
-        owner: Object | None = self.store.get(KINDS[reference.kind], reference.name, obj.namespace)
-        if owner is None or owner.uid != reference.uid:
-            return None
-        return self._scale_owner(owner) or owner
+        owner = self.store.get(KINDS[reference.kind], reference.name, obj.namespace)
+        return owner if owner is not None and owner.uid == reference.uid else None
+
+
+def _one_per_owner(pods: list[Pod]) -> list[Pod]:
+    """Bare pods are left out: they do not count as expected."""
+    return [*{owner.uid: pod for pod in pods if (owner := pod.metadata.controller)}.values()]
 
 
 def _pending_disruptions(
@@ -137,32 +147,29 @@ def _pending_disruptions(
 
 def _status_patch(counts: tuple[int, ...], expired: list[str], moment: Moment) -> JSON:
     expected, healthy, desired, allowed, generation = counts
-    is_allowed = allowed > 0
-    condition = {
-        "type": "DisruptionAllowed",
-        "status": "True" if is_allowed else "False",
-        "reason": "SufficientPods" if is_allowed else "InsufficientPods",
-        "message": "",
-        "observedGeneration": generation,
-        "lastTransitionTime": rfc3339(moment.wall),
-    }
+    reason = "SufficientPods" if allowed > 0 else "InsufficientPods"
     status: JSON = {
         "expectedPods": expected,
         "currentHealthy": healthy,
         "desiredHealthy": desired,
         "disruptionsAllowed": allowed,
         "observedGeneration": generation,
-        "conditions": [condition],
+        "conditions": [_condition(reason, "", generation, moment)],
     }
     if expired:
         status["disruptedPods"] = dict.fromkeys(expired)
     return {"status": status}
 
 
-def _desired_replicas(owner: Any) -> int:
-    if isinstance(owner.spec, WorkloadSpec):
-        return owner.spec.desired
-    return owner.spec.parallelism or 1
+def _condition(reason: str, message: str, generation: int, moment: Moment) -> JSON:
+    return {
+        "type": DISRUPTION_ALLOWED,
+        "status": "True" if reason == "SufficientPods" else "False",
+        "reason": reason,
+        "message": message,
+        "observedGeneration": generation,
+        "lastTransitionTime": rfc3339(moment.wall),
+    }
 
 
 def _selects(pdb: PodDisruptionBudget, pod: Pod) -> bool:

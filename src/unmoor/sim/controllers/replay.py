@@ -18,6 +18,7 @@ from unmoor.analysis.plan.scale_up import get_ready_at
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
+from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import DaemonSet
 from unmoor.model.moment import Moment
@@ -119,9 +120,12 @@ class ReplayPdbController(PdbController):
         super().__init__(replacer.ctx)
         self._replicas = replacer.replicas
 
-    def _expected_pods(self, pods: list[Pod]) -> int:
-        custom_owners = {workload_uid(pod) for pod in pods if self._scale_owner(pod) is None}
-        return super()._expected_pods(pods) + sum(self._replicas[uid] for uid in custom_owners)
+    def _find_sync_error(self, pdb: PodDisruptionBudget, pods: list[Pod]) -> str:
+        """Only the dumped status tells whether a custom owner has a scale subresource."""
+        return pdb.sync_error or super()._find_sync_error(pdb, pods)
+
+    def _get_scale(self, pod: Pod) -> tuple[str, int] | None:
+        return super()._get_scale(pod) or (workload_uid(pod), self._replicas[workload_uid(pod)])
 
 
 class ReplayDaemonSetController(DaemonSetController):
