@@ -62,9 +62,7 @@ class Restored(Environment):
         settings: Mapping[str, str] = {},
         delays: SimDelays = SimDelays(),
     ) -> None:
-        """``survey`` is a snapshot read with ``keeps_raw``. ``settings`` override ConfigMap
-        keys.
-        """
+        """``survey`` must be read with ``keeps_raw``. ``settings`` override ConfigMap keys."""
         super().__init__(
             seed,
             cloud=lambda api: _PermissiveCloud(api, survey.types),
@@ -73,6 +71,7 @@ class Restored(Environment):
             epoch=survey.moment.wall,
         )
         self.survey = survey
+        self.stage = self.ctx  # its name in release 0.1.0
         self.scheduler: SimController = SimScheduler(self.ctx)
         self.successors = replay.PodReplacer(self.ctx, self.server.get)
         self.notes: list[str] = []
