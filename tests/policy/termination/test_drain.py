@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders import (
     at,
@@ -288,6 +289,23 @@ def test_pdb_message_includes_status() -> None:
 
     assert "shop/web: 0 disruptions allowed (3 of 3 pods healthy, 3 needed)" in single
     assert "(shop/one, shop/two)" in multiple
+
+
+@pytest.mark.parametrize(
+    ("healthy", "needed", "ending"),
+    [
+        (6, 5, "shop/web: waiting for its status to reflect a recent eviction"),
+        (5, 5, "(5 of 6 pods healthy, 5 needed); wait for more ready pods"),
+        (6, 6, "(6 of 6 pods healthy, 6 needed); add ready pods or relax the PDB"),
+    ],
+)
+def test_pdb_message_advises_a_change_only_if_waiting_cannot_help(
+    healthy: int, needed: int, ending: str
+) -> None:
+    budget = pdb(healthy=healthy, needed=needed)
+    budget = replace(budget, status=replace(budget.status, expected_pods=6))
+
+    assert drain.describe_pdb_block(pod(), (budget,)).endswith(ending)
 
 
 def test_deadline_is_converted_to_utc() -> None:

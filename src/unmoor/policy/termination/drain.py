@@ -281,11 +281,14 @@ def _describe_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> str:
             f"status.disruptedPods has more than {MAX_DISRUPTED_PODS} entries; if that lasts, "
             "check kube-controller-manager"
         )
+    if status.current_healthy > status.desired_healthy and not pdb.needs_all_pods:
+        return "waiting for its status to reflect a recent eviction"
+    remedy = "add ready pods or relax the PDB" if pdb.needs_all_pods else "wait for more ready pods"
     unready = "" if pod.is_ready else ", or set its unhealthyPodEvictionPolicy to AlwaysAllow"
     return (
         f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "
-        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); add ready pods "
-        f"or relax the PDB{unready}"
+        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); "
+        f"{remedy}{unready}"
     )
 
 
