@@ -6,6 +6,7 @@ import pytest
 
 from tests.conformance.kube_scheduler.case import ConformanceCase
 from tests.conformance.kube_scheduler.registry import CASES
+from tests.support.e2e.scheduler_extender import PROFILE
 from tests.support.e2e.scheduler_harness import Prediction, SchedulerHarness, SchedulingCase
 from unmoor.model.core.meta import JSON
 
@@ -20,7 +21,13 @@ def build_trial(case: ConformanceCase) -> SchedulingCase:
     """Nominate the pod to an infeasible node, then to a feasible one if there is any."""
     wrong = [Prediction(renamed(case.pod, "wrong"), node) for node in sorted(case.infeasible)[:1]]
     right = [Prediction(case.pod, node) for node in sorted(case.feasible)[:1]]
-    return SchedulingCase(case.cluster, [*wrong, *(right or [Prediction(case.pod)])])
+    cluster = [
+        {**body, "spec": {**body["spec"], "schedulerName": PROFILE}}
+        if body.get("status", {}).get("nominatedNodeName")
+        else body
+        for body in case.cluster
+    ]
+    return SchedulingCase(cluster, [*wrong, *(right or [Prediction(case.pod)])])
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -20,12 +20,11 @@ from tests.support.e2e.scoring_clusters import Objects, cluster
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import (
     FitError,
-    build_required_pod_info,
     schedule_pod,
     score_nodes,
 )
 from unmoor.engine.kube_scheduler.score import WEIGHTS, ScorePlugin
-from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
 from unmoor.model.core.meta import JSON
 
 pytestmark = [pytest.mark.e2e]

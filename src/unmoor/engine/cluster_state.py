@@ -80,6 +80,7 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     ``name``: the node's, or else the machine's (:func:`to_state_name`).
     ``allocatable``: in the units of ``model.resources``.
     ``pods``: bound and not terminal, without those that are being rescheduled.
+    ``nominated``: pending pods whose ``status.nominatedNodeName`` is this node.
     ``daemon_reserved``, ``exclusive_resources``: for DaemonSet pods that do not exist yet.
     ``volume_limits``: the attach limit by CSI driver.
     ``capacity``: what counts against the provisioner's limits.
@@ -95,6 +96,7 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     daemon_reserved: Resources = {}
     exclusive_resources: tuple[ExclusiveResource, ...] = ()
     pods: tuple[Pod, ...] = ()
+    nominated: tuple[Pod, ...] = ()
     volume_limits: dict[str, int] = {}
     is_initialized: bool = True
     is_ready: bool = True
@@ -125,7 +127,9 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
 
     ``requirements``: the provisioner's requirements, labels and name.
     ``types``: the compatible, available instance types.
-    ``daemon_overhead``, ``exclusive_resources``: what DaemonSet pods will use.
+    ``daemon_overhead``, ``exclusive_resources``: what DaemonSet pods will use on every type.
+    ``extra_overhead``: what they use beyond that, by type name; already subtracted from the
+    allocatable of ``types`` and ``excluded_types``.
     ``limits``, ``remaining``: the provisioner's limits, and what is left of them.
     ``problem``: why it is unusable, or ""; ``is_config_valid``: the spec is not the cause.
     ``hold``: why it is not used for now.
@@ -138,6 +142,7 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     taints: tuple[Taint, ...] = ()
     types: tuple[InstanceType, ...] = ()
     daemon_overhead: Resources = {}
+    extra_overhead: Mapping[str, Resources] = {}
     exclusive_resources: tuple[ExclusiveResource, ...] = ()
     limits: Resources = {}
     remaining: Resources = {}
@@ -156,6 +161,13 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     resolved: Mapping[str, InstanceType] = {}
     """Every type by name, adjusted for the node class, regardless of the requirements."""
     volume_limits: VolumeLimits = VolumeLimits()
+
+    def add_extra_overhead(self, requests: Resources, types: Iterable[str]) -> Resources:
+        """Add to ``requests`` the extra overhead that all of these types have."""
+        if not self.extra_overhead:
+            return requests
+        extras = (self.extra_overhead.get(name, {}) for name in types)
+        return resources.add(requests, resources.min_resources(*extras))
 
     @property
     def max_machines(self) -> int | None:

@@ -22,9 +22,9 @@ class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
 
     ``name`` is valid only within one result (``machine#0``). ``requirements`` apply to node and
     machine, and omit the type list. ``instance_types`` are the cheapest compatible ones, cheapest
-    first. ``requests`` cover its pods and DaemonSet overhead (cpu in millicores, the rest in whole
-    units). ``price_usd_per_h`` is that of the cheapest offering, None if unknown; ``price_book``
-    names its source.
+    first. ``requests`` cover its pods and the types' lowest DaemonSet overhead (cpu in millicores,
+    the rest in whole units). ``price_usd_per_h`` is that of the cheapest offering, None if unknown;
+    ``price_book`` names its source.
     """
 
     name: str

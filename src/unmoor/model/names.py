@@ -43,6 +43,7 @@ UNSCHEDULABLE = "node.kubernetes.io/unschedulable"
 NOT_READY = "node.kubernetes.io/not-ready"
 UNREACHABLE = "node.kubernetes.io/unreachable"
 OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
+NETWORK_UNAVAILABLE = "node.kubernetes.io/network-unavailable"
 UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"
 
 EPHEMERAL_TAINTS: tuple[tuple[str, str], ...] = (
@@ -52,8 +53,15 @@ EPHEMERAL_TAINTS: tuple[tuple[str, str], ...] = (
 )
 """(key, effect) of taints that are removed automatically, whatever their value.
 
-Scheduling ignores them; a node is initialized only when they are gone.
+Scheduling ignores them until they are overdue.
 """
+STARTING_NODE_TAINTS: tuple[tuple[str, str], ...] = (
+    *EPHEMERAL_TAINTS,
+    (NOT_READY, "NoExecute"),
+    (UNREACHABLE, "NoExecute"),
+    (NETWORK_UNAVAILABLE, "NoSchedule"),
+)
+"""The same for a node that is not initialized, which it becomes only when they are gone."""
 
 # Kubernetes priority classes that a drain evicts last (R19).
 SYSTEM_CLUSTER_CRITICAL = "system-cluster-critical"
@@ -169,6 +177,8 @@ DRAIN_DEADLINE = "unmoor.dev/drain-deadline"
 
 TRUE = "true"
 """The only value that enables an annotation or label; "True" and "1" do not."""
+LIFECYCLE_LABELS: Mapping[str, str] = {REGISTERED: TRUE, INITIALIZED: TRUE}
+"""The labels that every managed node gets while it starts."""
 FALSE = "false"
 """The only non-empty value that disables one of unmoor's blocking annotations. Any other value
 blocks disruption, which is the safe reading of a typo.

@@ -91,6 +91,12 @@ def max_resources(*parts: Resources) -> dict[str, int]:
     return amounts
 
 
+def min_resources(*parts: Resources) -> dict[str, int]:
+    """Return the lowest amount of each resource that all parts have."""
+    common = [name for name in (parts[0] if parts else ()) if all(name in part for part in parts)]
+    return {name: min(part[name] for part in parts) for name in common}
+
+
 def shortfall(request: Resources, free: Resources) -> dict[str, int]:
     """Return the missing amount of each resource, {} if the request fits.
 

@@ -17,12 +17,15 @@ class KnownDifference(StrEnum):
     NAMED_NODE = "a volume that selects a node by name is reachable only from that node"
     OVERCOMMITTED = "an overcommitted node accepts no pod, whatever its requests"
     DEVICES = "resource claims are not simulated, so no node is nominated for such a pod"
+    NOMINATED = "a pod avoids a nominated pod that repels it, or that its spread would count"
     DAEMONS = "capacity is reserved for DaemonSet pods that are not bound yet"
 
 
 DIFFERENCES: Final[dict[str, tuple[KnownDifference, str]]] = {
     "devices.empty_claim_fits_any_node": (KnownDifference.DEVICES, ""),
     "host_ports.ipv6_wildcard_is_an_ordinary_address": (KnownDifference.IPV6_WILDCARD, "b"),
+    "nominated_pods.anti_affinity_of_nominee_alone_is_skipped": (KnownDifference.NOMINATED, "b"),
+    "nominated_pods.nominee_within_the_skew_is_accepted": (KnownDifference.NOMINATED, "b"),
     "resources.overcommitted_node_fits_other_resources": (
         KnownDifference.OVERCOMMITTED,
         "",

@@ -13,6 +13,7 @@ from tests.conformance.kube_scheduler import (
     gates,
     host_ports,
     nodes,
+    nominated_pods,
     pod_affinity,
     resources,
     topology_spread,
@@ -30,6 +31,7 @@ MODULES: Final = (
     volumes,
     devices,
     gates,
+    nominated_pods,
 )
 
 

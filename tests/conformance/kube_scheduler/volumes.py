@@ -280,6 +280,85 @@ def zero_limit_applies() -> ConformanceCase:
     return ConformanceCase(cluster, pod(**mounts("x")), "b", COUNT)
 
 
+_IN_TREE = {
+    "awsElasticBlockStore": ("ebs.csi.aws.com", lambda name: {"volumeID": f"vol-{name}"}),
+    "gcePersistentDisk": ("pd.csi.storage.gke.io", lambda name: {"pdName": name}),
+    "azureDisk": (
+        "disk.csi.azure.com",
+        lambda name: {"diskName": name, "diskURI": f"/subscriptions/s/{name}", "kind": "Managed"},
+    ),
+    "cinder": ("cinder.csi.openstack.org", lambda name: {"volumeID": name}),
+    "portworxVolume": ("pxd.portworx.com", lambda name: {"volumeID": name}),
+    "vsphereVolume": ("csi.vsphere.vmware.com", lambda name: {"volumePath": f"[d] {name}.vmdk"}),
+}
+
+
+def _in_tree(source: str, old: str, new: str, fits: str = "b") -> ConformanceCase:
+    """Node a has its one volume attached. ``old`` and ``new`` are "inline NAME" or "claim NAME"."""
+    driver, build = _IN_TREE[source]
+    cluster = [node("a"), node("b")]
+    cluster += [csi_node("a", count=1, driver=driver), csi_node("b", count=1, driver=driver)]
+    specs = []
+    for how, name in (old.split(), new.split()):
+        if how == "inline":
+            specs.append({"volumes": [{"name": "disk", source: build(name)}]})
+            continue
+        bound_claim, bound_volume = _bound(name)
+        del bound_volume["spec"]["csi"]
+        bound_volume["spec"][source] = build(name)
+        cluster += [bound_claim, bound_volume]
+        specs.append(mounts(name))
+    return ConformanceCase([*cluster, pod("old", on="a", **specs[0])], pod(**specs[1]), fits, COUNT)
+
+
+def in_tree_ebs_volume_counts() -> ConformanceCase:
+    return _in_tree("awsElasticBlockStore", "claim aa", "claim bb")
+
+
+def in_tree_ebs_inline_disk_counts() -> ConformanceCase:
+    return _in_tree("awsElasticBlockStore", "inline aa", "inline bb")
+
+
+def in_tree_gce_volume_counts() -> ConformanceCase:
+    return _in_tree("gcePersistentDisk", "claim aa", "claim bb")
+
+
+def in_tree_gce_inline_disk_counts() -> ConformanceCase:
+    return _in_tree("gcePersistentDisk", "inline aa", "inline bb")
+
+
+def in_tree_azure_volume_counts() -> ConformanceCase:
+    return _in_tree("azureDisk", "claim aa", "claim bb")
+
+
+def in_tree_azure_inline_disk_counts() -> ConformanceCase:
+    return _in_tree("azureDisk", "inline aa", "inline bb")
+
+
+def in_tree_cinder_volume_counts() -> ConformanceCase:
+    return _in_tree("cinder", "claim aa", "claim bb")
+
+
+def in_tree_cinder_inline_disk_counts() -> ConformanceCase:
+    return _in_tree("cinder", "inline aa", "inline bb")
+
+
+def in_tree_portworx_volume_counts() -> ConformanceCase:
+    return _in_tree("portworxVolume", "claim aa", "claim bb")
+
+
+def in_tree_portworx_inline_disk_counts() -> ConformanceCase:
+    return _in_tree("portworxVolume", "inline aa", "inline bb")
+
+
+def in_tree_disk_counts_once_as_claim_and_inline() -> ConformanceCase:
+    return _in_tree("azureDisk", "claim aa", "inline aa", "a b")
+
+
+def in_tree_vsphere_volume_does_not_count() -> ConformanceCase:
+    return _in_tree("vsphereVolume", "claim aa", "claim bb", "a b")
+
+
 def inline_csi_volume_does_not_count() -> ConformanceCase:
     inline = {"name": "v", "csi": {"driver": "disks.example.com"}}
     cluster = [node("a"), csi_node("a", count=1), *_bound("x"), pod("old", on="a", **mounts("x"))]

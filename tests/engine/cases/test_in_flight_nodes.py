@@ -265,7 +265,12 @@ def test_t319_pod_that_fits_no_node_waits_for_provisioner() -> None:
 def test_t320_daemon_sets_count_on_nodes_that_they_match(tier: str, expected: str) -> None:
     selective = daemon_set("picky", make_pod_spec({"cpu": "1"}, node_selector={"tier": "agents"}))
 
-    result = outcome(machine("m-a"), node("a", labels={"tier": tier}), selective, cpu="3500m")
+    # Most nodes lack the label, so it is not expected on a new one.
+    others = [node(name, is_cordoned=True) for name in "bc"]
+
+    result = outcome(
+        machine("m-a"), node("a", labels={"tier": tier}), *others, selective, cpu="3500m"
+    )
 
     assert result == expected
 

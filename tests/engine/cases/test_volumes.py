@@ -256,8 +256,26 @@ LIMITS: list[tuple[str, list[Any], list[Pod], int]] = [
     ),
     (
         "T324 in-tree plugin",
+        [
+            *(claim(f"data-{n}", volumeName=f"v-{n}") for n in range(3)),
+            *(volume(f"v-{n}", awsElasticBlockStore={"volumeID": f"vol-{n}"}) for n in range(3)),
+        ],
+        claim_pods(3),
+        1,
+    ),
+    (
+        "one in-tree disk behind three volumes",
         bound(3, awsElasticBlockStore={"volumeID": "vol-1"}),
         claim_pods(3),
+        0,
+    ),
+    (
+        "inline in-tree disks",
+        [],
+        [
+            pod(f"p-{n}", volumes=[{"name": "d", "awsElasticBlockStore": {"volumeID": f"vol-{n}"}}])
+            for n in range(3)
+        ],
         1,
     ),
     (

@@ -5,8 +5,7 @@ import pytest
 from tests.support.sim.generated_clusters import decode_objects, generate
 from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
 from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_all_nodes, filter_one_node
-from unmoor.engine.kube_scheduler.schedule_one import build_required_pod_info
-from unmoor.engine.pods.pod_info import build_pod_info, max_relaxation
+from unmoor.engine.pods.pod_info import build_pod_info, build_required_pod_info, max_relaxation
 from unmoor.engine.scheduling import reference
 from unmoor.engine.scheduling.topology import build_topology
 from unmoor.model import kinds

@@ -66,7 +66,12 @@ def random_object(rng: random.Random) -> Object:
                 rng.choice((f"m-{name}", name)), is_new=True, labels=number, deleted_at=deleted_at
             )
         case 5:
-            return daemon_set("set", make_pod_spec({"cpu": f"{rng.randrange(3)}"}))
+            return daemon_set(
+                "set",
+                make_pod_spec(
+                    {"cpu": f"{rng.randrange(3)}"}, node_selector=rng.choice(({}, number))
+                ),
+            )
         case 6:
             created = daemon_pod(f"daemon-{name}", on=other, owner="set")
             return replace_fields(
@@ -82,7 +87,8 @@ def random_object(rng: random.Random) -> Object:
         case _:
             phase = rng.choice(("Running", "Running", "Failed"))
             on = rng.choice(("", name, other))
-            return pod(f"pod-{rng.randrange(6)}", on=on, phase=phase, labels=number)
+            created = pod(f"pod-{rng.randrange(6)}", on=on, phase=phase, labels=number)
+            return replace_fields(created, status__nominated_node_name=rng.choice(("", name)))
 
 
 def apply_random_changes(state: StoreFixture, rng: random.Random) -> None:

@@ -18,13 +18,15 @@ from tests.support.engine.objects import (
     uninitialized,
     unregistered,
 )
-from unmoor.engine.cluster_state import ClusterState, StateNode
+from unmoor.engine.cluster_state import ClusterState, Exclusions, StateNode
 from unmoor.engine.snapshot.builder import build_cluster_state
+from unmoor.lifecycle.machine.registration import initialization_blocker
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import SOFT_TAINT, Taint
 from unmoor.model.karpenter.machine import Machine
+from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes
 
 GPU = "example.org/gpu"
 STARTUP = Taint(key="example.org/agent", effect="NoExecute")
@@ -336,6 +338,27 @@ def test_t172_ephemeral_taints_are_ignored(make: Any) -> None:
     state_node = only_node(make("a", taints=(*marked, CUSTOM)), machine("m-a", taints=(CUSTOM,)))
 
     assert state_node.taints == (CUSTOM,)
+
+
+@pytest.mark.parametrize(
+    "starting",
+    [
+        Taint(key=names.NOT_READY, effect="NoExecute"),
+        Taint(key=names.UNREACHABLE, effect="NoExecute"),
+        Taint(key=names.NETWORK_UNAVAILABLE, effect="NoSchedule"),
+    ],
+    ids=str,
+)
+def test_condition_taint_is_ignored_only_while_a_node_starts(starting: Taint) -> None:
+    new, overdue = uninitialized("a", taints=(starting,)), Exclusions(frozenset("a"))
+
+    assert only_node(new, machine("m-a")).taints == ()
+    assert build_cluster_state(make_view(new, machine("m-a")), (), exclusions=overdue).nodes[
+        0
+    ].taints == (starting,)
+    assert only_node(node("a", taints=(starting,)), machine("m-a")).taints == (starting,)
+    assert find_overdue_nodes(make_view(new), builders.moment()) == {"a"}
+    assert starting.key in str(initialization_blocker(machine("m-a"), new))
 
 
 def test_machine_taints_apply_until_registration() -> None:

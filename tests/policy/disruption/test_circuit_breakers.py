@@ -9,7 +9,13 @@ import pytest
 from tests.support import builders
 from tests.support.builders import IDENTITY, at, condition, moment, node, pod
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import DisruptionPhase, ExclusionReason, MovedOwner, NodeExclusion
+from unmoor.model.disruption import (
+    DisruptionPhase,
+    ExclusionReason,
+    MovedOwner,
+    NodeExclusion,
+    ReplacementSpec,
+)
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import circuit_breakers
 
@@ -76,6 +82,7 @@ def finished_command(number: int, *, failed: bool) -> Any:
     exclusion = NodeExclusion(reason=ExclusionReason.REPLACEMENT_FAILED, message="no capacity")
     return builders.replace_fields(
         command,
+        spec__replacements=(ReplacementSpec(name=f"new-{number}"),),
         status=builders.replace_fields(
             command.status, message="no capacity", excluded={"a": exclusion} if failed else {}
         ),
@@ -131,6 +138,35 @@ def test_limit_cancellation_neither_counts_nor_resets_failures(
         )
         is is_open
     )
+
+
+def cancelled_command(number: int, *reasons: ExclusionReason, has_launched: bool = True) -> Any:
+    return builders.replace_fields(
+        finished_command(number, failed=True),
+        status__excluded=dict(zip("a", map(NodeExclusion, reasons), strict=False)),
+        status__launched={f"new-{number}": "uid"} if has_launched else {},
+    )
+
+
+@pytest.mark.parametrize("reasons", [(), *((reason,) for reason in ExclusionReason)], ids=str)
+def test_cancellation_after_a_launch_counts_whatever_the_cause(reasons: Any) -> None:
+    commands = [cancelled_command(number, *reasons) for number in range(5)]
+
+    assert "the last 5 replacements failed" in open_breakers(*commands)[0]
+    assert not open_breakers(*commands[1:])
+    assert not open_breakers(*commands, finished_command(5, failed=False))
+
+
+def test_commands_that_launch_nothing_neither_count_nor_reset_failures() -> None:
+    wasted = [cancelled_command(3 * n) for n in range(5)]
+    early = [cancelled_command(3 * n + 1, has_launched=False) for n in range(5)]
+    deletions = [
+        builders.replace_fields(finished_command(3 * n + 2, failed=False), spec__replacements=())
+        for n in range(5)
+    ]
+
+    assert open_breakers(*wasted, *early, *deletions)
+    assert not open_breakers(*wasted[1:], *early, *deletions)
 
 
 def test_commands_are_ordered_by_creation_not_finish_time() -> None:

@@ -11,6 +11,7 @@ from tests.support.sim.cluster import Cluster, in_virtual_time, workload
 from unmoor.engine.kube_scheduler import schedule_one
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.score import ScorePlugin
+from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import NODES, PODS, PVCS, REPLICA_SETS, STORAGE_CLASSES, VOLUMES
@@ -135,7 +136,7 @@ def test_missing_zone_counts_as_a_domain_for_default_spreading() -> None:
     cache = Cache(view)
     cache.refresh(())
 
-    pod_info = schedule_one.build_required_pod_info(decoding.read_pod(web_pod("new")), view)
+    pod_info = build_required_pod_info(decoding.read_pod(web_pod("new")), view)
     scores = schedule_one.score_nodes(pod_info, list(cache.nodes.values()), cache)
 
     assert scores[ScorePlugin.SPREAD] == [12, 56, 100]

@@ -28,7 +28,7 @@ def harness_with_overdue_node() -> InvariantHarness:
 def add_command(harness: InvariantHarness, number: int, phase: str, reason: str) -> None:
     """Add a command with this phase and left-out reason."""
     ref = DISRUPTIONS.ref(f"c{number}")
-    spec: JSON = {"method": "drift", "nodes": []}
+    spec: JSON = {"method": "drift", "nodes": [], "replacements": [{"name": f"new-{number}"}]}
     harness.server.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
     status: JSON = {"phase": phase, "finishedAt": f"2026-01-05T10:00:{number:02}Z"}
     if reason:

@@ -285,11 +285,13 @@ def random_nodes(rng: ByteChooser) -> list[StateNode]:
         if rng.one_in(12):
             extra["is_marked_for_deletion"] = True
         if rng.one_in(2):
-            extra["volume_limits"] = {DRIVER: rng.choice((0, 1))}
+            extra["volume_limits"] = dict.fromkeys((DRIVER, names.EBS_DRIVER), rng.choice((0, 1)))
         if rng.one_in(4):
             extra["daemon_reserved"] = {"cpu": 500}
         if rng.one_in(6):
             extra["exclusive_resources"] = (HostPort(80),)
+        if rng.one_in(5):
+            extra["nominated"] = (pod(f"{name}-nominee", **random_pod_fields(rng)),)
         nodes.append(make_state_node(name, zone, *bound, **extra))
     return nodes
 

@@ -21,6 +21,7 @@ from unmoor.engine.node_classes import ResolvedNodeClass
 from unmoor.engine.results import NewMachine
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
+from unmoor.engine.snapshot.new_node_overhead import read_agent_labels
 from unmoor.engine.snapshot.state_node import fill_missing
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle import conditions
@@ -247,7 +248,8 @@ class Projection(View):
         resolved_class = node_classes.for_machine(self, machine)
         choice = predict_launch(resolved_class.resolve(self._types[n] for n in types), requirements)
         self._add_csi_node(name, machine.provisioner_name, resolved_class, choice.type)
-        labels = {**machine.metadata.labels, **choice.node_labels(name)}
+        agent_labels = read_agent_labels(self, machine.provisioner_name).for_node(choice.type)
+        labels = {**agent_labels, **machine.metadata.labels, **choice.node_labels(name)}
         provider_id = machine.provider_id or f"{self.identity.scheme}:///{name}"
         quantities: dict[str, Any] = {
             "capacity": resources.render(choice.type.capacity),
@@ -278,10 +280,13 @@ class Projection(View):
 
     def initialize(self, machine: Machine, node: Node) -> Node:
         """Make a machine's node ready, with its labels and devices, without startup taints."""
-        transient = {*names.EPHEMERAL_TAINTS, *(t.identity for t in machine.spec.startup_taints)}
+        transient = {
+            *names.STARTING_NODE_TAINTS,
+            *(t.identity for t in machine.spec.startup_taints),
+        }
         taints = tuple(taint for taint in node.spec.taints if taint.identity not in transient)
-        lifecycle = {names.REGISTERED: names.TRUE, names.INITIALIZED: names.TRUE}
-        labels = names.with_aliases(machine.metadata.labels) | node.metadata.labels | lifecycle
+        labels = names.with_aliases(machine.metadata.labels) | node.metadata.labels
+        labels |= names.LIFECYCLE_LABELS
         status = replace(node.status, conditions=(conditions.true(READY),))
         with suppress(QuantityError):
             reported = resources.parse_resources(status.allocatable)

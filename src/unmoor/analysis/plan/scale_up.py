@@ -21,9 +21,9 @@ from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import (
     MAX_FULLY_SCORED_NODES,
     bind_until_stable,
-    build_required_pod_info,
     select_node,
 )
+from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import ZONE_AND_CAPACITY_TYPE, filter_instance_types
 from unmoor.lifecycle.machine import disruption_conditions, registration

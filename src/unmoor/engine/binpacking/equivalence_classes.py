@@ -28,7 +28,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 
 _IGNORED_FIELDS = frozenset(
-    ("node_name", "priority", "priority_class_name", "termination_grace_period_seconds")
+    ("node_name", "priority_class_name", "termination_grace_period_seconds")
 )
 """Pod spec fields that do not affect where a pod fits."""
 _GET_SIZE_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(*SIZE_FIELDS)
@@ -108,7 +108,7 @@ class EquivalenceClasses:
         spec = pod.spec
         fields, sizes = (pod.metadata.labels, *_GET_OTHER_FIELDS(spec)), _GET_SIZE_FIELDS(spec)
         # Identical objects are equal, and the pods keep them alive, so ids are not reused.
-        metadata = (pod.namespace, _ephemeral_identity(pod), pod.is_deleting)
+        metadata = (pod.namespace, _unique_identity(pod), pod.is_deleting)
         identity = (*metadata, *map(id, fields))
         profile_id = self._by_identity.get(identity)
         if profile_id is None:
@@ -175,10 +175,15 @@ class EquivalenceClasses:
         return self.signatures.for_node(state_node, self.view)
 
 
-def _ephemeral_identity(pod: Pod) -> tuple[str, str, bool] | None:
-    """A pod with an ephemeral volume is unique, even among pods that had the same name."""
+def _unique_identity(pod: Pod) -> tuple[str, str, bool] | None:
+    """A pod with an ephemeral volume is unique, even among pods that had the same name.
+
+    So is a nominated pod, which may use the capacity that it holds.
+    """
     volumes = pod.spec.volumes
-    is_unique = volumes and any(volume.ephemeral is not None for volume in volumes)
+    is_unique = (volumes and any(volume.ephemeral is not None for volume in volumes)) or (
+        pod.status.nominated_node_name and not pod.node_name
+    )
     return (pod.name, pod.uid, bool(pod.node_name)) if is_unique else None
 
 

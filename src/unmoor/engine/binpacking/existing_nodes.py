@@ -18,6 +18,7 @@ from unmoor.engine.pods.pod_info import PodInfo
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import ExistingNode, NodeUsage, PodUsageCache
+from unmoor.engine.scheduling.nominated import filter_nominated
 from unmoor.engine.scheduling.pod_signatures import PodSignature
 from unmoor.model.core import taint
 from unmoor.model.core.node_selector import FIELD_NAME
@@ -178,6 +179,11 @@ class ExistingNodes:
         return True
 
     def has_no_conflicts(self, index: int, pod_class: EquivalenceClass) -> bool:
+        """Check the class against the node's nominated pods and exclusive resources."""
+        if self.state_nodes[index].nominated and filter_nominated(
+            pod_class.pod_info, self.get_node(index)
+        ):
+            return False
         return not pod_class.pod_info.exclusive_resources or not find_conflicts(
             pod_class.pod_info.exclusive_resources, self.get_node(index).exclusive_resources
         )

@@ -231,12 +231,15 @@ def _to_new_machine(
     for pod_class in machine.pod_classes:
         requested |= pod_class.pod_info.requests.keys()
     amounts = dict(zip(columns, machine.requests.tolist(), strict=True))
+    requests = {name: amounts[name] for name in columns if name in requested}
+    type_names = tuple(prices.names[index] for index in chosen)
+    assert isinstance(machine.base, MachineTemplate), machine.name
     return NewMachine(
         name=machine.name,
         provisioner=machine.base.provisioner,
         requirements=machine.req_group.requirements,
-        instance_types=tuple(prices.names[index] for index in chosen),
-        requests={name: amounts[name] for name in columns if name in requested},
+        instance_types=type_names,
+        requests=machine.base.add_extra_overhead(requests, type_names),
         pods=tuple(pod.key for pod in machine.pods),
         price_usd_per_h=None if price == inf else price,
         price_book=_find_price_book(prices.types.all[chosen[0]], machine.req_group.requirements),

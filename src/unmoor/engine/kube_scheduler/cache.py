@@ -27,7 +27,7 @@ from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import ExistingNode, PodUsageCache
 from unmoor.engine.scheduling.topology import is_node_eligible
-from unmoor.engine.snapshot.state_node import get_volume_limits
+from unmoor.engine.snapshot.state_node import get_nominated_pods, get_volume_limits
 from unmoor.model import resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME
@@ -176,11 +176,14 @@ class Cache:
         self._stale.update(
             name
             for name, node in self.nodes.items()
-            if node.state_node.volume_limits
-            and (
-                node.attached
-                or any(map(get_claim_names, node.pods))
-                or self.view.attachments_on(name)
+            if node.nominated
+            or (
+                node.state_node.volume_limits
+                and (
+                    node.attached
+                    or any(map(get_claim_names, node.pods))
+                    or self.view.attachments_on(name)
+                )
             )
         )
 
@@ -362,6 +365,7 @@ class Cache:
             is_cordoned=node.is_cordoned,
             allocatable=allocatable,
             pods=tuple(pod for pod in pods if not pod.is_terminal),
+            nominated=get_nominated_pods(self.view, node.name),
             volume_limits=get_volume_limits(self.view.get(CSI_NODES, node.name)),
         )
 

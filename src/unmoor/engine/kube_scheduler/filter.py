@@ -16,6 +16,7 @@ from unmoor.engine.pods.exclusive_resources import find_conflicts
 from unmoor.engine.pods.pod_info import PodInfo, SpreadConstraint
 from unmoor.engine.reasons import FilterFailure
 from unmoor.engine.scheduling import filters, reference
+from unmoor.engine.scheduling.nominated import filter_nominated
 from unmoor.engine.scheduling.topology import DomainCounts, Topology, build_topology
 
 T = TypeVar("T")
@@ -34,7 +35,7 @@ def filter_all_nodes(info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, .
         cache.representatives(filters.filter_label_keys(info)),
         *_topology_columns(topology, nodes),
     ]
-    columns.append([node.is_overcommitted and node.name for node in nodes])
+    columns.append([bool(node.is_overcommitted or node.nominated) and node.name for node in nodes])
     for name, amount in info.requests.items():
         columns.append([node.free.get(name, 0) < amount for node in nodes])
     if info.exclusive_resources:
@@ -66,6 +67,7 @@ def feasible_nodes(info: PodInfo, cache: Cache) -> list[NodeInfo]:
     if info.volumes:
         attach = partial(filters.filter_volume_limits, info.volumes)
         nodes = [node for node in nodes if not attach(node.attached, node.state_node.volume_limits)]
+    nodes = [node for node in nodes if not (node.nominated and filter_nominated(info, node))]
     if not nodes:
         return []
     topology = topology_from_cache(info, cache)

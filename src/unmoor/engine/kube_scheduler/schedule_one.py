@@ -19,7 +19,7 @@ from unmoor.engine.kube_scheduler.filter import (
 )
 from unmoor.engine.kube_scheduler.score import ScorePlugin
 from unmoor.engine.pods.affinity_terms import build_term
-from unmoor.engine.pods.pod_info import PodInfo, build_pod_info, build_spread, max_relaxation
+from unmoor.engine.pods.pod_info import PodInfo, build_spread
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.engine.scheduling import filters
 from unmoor.model import names
@@ -75,13 +75,6 @@ class FitError(msgspec.Struct, frozen=True):
         return f"0/{self.nodes} nodes are available: {self.problem or ', '.join(parts)}."
 
 
-def build_required_pod_info(pod: Pod, view: View) -> PodInfo:
-    """Return the pod's PodInfo with all preferences dropped."""
-    return build_pod_info(
-        pod, view, max_relaxation(pod, has_soft_taints=True), has_soft_taints=True
-    )
-
-
 def schedule_pod(info: PodInfo, cache: Cache) -> str | FitError:
     """Return the name of the best feasible node, or why there is none."""
     if (node := select_node(info, cache)) is not None:
@@ -95,6 +88,8 @@ def schedule_pod(info: PodInfo, cache: Cache) -> str | FitError:
 
 def select_node(info: PodInfo, cache: Cache) -> str | None:
     feasible = [] if filters.prefilter_pod(info) else feasible_nodes(info, cache)
+    if nominee := info.pod.nominated_to:  # kube-scheduler tries that node first.
+        feasible = [node for node in feasible if node.name == nominee] or feasible
     if len(feasible) <= 1:
         return feasible[0].name if feasible else None
     return kube_scheduler_score.select_best(

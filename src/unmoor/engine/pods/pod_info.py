@@ -184,6 +184,13 @@ def build_pod_info(
     return with_size(build_base_info(pod, view, relaxation, has_soft_taints=has_soft_taints), pod)
 
 
+def build_required_pod_info(pod: Pod, view: View) -> PodInfo:
+    """Return the pod's PodInfo with all preferences dropped."""
+    return build_pod_info(
+        pod, view, max_relaxation(pod, has_soft_taints=True), has_soft_taints=True
+    )
+
+
 def with_size(base_info: PodInfo, pod: Pod, cache: RequestsCache | None = None) -> PodInfo:
     """Add the requests and exclusive resources of ``pod`` to a base PodInfo."""
     problems = (*base_info.problems, *check_int32_ports(pod))

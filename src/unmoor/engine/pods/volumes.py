@@ -20,7 +20,13 @@ from unmoor.model import names
 from unmoor.model.core.meta import with_meta
 from unmoor.model.core.node_selector import FIELD_NAME, NodeSelectorTerm
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.storage import PersistentVolume, PersistentVolumeClaim, StorageClass
+from unmoor.model.core.pod_spec import Volume
+from unmoor.model.core.storage import (
+    PersistentVolume,
+    PersistentVolumeClaim,
+    PersistentVolumeSpec,
+    StorageClass,
+)
 from unmoor.model.kinds import PVCS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.snapshot import View
@@ -48,7 +54,7 @@ _TOPOLOGY_LABELS = (
 
 
 class VolumeRequirement(msgspec.Struct, frozen=True, gc=False):
-    """What one claim requires of a node.
+    """What one claim or inline disk requires of a node.
 
     ``problem``: why no node can work, or "".
     ``topologies``: lists of terms; one term of each list must match the node.
@@ -65,10 +71,17 @@ class VolumeRequirement(msgspec.Struct, frozen=True, gc=False):
 
 
 def get_volume_requirements(pod: Pod, view: View) -> tuple[VolumeRequirement, ...]:
-    return tuple(
+    """Return the requirement of each claim, then of each inline disk that a CSI driver attaches."""
+    needs = [
         _resolve_claim(pod, name, ephemeral, view)
         for name, ephemeral in _claims_by_name(pod).items()
-    )
+    ]
+    needs += [
+        VolumeRequirement(volume.name, driver=migrated[0], handle=migrated[1])
+        for volume in pod.spec.volumes
+        if (migrated := _translate_in_tree(volume))
+    ]
+    return tuple(needs)
 
 
 def get_claim_names(pod: Pod) -> tuple[str, ...]:
@@ -191,9 +204,34 @@ def _zones(volume: PersistentVolume) -> Iterator[tuple[str, tuple[str, ...]]]:
 def _driver_and_handle(volume: PersistentVolume) -> tuple[str, str]:
     if volume.spec.csi is not None:
         return volume.spec.csi.driver, volume.spec.csi.volume_handle or volume.name
-    if volume.spec.aws_elastic_block_store is not None:
-        return MIGRATED_DRIVERS["kubernetes.io/aws-ebs"], volume.name
-    return "", ""
+    zone = dict(_zones(volume)).get(names.ZONE, ())
+    driver, handle = _translate_in_tree(volume.spec, *zone) or ("", "")
+    return driver, handle or (driver and volume.name)
+
+
+def _translate_in_tree(
+    source: Volume | PersistentVolumeSpec, *zones: str
+) -> tuple[str, str] | None:
+    """Return the CSI driver and handle of an in-tree volume, as csi-translation-lib does.
+
+    kube-scheduler counts only these five plugins against attach limits.
+    """
+    if (ebs := source.aws_elastic_block_store) is not None:
+        plugin, handle = "aws-ebs", ebs.volume_id.rpartition("/")[2]  # Also aws://ZONE/ID.
+    elif (gce := source.gce_persistent_disk) is not None:
+        location = f"zones/{zones[0] if zones else 'UNSPECIFIED'}"
+        if len(zones) > 1:
+            location = f"regions/{zones[0].rpartition('-')[0]}"
+        plugin, handle = "gce-pd", f"projects/UNSPECIFIED/{location}/disks/{gce.pd_name}"
+    elif source.azure_disk is not None:
+        plugin, handle = "azure-disk", source.azure_disk.disk_uri
+    elif source.cinder is not None:
+        plugin, handle = "cinder", source.cinder.volume_id
+    elif source.portworx_volume is not None:
+        plugin, handle = "portworx-volume", source.portworx_volume.volume_id
+    else:
+        return None
+    return MIGRATED_DRIVERS[f"kubernetes.io/{plugin}"], handle
 
 
 def _resolve_unbound(claim: PersistentVolumeClaim, view: View) -> VolumeRequirement:

@@ -45,9 +45,13 @@ def find_changed_nodes(previous: ClusterState, current: ClusterState) -> list[in
 
 
 def _is_same_node(previous: StateNode, current: StateNode) -> bool:
-    """Check that a node is unchanged for scheduling, apart from its pods."""
+    """Check that a node is unchanged for scheduling, apart from its pods.
+
+    With nominated pods, the arrays do not show what fits, so no change is applied incrementally.
+    """
     return (
-        previous.name == current.name
+        not (previous.nominated or current.nominated)
+        and previous.name == current.name
         and previous.labels == current.labels
         and previous.sort_key == current.sort_key
         and filters.node_filter_inputs(previous) == filters.node_filter_inputs(current)

@@ -14,7 +14,7 @@ import msgspec
 from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate, StateNode
 from unmoor.engine.pods import volumes
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
-from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
 from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.scheduling.pod_signatures import PodSignatures
 from unmoor.model import names, resources
@@ -135,6 +135,7 @@ class ExistingNode:
             if attached is None and state_node.volume_limits
             else attached or {}
         )
+        self.nominated = [build_required_pod_info(pod, view) for pod in state_node.nominated]
 
     def with_pod_changes(
         self,

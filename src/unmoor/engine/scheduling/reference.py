@@ -47,6 +47,7 @@ from unmoor.engine.scheduling.nodes import (
     filter_instance_types,
     possible_label_values,
 )
+from unmoor.engine.scheduling.nominated import filter_nominated
 from unmoor.engine.scheduling.topology import PotentialDomains, SchedulingNode, Topology
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
@@ -105,13 +106,14 @@ def queue_key(pod: Pod, info: PodInfo) -> tuple[int, int, datetime, Key, str]:
 
 def filter_existing_node(info: PodInfo, topo: Topology, node: ExistingNode) -> FilterFailures:
     """Return all failures of a pod on an existing node; () if it fits."""
-    return (
+    failures = (
         *filters.filter_node(info, node.state_node),
         *filters.filter_volume_limits(info.volumes, node.attached, node.state_node.volume_limits),
         *find_conflicts(info.exclusive_resources, node.exclusive_resources),
         *filters.filter_resources(info.requests, node.free),
         *topology.filter_topology(topo, node),
     )
+    return failures or filter_nominated(info, node)
 
 
 def fit_machine(
@@ -464,15 +466,16 @@ class ReferenceScheduler:
 
     def _build_new_machines(self) -> Iterator[NewMachine]:
         for machine in self.machines:
-            if machine.is_in_flight:
+            if not isinstance(machine.base, MachineTemplate):
                 continue
             ranked = cheapest_first(machine.types, machine.requirements)
+            type_names = tuple(choice.type.name for choice in ranked)
             yield NewMachine(
                 name=machine.name,
                 provisioner=machine.provisioner,
                 requirements=machine.requirements,
-                instance_types=tuple(choice.type.name for choice in ranked),
-                requests=machine.requests,
+                instance_types=type_names,
+                requests=machine.base.add_extra_overhead(machine.requests, type_names),
                 pods=tuple(pod.key for pod in machine.pods),
                 price_usd_per_h=ranked[0].offering.price_usd_per_h,
                 price_book=ranked[0].price_book,

@@ -105,10 +105,12 @@ class ClusterStateBuilder:
             daemon_sets.update(last[0], view, changes.old_pods, changes.new_pods)
             node_cache.update(tracker.sources, changes.nodes, daemon_sets.all)
         unlaunched = [m for _, m in sorted(tracker.unlaunched.items()) if m.name not in removed]
-        builder.update(view, types, daemon_sets.all, node_cache.volume_limits())
+        builder.update(
+            view, types, daemon_sets.all, node_cache.volume_limits(), node_cache.agent_labels()
+        )
         in_flight = builder.build_in_flight(view, unlaunched)
         lost = [machine for machine in tracker.lost.values() if machine.name not in removed]
-        nodes = builder.with_volume_limits(node_cache.list_nodes(removed))
+        nodes = builder.complete_starting(node_cache.list_nodes(removed))
         provisioners = [p for p in view.sorted(PROVISIONERS) if not p.is_deleting]
         used = _sum_limited_capacity(
             frozenset(provisioner.name for provisioner in provisioners if provisioner.limits),

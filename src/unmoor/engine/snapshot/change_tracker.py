@@ -14,7 +14,7 @@ from typing import TypeAlias, TypeVar
 import msgspec
 
 from unmoor.engine.cluster_state import Exclusions
-from unmoor.engine.snapshot.state_node import NodeSources
+from unmoor.engine.snapshot.state_node import NodeSources, get_nominated_pods
 from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.meta import Key, Object
@@ -91,6 +91,9 @@ class ChangeTracker:
                 m.key for m in view.machines_by_provider_id(provider_id)
             )
         dirty_nodes |= {("", name): None for name in sorted(reader.overridden | self._overridden)}
+        dirty_nodes |= {
+            ("", p.nominated_to): None for version in pods for p in version if p.nominated_to
+        }
         dirty_machines |= {key: None for key in dirty_nodes if key in reader.machines}
         node_keys = self._refresh(reader, dirty_nodes, dirty_machines)
         node_keys += self._refresh_pods(
@@ -142,7 +145,11 @@ class ChangeTracker:
             if before is not None:
                 node_pods = self._pods.get(name, ())
                 self.sources[node_key] = NodeSources(
-                    before.node, before.machine, node_pods, before.csi_node
+                    before.node,
+                    before.machine,
+                    node_pods,
+                    before.csi_node,
+                    nominated=before.nominated,
                 )
                 changed.append(node_key)
         return changed
@@ -203,6 +210,7 @@ class _ViewReader:
             has_unreadable_pods=name in self._unreadable,
             has_overdue_taints=name in self._overdue,
             is_externally_drained=is_deleting,
+            nominated=get_nominated_pods(self._view, name),
         )
 
     def machine_sources(self, machine: Machine | None) -> NodeSources | None:

@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
+from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
 from unmoor.engine.pods.pod_info import build_alternatives
 from unmoor.engine.pods.requests import pod_requests, pod_usage
@@ -48,6 +49,11 @@ class DaemonSetInfo(msgspec.Struct, frozen=True):
     affinity: NodeSelector | None
     alternatives: tuple[Requirements, ...]
     exclusive_resources: tuple[ExclusiveResource, ...] = ()
+
+    @property
+    def label_keys(self) -> set[str]:
+        """The node labels that it selects by."""
+        return {key for alternative in self.alternatives for key in alternative.by_key}
 
     def matches_node(self, name: str, labels: Mapping[str, str]) -> bool:
         """Check whether a node with this name and labels gets a pod, ignoring taints."""
@@ -214,6 +220,18 @@ def missing_daemon_exclusive_resources(
 
 def _all_exclusive_resources(daemons: Iterable[DaemonSetInfo]) -> tuple[ExclusiveResource, ...]:
     return tuple(resource for daemon in daemons for resource in daemon.exclusive_resources)
+
+
+def with_final_labels(
+    node: StateNode, daemons: Iterable[DaemonSetInfo], labels: Mapping[str, str]
+) -> StateNode:
+    """Reserve capacity on a starting node for the DaemonSets that match once it has ``labels``."""
+    matching = matching_daemon_sets(daemons, node.name, {**labels, **node.labels}, node.taints)
+    return msgspec.structs.replace(
+        node,
+        daemon_reserved=missing_daemon_requests(matching, node.pods),
+        exclusive_resources=missing_daemon_exclusive_resources(matching, node.pods),
+    )
 
 
 def daemon_set_uids(pod: Pod) -> tuple[str, ...]:

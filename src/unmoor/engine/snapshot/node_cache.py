@@ -8,6 +8,7 @@ from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.node_classes import lowest_volume_limits
 from unmoor.engine.snapshot.change_tracker import StateNodeKey
 from unmoor.engine.snapshot.daemon_overhead import DaemonSetInfo
+from unmoor.engine.snapshot.new_node_overhead import AgentLabels, agent_label_keys
 from unmoor.engine.snapshot.state_node import CachedStateNode, NodeSources, build_state_node
 from unmoor.model import names, resources
 from unmoor.model.resources import Resources
@@ -30,12 +31,14 @@ class StateNodeCache:
         self._sorted: list[StateNode] = []
         self._capacity: Mapping[str, Resources] | None = None
         self._volume_limits: ReportedLimits | None = None
+        self._agent_labels: dict[str, AgentLabels] | None = None
 
     def rebuild(
         self, sources: Mapping[StateNodeKey, NodeSources], daemons: tuple[DaemonSetInfo, ...]
     ) -> None:
         """Keep exactly one entry for each of ``sources``."""
         self._positions, self._capacity, self._volume_limits = {}, None, None
+        self._agent_labels = None
         reusable = self.entries if daemons == self._daemons else {}
         self.entries = {key: reusable[key] for key in sources if key in reusable}
         self._daemons = daemons
@@ -62,6 +65,7 @@ class StateNodeCache:
                 if before is not None:
                     del self.entries[key]
                     self._positions, self._capacity, self._volume_limits = {}, None, None
+                    self._agent_labels = None
             elif before is None or before.sources != current:
                 entry = self.entries[key] = build_state_node(current, self._daemons, before)
                 self._store(key, None if before is None else before.state_node, entry.state_node)
@@ -76,6 +80,26 @@ class StateNodeCache:
             self._capacity = None
         if before is None or _volume_limit_key(before) != _volume_limit_key(node):
             self._volume_limits = None
+        if (
+            self._capacity is None
+            or before is None
+            or before.sort_key != node.sort_key
+            or before.labels != node.labels
+        ):
+            self._agent_labels = None
+
+    def agent_labels(self) -> Mapping[str, AgentLabels]:
+        """Return, by provisioner, what its nodes show of the labels that DaemonSets select by."""
+        if self._agent_labels is None:
+            keys = agent_label_keys(self._daemons)
+            by_pool: dict[str, list[tuple[Mapping[str, str], Resources]]] = {}
+            for node in (entry.state_node for entry in self.entries.values()) if keys else ():
+                if node.is_initialized and node.provisioner:
+                    by_pool.setdefault(node.provisioner, []).append((node.labels, node.capacity))
+            self._agent_labels = {
+                pool: AgentLabels.from_nodes(keys, nodes) for pool, nodes in by_pool.items()
+            }
+        return self._agent_labels
 
     def volume_limits(self) -> ReportedLimits:
         """Return the lowest limits that CSINodes report."""

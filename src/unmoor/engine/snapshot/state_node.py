@@ -32,9 +32,11 @@ from unmoor.model.karpenter.machine import Machine
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, RequirementError
 from unmoor.model.resources import Quantities, Resources
+from unmoor.model.state.snapshot import View
 
 _IS_TERMINAL = attrgetter("is_terminal")
 _EPHEMERAL = tuple(Taint(key=key, effect=effect) for key, effect in names.EPHEMERAL_TAINTS)
+_STARTING = tuple(Taint(key=key, effect=effect) for key, effect in names.STARTING_NODE_TAINTS)
 
 
 class NodeSources(msgspec.Struct, frozen=True):
@@ -49,6 +51,7 @@ class NodeSources(msgspec.Struct, frozen=True):
     is_externally_drained: bool = False
     has_name_conflict: bool = False
     """An unrelated node has this machine's name."""
+    nominated: tuple[Pod, ...] = ()
 
     def is_same_node(self, other: NodeSources) -> bool:
         """Check by identity that the two differ at most in their pods."""
@@ -60,6 +63,7 @@ class NodeSources(msgspec.Struct, frozen=True):
             and self.has_overdue_taints == other.has_overdue_taints
             and self.is_externally_drained == other.is_externally_drained
             and self.has_name_conflict == other.has_name_conflict
+            and self.nominated == other.nominated
         )
 
     def is_named(self, candidates: Collection[str]) -> bool:
@@ -106,6 +110,7 @@ def _without_pods(sources: NodeSources) -> StateNode:
     state_node = _from_node(sources, node) if node is not None else _from_machine(sources)
     return msgspec.structs.replace(
         state_node,
+        nominated=sources.nominated,
         volume_limits=get_volume_limits(sources.csi_node),
         allocatable={} if sources.has_unreadable_pods else state_node.allocatable,
         # A deleting node counts against no limit (R36).
@@ -119,7 +124,8 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
     is_managed = machine is not None or bool(node.provisioner_name)
     is_initialized = node.is_initialized or not is_managed
     is_registered = is_initialized or node.metadata.labels.get(names.REGISTERED) == names.TRUE
-    labels, taints, ignored_taints = node.metadata.labels, node.spec.taints, _EPHEMERAL
+    ephemeral = _EPHEMERAL if is_initialized else _STARTING
+    labels, taints, ignored_taints = node.metadata.labels, node.spec.taints, ephemeral
     if machine is not None and not is_registered:
         # The labels and taints that it will have after registration.
         labels, taints = {**labels, **_machine_labels(machine)}, machine.spec.taints
@@ -129,7 +135,7 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
     # The soft taint of likely candidates is ignored, so that no machine is launched to avoid it.
     taints = tuple(t for t in taint.without(taints, ignored_taints) if not taint.is_soft_taint(t))
     if sources.has_overdue_taints:
-        taints += tuple(t for t in node.spec.taints if taint.has(_EPHEMERAL, t))
+        taints += tuple(t for t in node.spec.taints if taint.has(ephemeral, t))
     allocatable = _try_parse(node.status.allocatable)
     if machine is not None and not is_initialized and allocatable is not None:
         allocatable = fill_missing(allocatable, _try_parse(machine.status.allocatable))
@@ -213,6 +219,12 @@ def _parse_valid(quantities: Quantities) -> tuple[dict[str, int], list[str]]:
         except QuantityError:
             unreadable.append(name)
     return amounts, unreadable
+
+
+def get_nominated_pods(view: View, node: str) -> tuple[Pod, ...]:
+    """Return the pods that kube-scheduler has nominated to the node and may still bind."""
+    pods = view.pods_nominated_to(node)
+    return pods and tuple(pod for pod in pods if not (pod.is_terminal or pod.is_deleting))
 
 
 def get_volume_limits(csi_node: CSINode | None) -> dict[str, int]:

@@ -31,7 +31,8 @@ from unmoor.engine.scheduling.nodes import (
     filter_available,
     filter_compatible,
 )
-from unmoor.engine.snapshot.daemon_overhead import DaemonSetInfo, compute_overhead
+from unmoor.engine.snapshot.daemon_overhead import DaemonSetInfo, with_final_labels
+from unmoor.engine.snapshot.new_node_overhead import AgentLabels, OverheadCalculator
 from unmoor.engine.snapshot.node_cache import ReportedLimits
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
@@ -72,8 +73,13 @@ class _LaunchOptions(msgspec.Struct, frozen=True):
 class _Pool:
     """A node class with its types. It compares by identity, so it can be a cache key."""
 
-    def __init__(self, resolved_class: ResolvedNodeClass, base: tuple[InstanceType, ...]) -> None:
-        self.resolved_class, self.base = resolved_class, base
+    def __init__(
+        self,
+        resolved_class: ResolvedNodeClass,
+        base: tuple[InstanceType, ...],
+        overhead: OverheadCalculator,
+    ) -> None:
+        self.resolved_class, self.base, self.overhead = resolved_class, base, overhead
         self.types = resolved_class.resolve(base)
         self.by_name = {it.name: it for it in self.types}
 
@@ -91,7 +97,7 @@ class TemplateBuilder:
         self._templates: dict[
             str, tuple[ProvisionerSpec, _ExcludedOfferings, _Pool, MachineTemplate]
         ] = {}
-        self._starting: dict[str, tuple[StateNode, StateNode]] = {}
+        self._starting: dict[str, tuple[object, StateNode]] = {}
 
     def update(
         self,
@@ -99,6 +105,7 @@ class TemplateBuilder:
         types: Sequence[InstanceType],
         daemons: tuple[DaemonSetInfo, ...],
         reported: ReportedLimits,
+        agent_labels: Mapping[str, AgentLabels],
     ) -> None:
         offered = tuple(types)
         if offered != self._types or daemons != self._daemons:
@@ -112,27 +119,33 @@ class TemplateBuilder:
         for provisioner in view.all(PROVISIONERS).values():
             name, resolved_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
             pool = pools.get(name)
-            if pool is None or pool.resolved_class != resolved_class:
-                pool = _Pool(resolved_class, self._types)
+            labels = agent_labels.get(name, AgentLabels())
+            if pool is None or (pool.resolved_class, pool.overhead.agent_labels) != (
+                resolved_class,
+                labels,
+            ):
+                pool = _Pool(resolved_class, self._types, OverheadCalculator(daemons, labels))
                 self._forced_available = {}
             self._pools[name] = pool
             current = node_classes.volume_limits(resolved_class.node_class, reported.get(name, {}))
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
-    def with_volume_limits(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
-        """Give starting nodes, which sort last, their pool's limits until they have a CSINode."""
+    def complete_starting(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
+        """Give starting nodes, which sort last, their final DaemonSets and volume limits."""
         before, self._starting = self._starting, {}
         starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
         for index, node in enumerate(starting):
+            labels, limits = dict(names.LIFECYCLE_LABELS), node.volume_limits
             pool = self._pools.get(node.provisioner)
-            it = pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, "")) if pool else None
-            if it is None or node.volume_limits:
-                continue
-            if limits := self._volume_limits[node.provisioner].for_type(it):
-                cached = before.get(node.name)
-                if cached is None or cached[0] is not node or cached[1].volume_limits != limits:
-                    cached = (node, msgspec.structs.replace(node, volume_limits=limits))
-                self._starting[node.name], starting[index] = cached, cached[1]
+            if pool and (it := pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, ""))):
+                labels = pool.overhead.agent_labels.for_node(it) | it.labels | labels
+                limits = limits or self._volume_limits[node.provisioner].for_type(it)
+            inputs, cached = (node, labels, limits, self._daemons), before.get(node.name)
+            if cached is None or cached[0] != inputs:
+                final = with_final_labels(node, self._daemons, labels)
+                final = msgspec.structs.replace(final, volume_limits=limits)
+                cached = (inputs, node if final == node else final)
+            self._starting[node.name], starting[index] = cached, cached[1]
         return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes
 
     def build_in_flight(self, view: View, machines: Iterable[Machine]) -> list[InFlightMachine]:
@@ -156,11 +169,14 @@ class TemplateBuilder:
             cache_key = (spec.requirements, spec.taints, tuple(labels.items()), pool, kubelet_key)
             if cache_key not in self._launch_options:
                 if cache_key not in before:
+                    overhead = (
+                        pool.overhead if pool else OverheadCalculator(self._daemons, AgentLabels())
+                    )
                     machine_pool = (
-                        pool if pool and is_shared else _Pool(resolved_class, self._types)
+                        pool if pool and is_shared else _Pool(resolved_class, self._types, overhead)
                     )
                     before[cache_key] = self._ensure_available(
-                        _build_launch_options(machine, machine_pool.by_name, self._daemons)
+                        _build_launch_options(machine, machine_pool)
                     )
                 self._launch_options[cache_key] = before[cache_key]
             options = self._launch_options[cache_key]
@@ -213,7 +229,7 @@ class TemplateBuilder:
                     provisioner.spec,
                     excluded,
                     pool,
-                    _build_template(provisioner, pool, self._daemons, excluded),
+                    _build_template(provisioner, pool, excluded),
                 )
             self._templates[provisioner.name] = cached
             template = cached[3]
@@ -230,9 +246,7 @@ class TemplateBuilder:
         return templates
 
 
-def _build_launch_options(
-    machine: Machine, by_name: Mapping[str, InstanceType], daemons: tuple[DaemonSetInfo, ...]
-) -> _LaunchOptions | None:
+def _build_launch_options(machine: Machine, pool: _Pool) -> _LaunchOptions | None:
     """Return None for invalid requirements. Unavailable types count toward the capacity.
 
     The machine's labels override its requirements, since they record what the cloud launched. An
@@ -242,7 +256,7 @@ def _build_launch_options(
         declared = Requirements.from_api(machine.spec.requirements)
     except RequirementError:
         return None
-    labels = dict(machine.metadata.labels)
+    labels, by_name = dict(machine.metadata.labels), pool.by_name
     if labels.get(names.INSTANCE_TYPE, "") not in by_name:
         labels.pop(names.INSTANCE_TYPE, None)
     from_labels = Requirements.from_labels(labels)
@@ -254,12 +268,13 @@ def _build_launch_options(
     compatible = _with_reported_offering(
         _compatible_types((by_name[name] for name in type_names), requirements), from_labels
     )
-    overhead, exclusive = compute_overhead(daemons, requirements, machine.spec.taints)
+    types = filter_available(compatible, requirements) or compatible
+    overhead = pool.overhead.compute(requirements, machine.spec.taints, types)
     return _LaunchOptions(
         requirements=requirements,
-        types=filter_available(compatible, requirements) or compatible,
-        daemon_overhead=overhead,
-        exclusive_resources=exclusive,
+        types=pool.overhead.reduce(types, overhead),
+        daemon_overhead=overhead.common,
+        exclusive_resources=overhead.exclusive_resources,
         capacity=resources.max_resources(*(it.capacity for it in compatible)),
     )
 
@@ -284,10 +299,7 @@ def _with_reported_offering(
 
 
 def _build_template(
-    provisioner: Provisioner,
-    pool: _Pool,
-    daemons: tuple[DaemonSetInfo, ...],
-    excluded: _ExcludedOfferings,
+    provisioner: Provisioner, pool: _Pool, excluded: _ExcludedOfferings
 ) -> MachineTemplate:
     """Build the template, without limits."""
     build = partial(
@@ -320,15 +332,17 @@ def _build_template(
             (fault, "") if fault else _explain_unavailable(requirements, compatible, excluded)
         )
         cause = f"{provisioner.terms.requirements}: {cause}"
-    overhead, exclusive = compute_overhead(daemons, requirements, provisioner.spec.taints)
+    others = _excluded_by_defaults(provisioner, requirements, types, available)
+    overhead = pool.overhead.compute(requirements, provisioner.spec.taints, available, others)
     return build(
         requirements=requirements,
         taints=provisioner.spec.taints,
-        types=available,
-        daemon_overhead=overhead,
-        exclusive_resources=exclusive,
+        types=pool.overhead.reduce(available, overhead),
+        daemon_overhead=overhead.common,
+        extra_overhead=overhead.extra,
+        exclusive_resources=overhead.exclusive_resources,
         defaults=provisioner.defaulted_keys,
-        excluded_types=_excluded_by_defaults(provisioner, requirements, types, available),
+        excluded_types=pool.overhead.reduce(others, overhead),
         problem=cause and f"{provisioner.display_ref}: {cause}",
         cause=cause,
         retry_at=retry_at,

@@ -22,6 +22,7 @@ from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import backoff
+from unmoor.policy.disruption.circuit_breakers import list_recent_failures
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100
@@ -93,9 +94,8 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     prunable: list[Disruption] = []
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
-        counted = [command for command in group if not command.exceeded_limits]
-        recent = counted[::-1][: view.settings.max_consecutive_failures]
-        failed = {command.name for command in recent if command.has_failed}
+        recent = list_recent_failures(group, view.settings.max_consecutive_failures)
+        failed = {command.name for command in recent}
         excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
         prunable += [
             c for c in excess if c.name not in failed and not _is_still_needed(view, c, moment)

@@ -228,7 +228,7 @@ def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None
                 f"node {node.name} still has the startup taint {startup_taint.identity_text}; "
                 "check the component that should remove it"
             )
-    for key, effect in names.EPHEMERAL_TAINTS:
+    for key, effect in names.STARTING_NODE_TAINTS:
         if taint.has(node.spec.taints, Taint(key=key, effect=effect)):
             return (
                 "KnownEphemeralTaintsExist",

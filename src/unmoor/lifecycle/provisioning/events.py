@@ -185,7 +185,7 @@ class _OverdueTaints:
         if untolerated is None:
             return ""
         kind, remover = "startup taint", "the component that it waits for"
-        if untolerated.identity in names.EPHEMERAL_TAINTS:
+        if untolerated.identity in names.STARTING_NODE_TAINTS:
             kind, remover = "taint", "the cloud controller manager or the node controller"
         return (
             f"pod is nominated to node {target.name}, which still has the {kind} "
@@ -206,7 +206,7 @@ class _OverdueTaints:
         return tuple(
             t
             for t in node.spec.taints
-            if taint.has(startup_taints, t) or t.identity in names.EPHEMERAL_TAINTS
+            if taint.has(startup_taints, t) or t.identity in names.STARTING_NODE_TAINTS
         )
 
 

@@ -172,7 +172,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         int,
         "unmoor.maxConsecutiveFailures",
         parsers.int_parser(0),
-        "consecutive failed commands after which disruption waits for an operator; 0: never",
+        "failed or cancelled replacements in a row after which disruption stops; 0: never",
     ] = 5
     max_disrupted_nodes: Annotated[
         int | None,

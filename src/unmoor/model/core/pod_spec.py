@@ -185,8 +185,8 @@ class CSIVolumeSource(Struct):
     driver: str = ""
 
 
-class EBSDisk(Struct):
-    """API reference: v1.AWSElasticBlockStoreVolumeSource."""
+class DiskSource(Struct):
+    """An in-tree EBS, Cinder or Portworx volume."""
 
     volume_id: str = field(default="", name="volumeID")
 
@@ -196,6 +196,12 @@ class GCEDisk(Struct):
 
     pd_name: str = ""
     read_only: bool = False
+
+
+class AzureDisk(Struct):
+    """API reference: v1.AzureDiskVolumeSource."""
+
+    disk_uri: str = field(default="", name="diskURI")
 
 
 class ISCSIDisk(Struct):
@@ -243,8 +249,11 @@ class Volume(Struct):
     ephemeral: EphemeralSource | None = None
     csi: CSIVolumeSource | None = None
     empty_dir: EmptyDirSource | None = None
-    aws_elastic_block_store: EBSDisk | None = None
+    aws_elastic_block_store: DiskSource | None = None
     gce_persistent_disk: GCEDisk | None = None
+    azure_disk: AzureDisk | None = None
+    cinder: DiskSource | None = None
+    portworx_volume: DiskSource | None = None
     iscsi: ISCSIDisk | None = None
     rbd: RBDDisk | None = None
     host_path: HostPathSource | None = None

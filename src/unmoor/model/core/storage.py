@@ -9,7 +9,7 @@ from msgspec import field
 from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta, Struct
 from unmoor.model.core.node_selector import NodeSelector
-from unmoor.model.core.pod_spec import ClaimSpec, EBSDisk
+from unmoor.model.core.pod_spec import AzureDisk, ClaimSpec, DiskSource, GCEDisk
 
 
 class PersistentVolumeClaim(Object):
@@ -42,7 +42,11 @@ class PersistentVolumeSpec(Struct):
     access_modes: tuple[str, ...] = ()
     node_affinity: VolumeNodeAffinity | None = None
     csi: CSIVolume | None = None
-    aws_elastic_block_store: EBSDisk | None = None
+    aws_elastic_block_store: DiskSource | None = None
+    gce_persistent_disk: GCEDisk | None = None
+    azure_disk: AzureDisk | None = None
+    cinder: DiskSource | None = None
+    portworx_volume: DiskSource | None = None
 
 
 class PersistentVolume(Object):

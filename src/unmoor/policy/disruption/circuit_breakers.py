@@ -4,7 +4,7 @@
 |---|---|
 | many nodes are NotReady | fewer nodes do not help (``unmoor.maxNotReadyRatio``) |
 | moved pods are unschedulable | the last simulation was wrong, so the next may be too |
-| consecutive commands failed | an operator should check (``unmoor.maxConsecutiveFailures``) |
+| replacements keep failing | an operator should check (``unmoor.maxConsecutiveFailures``) |
 | the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
 
 A running command continues, since its nodes are already cordoned. Manual deletions and cloud
@@ -13,10 +13,11 @@ interruptions are not affected.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import NamedTuple
 
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODES
@@ -83,21 +84,34 @@ def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
         )
 
 
-def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
-    """Stay open until a user deletes one of the failed Disruptions, or a command succeeds.
+def list_recent_failures(commands: Iterable[Disruption], count: int) -> list[Disruption]:
+    """Return up to ``count`` of the latest failures since a replacement succeeded, oldest first.
 
-    A command cancelled by a resource limit neither extends nor ends a series of failures.
+    A command fails if its replacement does, or if it is cancelled after a launch, whatever the
+    cause. Commands that launch nothing, such as the deletion of an unused replacement, neither
+    extend nor end the series.
     """
+    failures: list[Disruption] = []
+    for command in sorted(commands, key=lambda command: command.sort_key, reverse=True):
+        has_replaced = command.phase is DisruptionPhase.SUCCEEDED and command.spec.replacements
+        if has_replaced or len(failures) == count:
+            break
+        is_wasted = command.phase is DisruptionPhase.CANCELLED and command.status.launched
+        if is_wasted or (command.has_failed and not command.exceeded_limits):
+            failures.append(command)
+    return failures[::-1]
+
+
+def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
+    """Stay open until a user deletes one of the failed Disruptions, or a replacement succeeds."""
     max_failures = view.settings.max_consecutive_failures
-    executed = [command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed]
-    finished = [c for c in executed if c.status.finished_at and not c.exceeded_limits]
-    finished.sort(key=lambda command: command.sort_key)
-    last = finished[-max_failures:] if max_failures else []
-    if max_failures and len(last) == max_failures and all(command.has_failed for command in last):
+    executed = (command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed)
+    last = list_recent_failures(executed, max_failures)
+    if max_failures and len(last) == max_failures:
         yield OpenBreaker(
-            f"the last {pluralize(max_failures, 'command')} failed, most recently {last[-1].name}: "
-            f"{last[-1].status.message}; fix the cause, then run kubectl delete disruption "
-            f"{last[-1].name} (unmoor.maxConsecutiveFailures)"
+            f"the last {pluralize(max_failures, 'replacement')} failed, most recently "
+            f"{last[-1].name}: {last[-1].status.message}; fix the cause, then run kubectl delete "
+            f"disruption {last[-1].name} (unmoor.maxConsecutiveFailures)"
         )
 
 

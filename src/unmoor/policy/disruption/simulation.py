@@ -225,8 +225,14 @@ class SchedulingSimulation:
         """Return a planned machine's template, and the instance types as it would launch them."""
         template = self.get_template(provisioner)
         assert template is not None, provisioner
-        available = {instance_type.name: instance_type for instance_type in template.types}
-        return template, {**self.get_instance_types(provisioner), **available}
+        types = dict(self.get_instance_types(provisioner))
+        for it in template.types:
+            has_extra = it.name in template.extra_overhead
+            allocatable = types[it.name].allocatable if has_extra else None
+            types[it.name] = (
+                msgspec.structs.replace(it, allocatable=allocatable) if allocatable else it
+            )
+        return template, types
 
     def get_price(self, labels: Mapping[str, str]) -> float | None:
         """Return the price of the offering that these labels name, even if it is unavailable."""

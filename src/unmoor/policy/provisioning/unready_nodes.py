@@ -34,7 +34,7 @@ def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
     return frozenset(
         node.name
         for node in view.all(NODES).values()
-        if any(taint.identity in names.EPHEMERAL_TAINTS for taint in node.spec.taints)
+        if any(taint.identity in names.STARTING_NODE_TAINTS for taint in node.spec.taints)
         and _get_unready_duration_s(node, moment) >= _get_timeout_s(view, node)
     )
 

@@ -272,7 +272,7 @@ def build_expected_node(simulation: SchedulingSimulation, machine: NewMachine) -
         labels=names.with_aliases(labels),
         taints=template.taints,
         allocatable=choice.type.allocatable,
-        daemon_reserved=template.daemon_overhead,
+        daemon_reserved=template.add_extra_overhead(template.daemon_overhead, (choice.type.name,)),
         exclusive_resources=template.exclusive_resources,
         volume_limits=template.volume_limits.for_type(choice.type),
     )

@@ -19,9 +19,9 @@ from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import (
     MAX_FULLY_SCORED_NODES,
-    build_required_pod_info,
 )
 from unmoor.engine.pods.affinity_terms import PodSelector, build_term
+from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.model import kinds
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod

@@ -162,7 +162,7 @@ class StartingNodeController(SimController):
     async def sync(self, key: Key, moment: Moment) -> float | None:
         """Finish the startup work of the kubelet and the cloud controller."""
         if node := self.store.node(key[0]):
-            kept = [t for t in node.spec.taints if t.identity not in names.EPHEMERAL_TAINTS]
+            kept = [t for t in node.spec.taints if t.identity not in names.STARTING_NODE_TAINTS]
             await self.ctx.patch(node, {"spec": {"taints": msgspec.to_builtins(kept)}})
             body = {"status": {"conditions": [ready_condition(moment.wall, is_ready=True)]}}
             await self.ctx.patch(node, body, how="strategic", subresource="status")

@@ -17,10 +17,9 @@ from typing import Any, ClassVar
 from unmoor.engine.kube_scheduler.cache import Cache
 from unmoor.engine.kube_scheduler.schedule_one import (
     FitError,
-    build_required_pod_info,
     schedule_pod,
 )
-from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
@@ -84,6 +83,10 @@ class SimScheduler(SimController):
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind == PODS.kind:
+            for pod in (old, new):
+                if pod is not None and pod.nominated_to:
+                    self._cache.invalidate(pod.nominated_to)
+                    self._retry_unschedulable()
             self._on_pod_event(old, new)
         elif kind in {NODES.kind, CSI_NODES.kind}:
             obj = new or old
@@ -147,7 +150,7 @@ class SimScheduler(SimController):
             owner = pod.metadata.controller
             failures = failures_by_owner.setdefault(owner.uid, []) if owner is not None else []
             failure = next((error for other, error in failures if _is_equivalent(pod, other)), None)
-            if failure is None:
+            if failure is None or pod.nominated_to:
                 failure = await self._schedule_pod(pod)
                 if failure is None:
                     continue

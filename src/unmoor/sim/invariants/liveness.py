@@ -223,7 +223,10 @@ def _is_circuit_breaker_open(truth: GroundTruth) -> bool:
         ((command["metadata"]["creationTimestamp"], status["finishedAt"]), status)
         for command in truth.all("Disruption")
         if (status := command.get("status") or {}).get("finishedAt")
-        and "LimitExceeded" not in _reasons(status)
+        and (
+            _has_failed(status)
+            or (status.get("phase") == "Succeeded" and command["spec"].get("replacements"))
+        )
     ]
     finished.sort(key=lambda item: item[0])
     last = [status for _, status in finished[-max_failures:]]
@@ -231,7 +234,8 @@ def _is_circuit_breaker_open(truth: GroundTruth) -> bool:
 
 
 def _has_failed(status: JSON) -> bool:
-    return status.get("phase") == "Cancelled" and "ReplacementFailed" in _reasons(status)
+    has_launched = bool(status.get("launched")) or "ReplacementFailed" in _reasons(status)
+    return status.get("phase") == "Cancelled" and has_launched
 
 
 def _reasons(status: JSON) -> set[str]:
