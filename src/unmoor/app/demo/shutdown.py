@@ -187,7 +187,7 @@ class ShutdownDemo:
         elif is_ended_by_shutdown(new) and old.status.phase == "Running":
             self._terminated_priorities.append(get_priority(new))
             phase = sum(bucket.priority <= get_priority(new) for bucket in CONFIG.buckets)
-            yield f"stopped in shutdown phase {phase} (reason: {new.status.reason})"
+            yield f"stopped in shutdown phase {phase}"
         elif new.is_ready and not old.is_ready:
             yield f"is ready on {new.node_name}"
 
