@@ -234,4 +234,4 @@ def test_oversized_kubeconfig_is_rejected() -> None:
     code, _, err = invoke("drain", "a", "--kubeconfig", "/dev/zero")
 
     assert (code, len(err.splitlines())) == (1, 1)
-    assert "file is too large" in err
+    assert "larger than the limit of 16 MiB" in err
