@@ -167,7 +167,7 @@ def test_missing_kubeconfig_is_one_line_error(command: tuple[str, ...], tmp_path
     assert (code, out) == (1, "")
     assert err == (
         f"unmoor: {missing}: kubeconfig: No such file or directory; check the path and "
-        "permissions\n"
+        "its permissions\n"
     )
 
 

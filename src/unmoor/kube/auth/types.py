@@ -112,7 +112,7 @@ def read_token(path: Path) -> str:
         token = read_small_file(path, "ascii").strip()
     except OSError as error:
         raise AuthError(
-            f"token file {path}: {error.strerror}: check the path and permissions"
+            f"token file {path}: {error.strerror}: check the path and its permissions"
         ) from None
     except UnicodeDecodeError:
         raise AuthError(f"token file {path}: invalid token: must be ASCII text") from None

@@ -130,7 +130,7 @@ class EntryReader:
         try:
             return read_small_file(path)
         except OSError as error:
-            self.fail(field, f"{path}: {error.strerror}", "check the path and permissions")
+            self.fail(field, f"{path}: {error.strerror}", "check the path and its permissions")
         except UnicodeDecodeError:
             self.fail(field, f"{path} is not PEM", "provide a PEM file")
 
