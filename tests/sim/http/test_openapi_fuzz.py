@@ -17,7 +17,7 @@ from typing import Any, TypeAlias
 import pytest
 import requests
 import schemathesis
-from hypothesis import HealthCheck, Phase, given, note, settings
+from hypothesis import HealthCheck, Phase, given, note, seed, settings
 from hypothesis import strategies as st
 from schemathesis import GenerationMode
 from schemathesis.core.result import Ok
@@ -30,7 +30,8 @@ from unmoor.sim.http import HttpApiServer
 
 Operation: TypeAlias = APIOperation[Any, Any, Any, Any]
 EXAMPLES = int(os.environ.get("UNMOOR_SCHEMA_EXAMPLES", "8"))
-"""Requests per document and mode."""
+"""Requests per document, mode and round."""
+MAX_ROUNDS = 5
 DOCUMENTS = (
     "api/v1",
     "apis/apiextensions.k8s.io/v1",
@@ -80,7 +81,7 @@ class RunningServer:
 @pytest.fixture
 def running_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningServer]:
     loop = asyncio.new_event_loop()
-    thread = threading.Thread(target=loop.run_forever, name="face")
+    thread = threading.Thread(target=loop.run_forever, name="apiserver")
     thread.start()
 
     async def listen() -> HttpApiServer:
@@ -90,7 +91,7 @@ def running_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running
 
     try:
         http_server = asyncio.run_coroutine_threadsafe(listen(), loop).result(TIMEOUT_S)
-        ca_file = tmp_path_factory.mktemp("face") / "ca.pem"
+        ca_file = tmp_path_factory.mktemp("apiserver") / "ca.pem"
         ca_file.write_text(http_server.ca_pem)
         yield RunningServer(http_server.url, http_server.token, str(ca_file))
         asyncio.run_coroutine_threadsafe(http_server.stop(), loop).result(TIMEOUT_S)
@@ -139,7 +140,6 @@ def test_no_request_crashes_server(
     @settings(
         max_examples=EXAMPLES,
         deadline=None,
-        derandomize=True,
         database=None,
         phases=(Phase.generate,),
         suppress_health_check=list(HealthCheck),
@@ -166,7 +166,11 @@ def test_no_request_crashes_server(
             assert body["message"]
 
     with session:
-        fuzz()
+        # A few random requests may all stop at routing, so continue until one reaches validation.
+        for number in range(MAX_ROUNDS):
+            seed(number)(fuzz)()
+            if 422 in codes:
+                break
     if mode is GenerationMode.NEGATIVE:
         assert codes <= CLIENT_ERROR_CODES
     assert 422 in codes
