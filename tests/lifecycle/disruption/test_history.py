@@ -9,7 +9,13 @@ from tests.support.builders import disruption
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import DISRUPTION
 from unmoor.model.config.settings import Settings
-from unmoor.model.disruption import DisruptionPhase, ExclusionReason, MovedOwner, NodeExclusion
+from unmoor.model.disruption import (
+    DisruptionPhase,
+    ExclusionReason,
+    MovedOwner,
+    NodeExclusion,
+    ReplacementSpec,
+)
 
 MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
 UNCORDONED = {"n": NodeExclusion(ExclusionReason.UNCORDONED)}
@@ -59,3 +65,24 @@ def test_failures_counted_by_circuit_breaker_are_kept() -> None:
     env.settle(DISRUPTION)
 
     assert env.names("Disruption") == ["old-1", "old-2", "old-3"]
+
+
+def test_success_between_failures_is_kept_as_long_as_the_older_failures():
+    def failure(name):
+        phase = DisruptionPhase.CANCELLED
+        return disruption(
+            name, phase=phase, nodes=("n",), finished_at=builders.NOW, excluded=FAILED
+        )
+
+    success = builders.replace_fields(
+        disruption("b", phase=DisruptionPhase.SUCCEEDED, nodes=("n",), finished_at=builders.NOW),
+        spec__replacements=(ReplacementSpec(name="new"),),
+    )
+    settings = Settings(disruption_history_limit=0, max_consecutive_failures=2)
+    env = FakeEnvironment(failure("a"), success, failure("c"), settings=settings)
+
+    env.settle(DISRUPTION)
+    assert env.names("Disruption") == ["a", "b", "c"]
+
+    env.run(DISRUPTION, for_s=3_700, tick_s=100)
+    assert env.names("Disruption") == ["c"]

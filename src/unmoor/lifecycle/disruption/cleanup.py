@@ -17,7 +17,7 @@ from unmoor.lifecycle.disruption.replacement_cleanup import describe_outcome
 from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.core.node import Node
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -94,13 +94,22 @@ def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     prunable: list[Disruption] = []
     for is_observed in (False, True):
         group = [command for command in finished if command.spec.is_observed is is_observed]
-        recent = list_recent_failures(group, view.settings.max_consecutive_failures)
-        failed = {command.name for command in recent}
+        counted = _find_breaker_history(group, view.settings.max_consecutive_failures)
         excess = group[: max(len(group) - view.settings.disruption_history_limit, 0)]
         prunable += [
-            c for c in excess if c.name not in failed and not _is_still_needed(view, c, moment)
+            c for c in excess if c.name not in counted and not _is_still_needed(view, c, moment)
         ]
     return prunable[:MAX_DELETIONS_PER_STEP]
+
+
+def _find_breaker_history(commands: list[Disruption], max_failures: int) -> set[str]:
+    """Name the latest failures, and the success that separates them from older ones."""
+    recent = list_recent_failures(commands, max_failures)
+    successes = [c for c in commands if c.phase is DisruptionPhase.SUCCEEDED]
+    others = [c for c in commands if c.phase is not DisruptionPhase.SUCCEEDED]
+    if len(list_recent_failures(others, max_failures)) > len(recent):
+        recent += [c for c in successes if c.spec.replacements][-1:]
+    return {command.name for command in recent}
 
 
 def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
