@@ -18,9 +18,11 @@ USD_DIGITS = 6
 
 
 class HistoryEntry(ReportStruct):
-    """One command. Savings are in USD, negative if the cost rose, and None if unknown.
+    """The history of one command. Savings are in USD, negative if the cost rose, and None if
+    unknown.
 
-    ``unplaced_pods`` were unschedulable after eviction. Nodes launched for them are not counted.
+    ``unplaced_pods`` were unschedulable after eviction. The cost of nodes launched for them is not
+    subtracted from the savings.
     """
 
     name: str
@@ -40,7 +42,9 @@ class HistoryEntry(ReportStruct):
 
 
 class HistoryTotals(ReportStruct):
-    """Totals over succeeded commands. ``compared`` counts those with both savings known."""
+    """Totals over the commands that succeeded. ``compared`` counts those whose predicted and actual
+    savings are both known.
+    """
 
     succeeded: int
     nodes_removed: int
@@ -104,7 +108,11 @@ def build_entry(command: Disruption) -> HistoryEntry:
 
 
 def _get_actual_result(command: Disruption) -> tuple[float | None, int | None]:
-    """Return the saving and moved pod count, without excluded nodes, once the nodes are gone."""
+    """Return the actual saving and the number of moved pods, or (None, None) until the nodes are
+    gone.
+
+    Nodes that were excluded from the command are not counted.
+    """
     actual = command.status.actual
     if actual is None or command.phase not in {
         DisruptionPhase.WORKLOAD_RECOVERY,

@@ -27,14 +27,21 @@ LATER_PHASE_REMEDY = (
 
 
 class ShutdownOverrides(msgspec.Struct, frozen=True):
-    """Values that override the agent's annotation. ``limit_s`` is ``InhibitDelayMaxSec``."""
+    """Shutdown settings to use instead of those that the node's agent published in its annotation.
+
+    ``limit_s`` is logind's ``InhibitDelayMaxSec``.
+    """
 
     config: Config | None = None
     limit_s: float | None = None
 
 
 class ShutdownPreview(msgspec.Struct, frozen=True):
-    """A shutdown schedule, the agent's inhibitor lock error, and the pods it does not stop."""
+    """What a shutdown would do on one node.
+
+    ``error`` is the agent's error from taking the systemd inhibitor lock, if any. ``skipped_pods``
+    are the pods that the agent does not stop.
+    """
 
     schedule: ShutdownSchedule
     error: str
@@ -49,7 +56,8 @@ def preview_shutdown(
     Without an agent, the kubelet is assumed to run the shutdown; it also stops static pods.
     """
     agent = agent_annotation.read_agent_annotation(node)
-    # The published limit does not apply to overridden periods: the agent would raise it.
+    # With overridden grace periods, ignore the logind limit that the agent published: the agent
+    # would raise that limit to fit them.
     effective = (
         agent if overrides.config is None else agent_annotation.AgentAnnotation(overrides.config)
     )

@@ -1,7 +1,7 @@
 """An API client wrapper that reports when the API server goes down and comes back.
 
-A long-running watch that is closed is not an outage: servers and load balancers do that routinely.
-A watch that cannot be opened is one.
+A watch that cannot be opened counts as an outage. A long-running watch that is closed does not,
+because servers and load balancers close those routinely.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Resolves ``--prices`` to a price book; the default is the bundled catalog's prices."""
+"""Turns the ``--prices`` option into a ``PriceBook``, a named set of instance prices.
+
+Without the option, the prices of the bundled instance catalog apply.
+"""
 
 from __future__ import annotations
 
@@ -50,10 +53,11 @@ def describe_unused(book: PriceBook, file: str) -> str:
 def load_price_book(
     spec: str, *, keep_rest: bool = False, base: PriceBook | None = None, text: str | None = None
 ) -> PriceBook:
-    """Return only the price book; parameters and errors are as for :func:`load_catalog`.
+    """Return the prices that ``spec`` selects; parameters and errors are as for ``load_catalog``.
 
-    ``base`` names the prices that the types already have, by default the catalog's. ``text`` is the
-    result of :func:`read_price_text`, since a pipe can be read only once.
+    ``base`` describes the prices that the instance types already have, by default the catalog's. If
+    the file was already read with :func:`read_price_text`, pass its ``text``, because a pipe can be
+    read only once.
     """
     if keep_rest and (not spec or pricing.is_percentage(spec)):
         raise click.UsageError(

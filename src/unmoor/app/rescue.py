@@ -41,7 +41,7 @@ WATCHED: tuple[Resource[Any], ...] = (
     kinds.REPLICA_SETS,
     kinds.STATEFUL_SETS,
 )
-"""The node's Lease is watched too."""
+"""The kinds that a rescue watches, in addition to the node's Lease."""
 _FINAL_STATES = frozenset(
     {RescueState.REFUSED, RescueState.MOVED, RescueState.RECOVERED, RescueState.UNTAINTED}
 )
@@ -136,7 +136,7 @@ class RescueRunner:
                 await self._ports.clock.sleep(POLL_S)
 
     async def _execute(self, progress: RescueProgress) -> bool:
-        """Return True if there were effects and all of them succeeded."""
+        """Execute the effects of ``progress``; return True if there were any and all succeeded."""
         outcomes = await self._interpreter.execute(progress.effects)
         for outcome in outcomes:
             if outcome.crash:

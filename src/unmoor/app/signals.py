@@ -63,19 +63,27 @@ async def run_until_signal(
 
 
 def _ignore_signals(signums: tuple[signal.Signals, ...]) -> None:
-    """Python resets its handlers before exit, when a signal would still kill the process."""
+    """Ignore these signals while the process exits.
+
+    Python restores the default handlers on exit, so a duplicate signal would otherwise kill the
+    process.
+    """
     for signum in signums:
         signal.signal(signum, signal.SIG_IGN)
 
 
 def _handled_signals() -> tuple[signal.Signals, ...]:
-    """Leave SIGHUP ignored under ``nohup``."""
+    """Return the stop signals, without SIGHUP if it is already ignored, as under ``nohup``."""
     is_ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     return tuple(n for n in STOP_SIGNALS if not (n == signal.SIGHUP and is_ignored))
 
 
 class _SignalHandler:
-    """Uses ``signal.signal``, which also works while the event loop is blocked or closed."""
+    """Requests a graceful stop on the first signal, and forces an exit on a later one.
+
+    It is installed with ``signal.signal``, which works even while the event loop is blocked or
+    closed.
+    """
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Released import path, kept for compatibility (docs/compatibility.md)."""
+"""Keeps the imports of earlier releases from this module working (docs/compatibility.md)."""
 
 from unmoor.app.snapshot.loader import SnapshotOptions as Options
 from unmoor.app.snapshot.loader import assemble, from_files

@@ -30,7 +30,7 @@ from unmoor.runtime.ports import CloudError, Fencing, PortError, Unreachable
 GROUP = "unmoor.fencing"
 TIMEOUT_S = 10.0
 MAX_OUTPUT_BYTES = 65_536
-"""A program that prints more, on both streams together, is killed."""
+"""A plug-in program is killed if its stdout and stderr together exceed this size."""
 
 
 class PluginError(Exception):
@@ -109,7 +109,10 @@ class _Threaded:
 
 
 class _Output(asyncio.SubprocessProtocol):
-    """``done``: the program has exited and closed its streams, or has printed too much."""
+    """Collects a program's output.
+
+    ``done`` is set once the program has exited and closed its streams, or has printed too much.
+    """
 
     def __init__(self) -> None:
         self.out, self.err = bytearray(), bytearray()

@@ -23,7 +23,7 @@ UNAVAILABLE_FIELDS = 3
 
 
 class UnavailablePattern(msgspec.Struct, frozen=True):
-    """Offerings without capacity. Each part may contain ``*``, as in ``m5.* us-east-1a spot``."""
+    """A pattern that matches offerings without capacity, such as ``m5.* us-east-1a spot``."""
 
     instance_type: str = "*"
     zone: str = "*"

@@ -22,10 +22,11 @@ GROUP = "unmoor.clouds"
 
 
 class CloudContext(msgspec.Struct, frozen=True, kw_only=True):
-    """What a provider may use. ``settings`` and ``cluster`` return the current values.
+    """The inputs that unmoor passes to a cloud provider.
 
-    ``api`` is None when only instance types are read. ``region`` overrides the provider's own
-    configuration. ``price_book`` holds the user's prices, to apply on top of the provider's.
+    ``settings`` and ``cluster`` return the current settings and cluster name. ``api`` is None when
+    only instance types are read. ``region`` overrides the provider's own configuration.
+    ``price_book`` holds the user's prices, which override the provider's.
     """
 
     clock: Clock

@@ -29,16 +29,16 @@ from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 
 VIEW_KINDS = (NAMESPACES.kind, PVCS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
-"""The kinds that a simulation reads from the view; everything else is in the state."""
+"""The kinds that a simulation reads from the view; all other input is in ``ClusterState``."""
 
 
 _MACHINE_PREFIX = "machine/"
 
 
 def to_state_name(name: str, *, has_name_conflict: bool) -> str:
-    """Return the state's name for a machine without a node.
+    """Return the name under which ``ClusterState`` lists a machine that has no node.
 
-    If a node has the same name, it gets a prefix that no object name can have.
+    If a node has the same name, the machine's gets a prefix that no object name can have.
     """
     return f"{_MACHINE_PREFIX}{name}" if has_name_conflict else name
 
@@ -60,8 +60,9 @@ class ProvisionerHold(msgspec.Struct, frozen=True):
 class Exclusions(msgspec.Struct, frozen=True):
     """Nodes, offerings and provisioners that a simulation must not rely on.
 
-    ``overdue_taint_nodes``: nodes whose ephemeral taints are overdue, and therefore count.
-    ``externally_drained``: deleting nodes that something else drains; their pods count in place.
+    ``overdue_taint_nodes``: nodes whose ephemeral taints have stayed too long to be ignored.
+    ``externally_drained``: deleting nodes that something else drains; their pods stay on them in
+    the simulation.
     ``avoided``: by provisioner, the offering names that it must not launch, and until when.
     ``unavailable``: offerings without capacity, and until when; used only in messages.
     ``holds``: by provisioner, why it launches nothing now.
@@ -104,7 +105,7 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     provisioner: str = ""
     capacity: Resources = {}
     replacement_since: float = 0.0
-    """See ``Machine.replacement_since``."""
+    """When the machine was created, if it is a replacement; see ``Machine.replacement_since``."""
 
     @property
     def is_up(self) -> bool:
@@ -123,7 +124,7 @@ class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
 
 class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
-    """A provisioner's next machine.
+    """Describes the machines that a provisioner can launch.
 
     ``requirements``: the provisioner's requirements, labels and name.
     ``types``: the compatible, available instance types.
@@ -131,9 +132,11 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     ``extra_overhead``: what they use beyond that, by type name; already subtracted from the
     allocatable of ``types`` and ``excluded_types``.
     ``limits``, ``remaining``: the provisioner's limits, and what is left of them.
-    ``problem``: why it is unusable, or ""; ``is_config_valid``: the spec is not the cause.
-    ``hold``: why it is not used for now.
-    ``defaults``: label keys with defaulted requirements, which alone exclude ``excluded_types``.
+    ``problem``: why the provisioner is unusable, or "".
+    ``is_config_valid``: the problem is not caused by the provisioner's spec.
+    ``hold``: why the provisioner launches nothing for now.
+    ``defaults``: the label keys whose requirements come from defaults.
+    ``excluded_types``: the types that only those defaults exclude.
     """
 
     provisioner: str
@@ -152,11 +155,11 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     is_config_valid: bool = False
     hold: ProvisionerHold | None = None
     cause: str = ""
-    """The problem without the provisioner's name and ``remedy``; "" for a validation error."""
+    """``problem`` without the provisioner's name or the remedy; "" for a validation error."""
     remedy: str = ""
-    """Set when the problem is in the node class."""
+    """How to fix the problem; set only when the problem is in the node class."""
     retry_at: str = ""
-    """When the first excluded offering is tried again, if all are excluded (RFC 3339)."""
+    """If all offerings are excluded, the earliest time at which one is retried (RFC 3339)."""
     terms: PoolTerms = DEFAULT_TERMS
     resolved: Mapping[str, InstanceType] = {}
     """Every type by name, adjusted for the node class, regardless of the requirements."""
@@ -185,10 +188,10 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
 class InFlightMachine(msgspec.Struct, frozen=True, kw_only=True):
     """A Machine that exists and is not launched yet.
 
-    ``types``: the allowed, available types; all allowed ones if none is available, since the launch
-    has not been tried. ``capacity``: the largest it can become. ``name``: see
-    :func:`to_state_name`. The pods it was created for are still pending and are scheduled like any
-    other.
+    ``types`` are the allowed, available instance types. If none is available, they are all allowed
+    types, since the launch has not been tried. ``capacity`` is the largest capacity that the
+    machine can get. ``name`` comes from :func:`to_state_name`. The pods that the Machine was
+    created for are still pending and are scheduled like any other.
     """
 
     name: str

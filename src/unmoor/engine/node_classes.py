@@ -29,7 +29,10 @@ from unmoor.model.state.snapshot import View
 
 
 class ResolvedNodeClass(msgspec.Struct, frozen=True):
-    """A node class with its discovery result. With a ``problem`` the pool launches nothing."""
+    """A node class with the subnets, security groups and images that it selects.
+
+    If ``problem`` is set, the provisioner launches nothing.
+    """
 
     node_class: NodeClass
     settings: AWSSettings
@@ -44,7 +47,9 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
         )
 
     def explain_unusable(self, resolved: Sized, listed: Sized) -> tuple[str, str] | None:
-        """Return problem and remedy if the class launches none of the cloud's ``listed`` types."""
+        """Return a problem and its remedy if the node class can launch none of the ``listed``
+        types.
+        """
         if self.problem:
             return self.problem, self.remedy
         if listed and not resolved:
@@ -67,7 +72,10 @@ class VolumeLimits(msgspec.Struct, frozen=True):
     reported: Mapping[str, Mapping[str, int]] = {}
 
     def for_type(self, instance_type: InstanceType) -> dict[str, int]:
-        """Return the limit by driver. A type that has no node gets the pool's lowest."""
+        """Return the attach limit by CSI driver.
+
+        A type for which no node reports a limit gets the lowest limit reported in the pool.
+        """
         limits: dict[str, int] = {}
         if (
             instance_type.data_sheet is not None
@@ -96,7 +104,7 @@ def volume_limits(built_from: NodeClass, reported: Mapping[str, Mapping[str, int
 def lowest_volume_limits(
     nodes: Iterable[tuple[str, Mapping[str, int]]],
 ) -> dict[str, dict[str, int]]:
-    """Reduce the instance type and CSINode limits of each node to ``VolumeLimits.reported``."""
+    """Return the lowest attach limit by instance type and driver, given each node's limits."""
     lowest: dict[str, dict[str, int]] = {}
     for type_name, by_driver in nodes:
         for driver, limit in by_driver.items():
@@ -121,7 +129,7 @@ def find_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | Non
 
 
 def for_provisioner(view: View, provisioner: Provisioner) -> ResolvedNodeClass:
-    """Return the class of the pool's next node."""
+    """Return the node class that the provisioner's next node would use."""
     template = find_template(view, provisioner)
     converted = node_class.from_provisioner(provisioner, template)
     selection = None if template is None else _last_selection(view, template)
@@ -173,7 +181,10 @@ def _referenced_name(provisioner: Provisioner) -> str:
 
 
 def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
-    """The last successful discovery; after a restart, the one in the template's status."""
+    """Return the resources that the template's selectors last matched.
+
+    After a restart they are read from the template's status.
+    """
     observed: Observation[Selection] | None = view.observation(
         QueryKind.SELECTION, template_selectors(template).subject
     )
@@ -183,7 +194,10 @@ def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
 
 
 def _explain_missing(view: View, name: str) -> tuple[str, str]:
-    """Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``."""
+    """Return the problem and remedy for a missing node template, or empty strings.
+
+    Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``.
+    """
     if not name or view.identity.scheme != AWS_SCHEME:
         return "", ""
     if error := view.decode_errors(NODE_TEMPLATES).get(("", name)):

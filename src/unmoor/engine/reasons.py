@@ -1,4 +1,4 @@
-"""Filter failures: which constraint rejects a pod, for what, and by how much.
+"""Filter failures: which constraint rejects a pod, because of what, and by how much.
 
 Events, verdicts and log lines are all rendered from these values.
 """
@@ -14,10 +14,10 @@ from unmoor.model.formatting import join_limited
 
 
 class Constraint(StrEnum):
-    """The closed set of constraints that can reject a pod. Values appear in messages.
+    """The constraints that can reject a pod. Their values appear in messages.
 
-    ``scheduler_message`` is kube-scheduler's message for such a node; "" if no node fails this way,
-    or if the message names the resource.
+    ``scheduler_message`` is kube-scheduler's message for a node that fails the constraint. It is ""
+    if the constraint does not apply to nodes, or if the message depends on the resource.
     """
 
     scheduler_message: str
@@ -35,7 +35,7 @@ class Constraint(StrEnum):
     RESOURCES = "resources"
     HOST_PORT = "host port", "node(s) didn't have free ports for the requested pod ports"
     VOLUME = "volume", "node(s) didn't match PersistentVolume's node affinity"
-    """A claim, class or volume is missing, unbound, in use, or in another topology."""
+    """A PVC, StorageClass or volume is missing, unbound, in use, or in another topology domain."""
     VOLUME_LIMIT = "volume limit", "node(s) exceed max volume count"
     DISK = "disk", "node(s) had no available disk"
     """Another pod on the node uses the same inline disk."""
@@ -86,7 +86,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
     destination: str = ""
 
     def __str__(self) -> str:
-        """``resources: cpu: 500m short``; a provisioner's problem already names the provisioner."""
+        """Format as ``resources: cpu: 500m short``; a provisioner's problem needs no prefix."""
         if self.constraint is Constraint.PROVISIONER and self.subject:
             return self.message
         subject = f"{join_limited((self.subject,))}: " if self.subject else ""
@@ -94,15 +94,18 @@ class FilterFailure(msgspec.Struct, frozen=True):
 
 
 INSUFFICIENT_CAPACITY = "stock"
-"""The subject when a provisioner is valid but the cloud has no capacity for it."""
+"""The ``subject`` of a failure when the cloud has no capacity for a valid provisioner."""
 
 
 FilterFailures: TypeAlias = tuple[FilterFailure, ...]
-"""The failures of one destination."""
+"""The reasons why one node, machine or provisioner rejects a pod."""
 
 
 def rank_failures(failures: FilterFailures) -> tuple[int, int]:
-    """Rank how far a destination is from fitting the pod; one that is only on hold is nearest."""
+    """Return a sort key that puts first the destination that comes closest to fitting the pod.
+
+    A provisioner that is only on hold sorts first.
+    """
     others = [f.constraint for f in failures if f.constraint is not Constraint.ON_HOLD]
     return (sum(constraint in UNRESOLVABLE for constraint in others), len(others))
 

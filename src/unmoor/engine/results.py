@@ -13,18 +13,19 @@ from unmoor.model.resources import Resources
 
 
 def placeholder_name(number: int) -> str:
-    """Name a result's new machine; not a valid object name, so no node or hostname has it."""
+    """Return a name for a planned machine that no real node or hostname can have."""
     return f"machine#{number}"
 
 
 class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
     """A machine to launch.
 
-    ``name`` is valid only within one result (``machine#0``). ``requirements`` apply to node and
-    machine, and omit the type list. ``instance_types`` are the cheapest compatible ones, cheapest
-    first. ``requests`` cover its pods and the types' lowest DaemonSet overhead (cpu in millicores,
-    the rest in whole units). ``price_usd_per_h`` is that of the cheapest offering, None if unknown;
-    ``price_book`` names its source.
+    ``name`` is valid only within one result (``machine#0``). ``requirements`` apply to both the
+    Machine and its node, and do not list the instance types. ``instance_types`` are the cheapest
+    compatible ones, cheapest first. ``requests`` is the sum of its pods' requests and the lowest
+    DaemonSet overhead among those types (cpu in millicores, the rest in whole units).
+    ``price_usd_per_h`` is that of the cheapest offering, None if unknown; ``price_book`` names its
+    source.
     """
 
     name: str
@@ -42,8 +43,9 @@ class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
 
     ``placements`` maps a pod key to the name of a ``StateNode`` or machine, in placement order;
     pods created in that order all fit. ``unschedulable`` maps a pod key to each provisioner's
-    failures, nearest first, preceded by those of a node or machine that is nearer; () once the
-    diagnosis budget is spent. ``relaxed`` describes the preferences that each pod dropped.
+    failures, closest to fitting first, preceded by those of a node or machine that comes closer.
+    The failures are () once the limit on diagnosis work is reached. ``relaxed`` describes the
+    preferences that each pod dropped.
     """
 
     placements: dict[Key, str] = {}

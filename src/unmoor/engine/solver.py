@@ -28,7 +28,10 @@ class Solver:
         self._last: tuple[SolveInputs, SchedulingResult] | None = None
 
     def release_view(self) -> None:
-        """Drop the cached view before an idle period, since an old view keeps growing."""
+        """Drop the cached result before an idle period.
+
+        The result holds a view, which uses more memory the further the cluster moves on from it.
+        """
         self._last = None
 
     def solve(self, state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:

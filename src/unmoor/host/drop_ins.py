@@ -20,9 +20,9 @@ from unmoor.host.files import read_small, write_atomically
 
 KEY = "InhibitDelayMaxSec"
 NAME = "99-unmoor.conf"
-"""Sorts after the 99-kubelet.conf that a kubelet may have left behind."""
+"""The name of unmoor's drop-in. It sorts after any 99-kubelet.conf that a kubelet left behind."""
 DIRECTORIES = ("etc/systemd", "run/systemd", "usr/local/lib/systemd", "usr/lib/systemd")
-"""A file in an earlier one masks a file of the same name in a later one."""
+"""A file in an earlier directory masks a file of the same name in a later one."""
 DEFAULT_LIMIT_S = 5.0
 INFINITY_S = (2**64 - 1) / 1e6
 """What logind reports for "infinity"."""
@@ -46,7 +46,7 @@ _TERM = r"([0-9]*+\.[0-9]++|[0-9]++)(?!\.)\s*+([^\W\d]*+)\s*+"
 
 
 class LimitAssignment(msgspec.Struct, frozen=True, rename="camel"):
-    """The limit that one file sets. ``is_after_ours``: it overrides unmoor's drop-in."""
+    """The limit that one file sets. ``is_after_ours`` is true if it overrides unmoor's drop-in."""
 
     path: str
     limit_s: float

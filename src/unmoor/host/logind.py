@@ -1,4 +1,4 @@
-"""The ``Logind`` port over D-Bus.
+"""Implements the ``Logind`` interface over D-Bus.
 
 Any local user can send a signal to this connection regardless of its match rules, so only signals
 from the owner of logind's bus name are accepted.
@@ -36,7 +36,11 @@ _END = object()
 
 
 class _Connection:
-    """``owner``: logind's unique name. ``descriptors``: received in replies and not yet taken."""
+    """A connection to the system bus.
+
+    ``owner`` is logind's unique bus name. ``descriptors`` are the file descriptors from replies
+    that no caller has taken yet; ``close`` closes them.
+    """
 
     def __init__(self, bus: MessageBus) -> None:
         self.bus = bus
@@ -98,13 +102,17 @@ class DbusLogind:
         self._connection = _Connection(bus)
 
     def disconnect(self) -> None:
-        """Close the connection, if there is one. Locks stay held."""
+        """Close the connection, if there is one. Inhibitor locks stay held."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
     async def subscribe(self) -> AsyncIterator[object]:
-        """Yield a bool per signal (a list if malformed) until the bus or logind goes away."""
+        """Subscribe to ``PrepareForShutdown`` signals.
+
+        The stream yields each signal's boolean (its body as a list if it is malformed) until the
+        bus or logind goes away.
+        """
         connection = self._require_connection()
         owner_rule = _MATCH.format(*_BUS, "NameOwnerChanged") + f",arg0='{_LOGIND[0]}'"
         await self._call(_BUS, "AddMatch", owner_rule)
@@ -118,11 +126,11 @@ class DbusLogind:
         return connection.stream()
 
     async def delay_limit_s(self) -> float:
-        """``InhibitDelayMaxUSec``, in seconds."""
+        """Return logind's ``InhibitDelayMaxUSec`` property, in seconds."""
         return int(await self._get_property("InhibitDelayMaxUSec", "t")) / 1e6
 
     async def is_preparing(self) -> bool:
-        """``PreparingForShutdown``."""
+        """Return logind's ``PreparingForShutdown`` property."""
         return bool(await self._get_property("PreparingForShutdown", "b"))
 
     async def override(self, limit_s: int) -> None:

@@ -32,7 +32,7 @@ class _StoredState(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class StateFile:
-    """The ``StateStore`` port. An unset time is stored as Go's zero time."""
+    """Implements ``StateStore`` with a JSON file. An unset time is stored as Go's zero time."""
 
     def __init__(self, directory: Path) -> None:
         """The directory is created by the first ``save``."""
@@ -41,7 +41,9 @@ class StateFile:
         self._disk = ThreadPoolExecutor(1, "unmoor-state")
 
     async def load(self) -> Record:
-        """Return the record, an empty one without a file. Raises OSError or CorruptState."""
+        """Return the stored shutdown times, unset if there is no file. Raises OSError or
+        CorruptState.
+        """
         loop = asyncio.get_running_loop()
         try:
             content = await loop.run_in_executor(self._disk, read_small, self.path)

@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping
 from unmoor.runtime.ports import Clock
 
 MAX_STATUS_CHARS = 500
-"""What ``systemctl status`` can show on a line or two."""
+"""The status is cut to what ``systemctl status`` can show on a line or two."""
 MAX_TIMEOUT_US = 2**63
-"""systemd parses a 64-bit value, which logind's "infinity" alone would fill."""
+"""Caps timeout extensions, since logind's "infinity" could overflow systemd's 64-bit value."""
 
 
 class SystemdNotifier:
@@ -26,7 +26,9 @@ class SystemdNotifier:
         own_pid = str(os.getpid() if pid is None else pid)
         is_watched = environ.get("WATCHDOG_PID", own_pid) == own_pid
         self.watchdog_s = _parse_usec(environ.get("WATCHDOG_USEC", "")) if is_watched else None
-        """systemd kills the process after this long without a ping; None: no watchdog."""
+        """systemd kills the process after this long without a ping. None if there is no
+        watchdog.
+        """
 
     def ready(self) -> bool:
         """Report that startup is complete, so that dependent units can start."""

@@ -234,7 +234,9 @@ class KubeApi:
         subresource: str = "",
         dry_run: bool = False,
     ) -> JSON:
-        """PATCH an object. Server-side apply forces conflicts, as controllers should."""
+        """PATCH an object. A server-side apply takes over fields that other managers own, as
+        controllers should.
+        """
         query = write_params(dry_run=dry_run)
         if patch_type == "apply":
             query["force"] = "true"
@@ -291,7 +293,7 @@ class KubeApi:
         except _PROTOCOL_ERRORS as exc:
             raise Unreachable(f"{request}: {exc}") from None
         except _TRANSPORT_ERRORS as exc:
-            # Some errors quote the response, and an echoed request may contain the token.
+            # Some errors quote the response, which may echo the request and its token.
             text = _redact(creds, _describe_transport_error(exc).encode()).decode(errors="replace")
             raise Unreachable(f"{request}: {excerpt(text)}") from exc
         finally:
@@ -301,7 +303,8 @@ class KubeApi:
     async def _read_error(
         self, response: aiohttp.ClientResponse, credentials: RequestCredentials
     ) -> PortError:
-        async with asyncio.timeout(self._settings.timeout_s):  # applies to watches too
+        # Reading an error body has the normal timeout, even for a watch.
+        async with asyncio.timeout(self._settings.timeout_s):
             body = await read_short_body(response)
         redacted, now = _redact(credentials, body), self._clock.now().wall
         return error_from_response(response.status, response.headers, redacted, now)

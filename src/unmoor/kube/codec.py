@@ -68,7 +68,7 @@ _DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 @functools.cache
 def get_codec(resource: Resource[T]) -> Codec[T]:
-    """Cached, since building a codec takes about 1 ms."""
+    """Return the codec for a kind. Codecs are cached, because building one takes about 1 ms."""
     return Codec(resource)
 
 
@@ -124,7 +124,10 @@ class Codec(Generic[T]):
             raise MalformedResponseError(f"expected {self._kind} watch events, got {kind[:40]}")
 
     def decode_event(self, line: bytes) -> WatchEvent[T]:
-        """Raises MalformedResponseError, or WatchStatusError for an ERROR event."""
+        """Decode one line of a watch stream.
+
+        Raises MalformedResponseError if it is invalid, and WatchStatusError for an ERROR event.
+        """
         try:
             event = self._event_decoder.decode(line)
         except _DECODE_ERRORS:

@@ -60,7 +60,9 @@ class LineSplitter:
 MAX_SHORT_BODY_BYTES = 2**20
 """Read limit for responses that are expected to be short, such as errors."""
 KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES = 30, 10, 3
-"""A watch may be idle for minutes; TCP keepalive detects a dead peer within one."""
+"""A watch may be idle for minutes, so TCP keepalive is used to detect a dead peer within a
+minute.
+"""
 MAX_CLOSE_ITERATIONS = 100
 """Event loop iterations to wait for sockets to close; a shut-down socket needs a few."""
 

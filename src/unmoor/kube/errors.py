@@ -1,9 +1,9 @@
 """Client errors: conversion of HTTP error responses, and configuration errors.
 
 kube-apiserver responds with a Status; proxies and load balancers send HTML, plain text or nothing.
-Codes that make a claim about an object (404, 409, 410, 422) can make the controller forget it, so
-they are trusted only from the API server. From any other source they become Unreachable, as does a
-success response about a different object.
+Codes that describe an object's state (404, 409, 410, 422) can make the controller forget the
+object, so they are trusted only from the API server. From any other source they become Unreachable,
+as does a success response about a different object.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def error_from_response(
 def error_from_status(
     status: JSON, *, code: int = 500, retry_after_s: float | None = None
 ) -> ApiError:
-    """``code`` is the fallback for a Status that has none."""
+    """Convert a Status object to an ApiError. ``code`` is used if the Status has no code."""
     status_code = status.get("code")
     code = status_code if isinstance(status_code, int) and status_code else code
     details = status.get("details")

@@ -1,8 +1,9 @@
-"""Interns equal parts of decoded objects to save memory.
+"""Saves memory by making decoded objects share their equal parts (interning).
 
-Pods of one workload have the same labels, owner, containers, tolerations and volumes. A table per
-field maps content to its first instance; for 150,000 pods this cuts 1 GB to a third. Parts with
-timestamps are rarely equal and are skipped. A full table is cleared, which only costs memory.
+Pods of one workload have the same labels, owner, containers, tolerations and volumes. For each
+field, a table keeps the first copy of every value, and later objects reuse it. For 150,000 pods
+this cuts 1 GB to a third. Parts with timestamps are rarely equal and are skipped. A full table is
+cleared, which is safe: later objects just share less.
 
 Frozen structs are modified in place, so pass only freshly decoded objects.
 """

@@ -41,7 +41,7 @@ class ApiRequest(msgspec.Struct, frozen=True, kw_only=True):
 def object_path(ref: Ref, subresource: str = "") -> str:
     """Return the path of an object or its subresource. Raises ApiError."""
     resource = KINDS[ref.kind]
-    # An invalid name gets the same 404 details as a missing object.
+    # The 404 for an invalid name has the same details as the 404 for a missing object.
     status: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
     if not ref.name:  # an empty name would address the whole collection
         text = f"{ref.kind.lower()} name must not be empty"
@@ -58,8 +58,8 @@ def collection_path(resource: Resource[Any], namespace: str) -> str:
 def _escape_segment(name: str, not_found_status: JSON | None = None) -> str:
     """Escape a name as exactly one path segment.
 
-    Names come from annotations, provider IDs and command lines. A name that is not a valid path
-    segment cannot exist, so it raises 404 without a request.
+    Names come from annotations, provider IDs and command lines. No object can have a name that is
+    not a valid path segment, so such a name raises 404 before any request is sent.
     """
     is_valid = name.isprintable() and len(name) <= MAX_NAME_CHARS
     if not is_valid or name in {".", ".."} or "/" in name or "%" in name:

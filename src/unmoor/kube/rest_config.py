@@ -16,9 +16,9 @@ __all__ = ["ConfigError", "RestConfig"]
 class RestConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Everything needed to connect to one cluster.
 
-    ``server`` is a URL and may have a path. ``ca_data``, ``certificate`` and ``key`` are PEM; the
-    ``*_file`` paths are reloaded to pick up rotation. ``origin`` names the source in error
-    messages.
+    ``server`` is a URL and may have a path. ``ca_data``, ``certificate`` and ``key`` are PEM, and
+    are reread from the ``*_file`` paths because those files may be rotated. ``origin`` says in
+    error messages where this configuration came from.
     """
 
     server: str

@@ -63,7 +63,7 @@ class Patch(Effect, frozen=True, kw_only=True):
 class Create(Effect, frozen=True, kw_only=True):
     """Create an object under a deterministic name; AlreadyExists counts as success.
 
-    ``owner``: the object under which the view records a rejected create.
+    If the create is rejected, the view stores the error under ``owner``.
     """
 
     ref: Ref
@@ -91,7 +91,7 @@ class Evict(Effect, frozen=True, kw_only=True):
 class Launch(Effect, frozen=True, kw_only=True):
     """Launch an instance with a launch token that is already stored on ``machine``.
 
-    ``owner``: the object under which the view records insufficient capacity.
+    If capacity is insufficient, the view stores that result under ``owner``.
     """
 
     machine: Ref
@@ -130,8 +130,8 @@ class Publish(Effect, frozen=True, kw_only=True):
 class Nominate(Effect, frozen=True, kw_only=True):
     """Record pod nominations in the view, so that their capacity stays reserved. Not persisted.
 
-    ``nominations``: pod keys by the string form of a Node or Machine Ref. ``destinations``: the
-    reverse, by UID, for pods that a spot warning displaces.
+    ``nominations`` maps the string form of a Node or Machine Ref to pod keys. ``destinations`` maps
+    the UID of each pod that a spot warning displaces to its new Node or Machine.
     """
 
     nominations: dict[str, tuple[Key, ...]] = msgspec.field(name="places")
@@ -153,7 +153,7 @@ class MarkUnavailable(Effect, frozen=True, kw_only=True, tag="Avoid"):
 class Acknowledge(Effect, frozen=True, kw_only=True):
     """Delete an interruption notice from its queue and from the view.
 
-    If the queue does not delete it, it delivers it again.
+    If the deletion fails, the queue delivers the notice again.
     """
 
     notice: Interruption
@@ -192,9 +192,9 @@ def cordon(
 ) -> Patch:
     """Mark a node unschedulable, and set the disruption annotation and labels in one patch.
 
-    An existing cordon belongs to someone else and is not claimed (R27). A new one is claimed with
-    an annotation that holds the command's name or ``claim``. With neither, it counts as a user's
-    cordon and the agent loses its claim (R72).
+    An annotation names the owner of a new cordon: the command ``disruption``, or else ``claim``. An
+    existing cordon keeps its owner (R27). With neither argument, the cordon counts as a user's,
+    even if the shutdown agent owned it before (R72).
     """
     annotations: dict[str, str | None] = {}
     if disruption:
@@ -215,10 +215,10 @@ def cordon(
 
 
 def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Patch:
-    """Undo a command's :func:`cordon`, and keep a user's cordon (R27).
+    """Undo a command's :func:`cordon`, but keep a user's cordon (R27).
 
-    The cordon is ours if its claim names the same command. ``was_uncordoned``: a user removed our
-    cordon, so any current one is theirs.
+    The cordon is ours if its owner annotation names the node's command. ``was_uncordoned`` means
+    that a user removed our cordon, so any current one is theirs.
     """
     annotations: dict[str, None] = {names.DISRUPTION: None}
     body: dict[str, Any] = {"metadata": {"annotations": annotations}}
@@ -231,7 +231,10 @@ def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Pa
 
 
 def build_uncordon_body(node: Node) -> dict[str, Any]:
-    """Return the merge patch that lifts our cordon. During a shutdown the agent inherits it."""
+    """Return the merge patch that removes our cordon.
+
+    If the node is shutting down, the cordon stays and the shutdown agent becomes its owner.
+    """
     if node.is_cordoned and node.has_shutdown_taint:
         return {"metadata": {"annotations": {names.CORDONED: names.SHUTDOWN_CLAIM}}}
     return {"metadata": {"annotations": {names.CORDONED: None}}, "spec": {"unschedulable": None}}

@@ -15,7 +15,9 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.consolidation.method import UNCONSOLIDATABLE
 
 MAX_TRACKED_EVENTS = 200
-"""Per reconcile key. Beyond this, the oldest events are published again."""
+"""The limit per reconcile key. Beyond it, the oldest events are forgotten and may be published
+again.
+"""
 
 
 def deduplicate(

@@ -1,11 +1,11 @@
 """Decides from cloud responses whether an instance is gone or terminating.
 
 Both ``get`` and ``terminate`` may return not-found. The latest response counts, since credentials
-may have been fixed in between. Errors are ignored.
+may have been fixed in between. Other errors are ignored.
 
 A cloud may be eventually consistent: for ``timing.instanceVisibilityTimeout`` after a launch,
 not-found and absence from a list prove nothing. That window is read from timestamps of the Machine
-or Node, so it survives a restart. A reported state counts at once.
+or Node, so it survives a restart. A state that the cloud does report is trusted at once.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def proves_absence(
     """
     if not observation.is_not_found:
         return False
-    machines = view.machines_claiming(provider_id) if machine is None else (machine,)
+    machines = view.machines_for_instance(provider_id) if machine is None else (machine,)
     if machines:
         return not any(predates_visibility(view, observation, owner) for owner in machines)
     created = (node.metadata.creation_timestamp for node in view.nodes_by_provider_id(provider_id))
@@ -46,7 +46,7 @@ def proves_absence(
 def predates_visibility(view: View, observation: Observation[Any], machine: Machine) -> bool:
     launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
     window_s = view.settings.timing.instance_visibility_timeout_s
-    # The monotonic clock, where this process made the call, is immune to wall clock jumps.
+    # If this process made the launch call, also check the monotonic clock, which cannot jump.
     if launch is not None and observation.requested_at < launch.at.after(window_s):
         return True
     return _is_in_window(view, observation, _latest_launch_time(machine))

@@ -42,9 +42,10 @@ def types_due(view: View, moment: Moment) -> tuple[Observe, ...]:
 
 
 def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
-    """Return the discoveries that pools need and the node template controller has not made.
+    """Return queries for the node template selectors whose results are missing or overdue.
 
-    That controller does not see a Provisioner's inline ``provider``, and may lag behind a new pool.
+    The node template controller normally makes these queries, but it does not see a Provisioner's
+    inline ``provider``, and may lag behind a new Provisioner.
     """
     timing, due = view.settings.timing, []
     for subject, is_inline in _selector_keys(view).items():
@@ -66,7 +67,9 @@ def is_discovery_pending(view: View) -> bool:
 
 
 def _selector_keys(view: View) -> dict[str, bool]:
-    """The selectors of all valid node templates in use, and whether a pool has them inline."""
+    """Map the selectors of each valid node template in use to whether a Provisioner has them
+    inline.
+    """
     keys: dict[str, bool] = {}
     for provisioner in view.sorted(PROVISIONERS) if view.identity.scheme else ():
         template = node_classes.find_template(view, provisioner)
@@ -105,7 +108,9 @@ def get_node(view: View, machine: Machine) -> LiveRead:
 
 
 def list_nodes(view: View, subject: Object) -> LiveRead:
-    """Return the read of all nodes. One that the watch missed may be on any instance."""
+    """Return a live list of all nodes, since a node that the watch missed may be on any
+    instance.
+    """
     return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
 
 

@@ -80,15 +80,18 @@ SIMULATED_SCHEME = "sim"
 SIMULATED_CLOUD_CONFIG = Ref("ConfigMap", "unmoor-sim-cloud", namespace="kube-system")
 """The ConfigMap that lists the simulated cloud's unavailable offerings."""
 UNAVAILABLE = "unavailable"
-"""The key in that ConfigMap: one offering per line."""
+"""The data key of that ConfigMap. Its value lists one offering per line."""
 SPOT_WARNING = "sim.unmoor.dev/spot-warning"
 REBALANCE = "sim.unmoor.dev/rebalance"
 MAINTENANCE = "sim.unmoor.dev/maintenance"
-"""Labels of an Instance that announce an interruption. The value is when, in Unix seconds."""
+"""These three Instance labels announce an interruption. Their value is a time in Unix seconds."""
 
 
 class NodeOverrides(Struct):
-    """How a node class makes an instance differ from its type; amounts as in ``resources``."""
+    """The values that a node class sets in place of the instance type's own.
+
+    Amounts are in millicores for cpu and in whole units otherwise.
+    """
 
     labels: dict[str, str] | None = None
     capacity: dict[str, int] | None = None
@@ -127,9 +130,10 @@ class InstanceSpec(Struct):
 
 
 class InstanceStatus(Struct):
-    """``phase``: Pending, Running, Stopping, Stopped, ShuttingDown or Terminated.
+    """The state of a simulated instance.
 
-    ``restarts``: how often it was powered on after a stop.
+    ``phase`` is Pending, Running, Stopping, Stopped, ShuttingDown or Terminated. ``restarts``
+    counts how often the instance was powered on after a stop.
     """
 
     phase: str = "Pending"

@@ -1,8 +1,9 @@
-"""The Disruption resource (``unmoor.dev/v1alpha1``): a persisted command and its progress.
+"""The Disruption resource (``unmoor.dev/v1alpha1``), which stores a command and its progress.
 
-Creating the object commits the command. It is written before any effect that depends on it, so a
-restarted controller can resume. Nodes carry its name in an annotation that is set in the same patch
-as the cordon. A bounded number of finished Disruptions is kept as history.
+A command is a decision to delete or replace nodes. Its Disruption is created before anything is
+changed, so a restarted controller can resume. Nodes carry the Disruption's name in an annotation
+that is set in the same patch as the cordon. A bounded number of finished Disruptions is kept as
+history.
 """
 
 from __future__ import annotations
@@ -22,15 +23,15 @@ class DisruptionPhase(StrEnum):
     """The progress of a command. The last two phases are final."""
 
     PENDING = "Pending"
-    """Recorded. Any node that it has changed carries its annotation."""
+    """The command is stored. Any node that it has already changed is annotated with its name."""
     LAUNCHING = "Launching"
-    """Replacements are created and awaited until they can take pods."""
+    """The command creates its replacements and waits until they can take pods."""
     DELETING = "Deleting"
     """Validation has passed: the nodes are cordoned and their deletion is requested."""
     WORKLOAD_RECOVERY = "Settling"
     """The nodes are gone, but not all evicted workloads are ready again (R3)."""
     OBSERVED = "Observed"
-    """Recorded but not executed. It stays in this phase while the decision still holds."""
+    """The command is only reported, not executed. It stays here while the decision is valid."""
     SUCCEEDED = "Succeeded"
     CANCELLED = "Cancelled"
 
@@ -40,7 +41,7 @@ class DisruptionPhase(StrEnum):
 
 
 class DisruptedNode(Struct):
-    """A node of a command. The UID tells it from a re-created node of the same name."""
+    """A node that a command removes. The UID distinguishes it from a later node of that name."""
 
     name: str
     uid: str
@@ -59,7 +60,7 @@ class MovedOwner(Struct):
 
 
 class EvictionPriority(Struct):
-    """An owner whose pods are evicted early, since other pods could take the only node that fits.
+    """An owner whose pods are evicted early, before other pods can take the only node they fit on.
 
     The lowest batch (``turn`` in JSON) is evicted first; pods of unlisted owners are evicted last.
     """
@@ -88,12 +89,15 @@ class ReplacementSpec(Struct):
 
 
 class DisruptionSpec(Struct):
-    """The decision. Immutable after creation.
+    """What a command does and why. The spec never changes after creation.
 
-    ``action``: "delete" or "replace". ``summary`` and ``replacement_summary``: for display.
-    ``is_observed``: recorded but not executed. ``saving_per_hour``: in USD, "" if unknown.
-    ``moves``: expected placements, from ``node/NAME`` or ``machine/NAME`` to ``namespace/name``,
-    truncated to fit the object. ``moved_pods``: their total number.
+    ``action``: "delete" or "replace".
+    ``summary``, ``replacement_summary``: short lists of the nodes and replacements, for display.
+    ``is_observed``: the command is only reported, not executed.
+    ``saving_per_hour``: in USD, "" if unknown.
+    ``moves``: the pods (``namespace/name``) expected on each ``node/NAME`` or ``machine/NAME``,
+    truncated to limit the object's size.
+    ``moved_pods``: the number of pods to evict, including those left out of ``moves``.
     """
 
     method: str = ""
@@ -111,7 +115,10 @@ class DisruptionSpec(Struct):
 
 
 class ExclusionReason(StrEnum):
-    """Why a node was dropped from a command. All but ``INELIGIBLE`` start a cooldown."""
+    """Why a node was dropped from a command.
+
+    Every reason except ``INELIGIBLE`` keeps the node from being disrupted again for a while.
+    """
 
     UNCORDONED = "Uncordoned"
     """A user uncordoned it."""
@@ -153,11 +160,12 @@ class ActualCosts(Struct):
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
-    ``excluded``: nodes dropped from the command, by name. ``phase_since``: start of the phase, so
-    that timeouts survive a restart. ``launched``: UIDs of created replacements, by name; one that
-    disappears is not created again. ``moved``: owners whose pods were bound to the nodes between
-    creation and validation. ``unschedulable``: replacement pods that fit on no node, by owner UID.
-    ``evict_first``: owners whose pods must be scheduled before others are evicted.
+    ``excluded``: the nodes dropped from the command, by name.
+    ``phase_since``: when the phase began. It is stored so that timeouts survive a restart.
+    ``launched``: the UIDs of created replacements, by name. One that disappears is not re-created.
+    ``moved``: the owners of pods that were bound to the nodes between creation and validation.
+    ``unschedulable``: the replacement pods that fit on no node, by owner UID.
+    ``evict_first``: the owners whose pods must be scheduled before other pods are evicted.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -185,7 +193,10 @@ class Disruption(Object):
 
     @property
     def is_observed(self) -> bool:
-        """Recorded but not executed. Either the spec or the phase suffices, in case of edits."""
+        """Whether the command is only reported, not executed.
+
+        Either the spec or the phase is enough, in case someone has edited the other.
+        """
         return self.spec.is_observed or self.phase is DisruptionPhase.OBSERVED
 
     @property
@@ -198,7 +209,9 @@ class Disruption(Object):
 
     @property
     def sort_key(self) -> tuple[datetime, datetime, str]:
-        """Chronological order by the API server's clock, since the local clock may jump."""
+        """A key that sorts by creation time, which the API server sets: the local clock may
+        jump.
+        """
         times = (self.metadata.creation_timestamp, self.status.finished_at)
         created, finished = (time or MIN_TIME for time in times)
         return created, finished, self.name
@@ -217,7 +230,7 @@ class Disruption(Object):
 
     @property
     def failed_validation(self) -> bool:
-        """Cancelled as a whole before any launch or deletion, and not by a user."""
+        """Whether the whole command was cancelled before any launch or deletion, not by a user."""
         reasons = {exclusion.reason for exclusion in self.status.excluded.values()}
         is_cancelled = self.phase is DisruptionPhase.CANCELLED
         return is_cancelled and bool(self.nodes) and reasons <= {ExclusionReason.INELIGIBLE}
@@ -229,7 +242,9 @@ class Disruption(Object):
 
     @property
     def moved(self) -> tuple[MovedOwner, ...]:
-        """The owners of the evicted pods, as of both creation and validation."""
+        """The owners of the pods to evict: those known at creation, then any found at
+        validation.
+        """
         return (*self.spec.moved, *self.status.moved)
 
     @property

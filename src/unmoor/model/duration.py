@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 MAX_TEXT_CHARS = 128
-"""Bounds the parsing time."""
+"""Longer text is rejected, so that parsing cannot take long."""
 MAX_DURATION_NS = 2**63 - 1
 """The longest Go duration, about 292 years."""
 

@@ -1,4 +1,4 @@
-"""Request and result types of fencing plug-ins."""
+"""Request and result types of fencing plug-ins, which report whether a host is powered off."""
 
 from __future__ import annotations
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from math import floor, log10
 
 MIN_DIGITS = 4
-"""Minimum significant digits and decimals, so that a small price never prints as zero."""
+"""Prices keep this many decimals, or significant digits if small, so none prints as zero."""
 UNKNOWN = "unknown"
 HOURS_PER_MONTH = 730
 CENTS_BELOW_USD = 10
@@ -28,13 +28,13 @@ def round_usd(amount: float) -> float:
 
 
 def format_usd_per_h(price: float | None, book: str = "") -> str:
-    """Format an hourly price (None: unknown) with the name of its price book."""
+    """Format an hourly price, or None as unknown. ``book`` names the source of the price."""
     text = f"price {UNKNOWN}" if price is None else f"{format_usd(price)} USD/h"
     return f"{text} ({format_price_book(book)})" if book else text
 
 
 def format_price_book(name: str) -> str:
-    """Reword a price book's name for people. Annotations and JSON keep the released spelling."""
+    """Return a price book's name for display. Annotations and JSON keep the older spelling."""
     return name.replace("catalogue ", "catalog ").replace("spot assumed", "spot estimated")
 
 

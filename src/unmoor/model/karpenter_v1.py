@@ -30,7 +30,7 @@ class FlexibleRequirement(NodeSelectorRequirement):
 
 
 class NodeClaimSpec(Struct):
-    """The spec of a NodeClaim or of a NodePool's template. ``kubelet``: v1beta1 only."""
+    """The spec of a NodeClaim or of a NodePool's template. Only v1beta1 has ``kubelet``."""
 
     taints: tuple[Taint, ...] = ()
     startup_taints: tuple[Taint, ...] = ()
@@ -43,7 +43,7 @@ class NodeClaimSpec(Struct):
 
 
 class NodeClaimStatus(MachineStatus):
-    """A Machine's status, with shorter condition types."""
+    """A NodeClaim's status. Its condition types lack the "Machine" prefix of a Machine's."""
 
     last_pod_event_time: datetime | None = None
 
@@ -72,8 +72,9 @@ class NodePoolBudget(Struct):
 
 
 class NodePoolDisruption(Struct):
-    """A NodePool's disruption settings. ``expire_after``: v1beta1 only; v1 has it in the
-    template.
+    """A NodePool's disruption settings.
+
+    Only v1beta1 has ``expire_after`` here. In v1 it is part of the template.
     """
 
     consolidation_policy: str = "WhenEmptyOrUnderutilized"
@@ -99,7 +100,7 @@ class NodePool(Object):
 
 
 class SelectorTerm(Struct):
-    """One alternative of a selector; ``alias`` is ``family@version`` of an image."""
+    """One of a selector's alternative terms. ``alias`` names an image as ``family@version``."""
 
     tags: dict[str, str] = field(default_factory=dict)
     id: str = ""
@@ -108,7 +109,7 @@ class SelectorTerm(Struct):
 
 
 class RootedMapping(BlockDeviceMapping):
-    """``root_volume`` marks the volume that holds the kubelet's directory."""
+    """A block device mapping. ``root_volume`` marks the volume with the kubelet's directory."""
 
     root_volume: bool | None = None
 
@@ -120,7 +121,7 @@ class NodeClassStatus(AWSNodeTemplateStatus):
 
 
 class EC2NodeClassSpec(AWSNodeTemplateSpec):
-    """An AWSNodeTemplate's fields, with terms in place of selectors."""
+    """An AWSNodeTemplate's fields, with lists of selector terms in place of selector maps."""
 
     subnet_selector_terms: tuple[SelectorTerm, ...] = ()
     security_group_selector_terms: tuple[SelectorTerm, ...] = ()

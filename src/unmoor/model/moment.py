@@ -16,13 +16,13 @@ MINUTE = 60 * SECOND
 HOUR = 60 * MINUTE
 MICROSECOND = timedelta(microseconds=1)
 MAX_DOUBLINGS = 30
-"""Bounds the exponent of a backoff."""
+"""A backoff doubles at most this many times."""
 MIN_TIME = datetime.min.replace(tzinfo=UTC)
 MAX_TIME = datetime.max.replace(tzinfo=UTC)
 
 
 class Moment(msgspec.Struct, frozen=True):
-    """``wall``: aware UTC time. ``mono``: monotonic seconds."""
+    """One reading of both clocks. ``wall`` is aware UTC time and ``mono`` is monotonic seconds."""
 
     wall: datetime
     mono: float
@@ -36,7 +36,10 @@ class Moment(msgspec.Struct, frozen=True):
         return self.after((wall - self.wall).total_seconds())
 
     def until_tick_s(self, period_s: float, min_s: float = 0.0) -> float:
-        """Seconds, at least ``min_s``, until the wall clock is at a multiple of the period."""
+        """Return the seconds until the next wall-clock multiple of ``period_s``.
+
+        Multiples that are less than ``min_s`` away are skipped.
+        """
         now, period = (self.wall - MIN_TIME) // MICROSECOND, max(round(period_s * 1e6), 1)
         ticks = max(now // period + 1, -(-(now + round(min_s * 1e6)) // period))
         return (ticks * period - now) / 1e6
@@ -50,8 +53,8 @@ class Moment(msgspec.Struct, frozen=True):
     def is_recent(self, wall: datetime | None, within_s: float) -> bool:
         """True when less than ``within_s`` seconds have passed since ``wall``.
 
-        A skewed clock may have written a future time; one that is ``within_s`` or more ahead is
-        ignored.
+        A future time, which a skewed clock may have written, also counts as recent unless it is
+        ``within_s`` or more ahead.
         """
         return wall is not None and abs((self.wall - wall).total_seconds()) < within_s
 

@@ -51,9 +51,9 @@ EPHEMERAL_TAINTS: tuple[tuple[str, str], ...] = (
     (UNREACHABLE, "NoSchedule"),
     (UNINITIALIZED, "NoSchedule"),
 )
-"""(key, effect) of taints that are removed automatically, whatever their value.
+"""The (key, effect) of taints that Kubernetes removes by itself, whatever their value.
 
-Scheduling ignores them until they are overdue.
+The scheduling simulation ignores them unless the node has been unready for too long.
 """
 STARTING_NODE_TAINTS: tuple[tuple[str, str], ...] = (
     *EPHEMERAL_TAINTS,
@@ -61,7 +61,7 @@ STARTING_NODE_TAINTS: tuple[tuple[str, str], ...] = (
     (UNREACHABLE, "NoExecute"),
     (NETWORK_UNAVAILABLE, "NoSchedule"),
 )
-"""The same for a node that is not initialized, which it becomes only when they are gone."""
+"""The taints that are expected on a starting node. It is initialized only once they are gone."""
 
 # Kubernetes priority classes that a drain evicts last (R19).
 SYSTEM_CLUSTER_CRITICAL = "system-cluster-critical"
@@ -80,38 +80,45 @@ ON_DEMAND = "on-demand"
 CONTROLLER_MANAGED_ATTACH = "volumes.kubernetes.io/controller-managed-attach-detach"
 """On a Node: kube-controller-manager attaches and detaches its volumes."""
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
-"""On a claim: the node that its volume is being provisioned for."""
+"""On a PVC: the node that its volume is being provisioned for."""
 BIND_COMPLETED = "pv.kubernetes.io/bind-completed"
-"""On a claim: the PV controller has completed the binding."""
+"""On a PVC: the PV controller has completed the binding."""
 DEFAULT_STORAGE_CLASS = "storageclass.kubernetes.io/is-default-class"
 DO_NOT_EVICT = "karpenter.sh/do-not-evict"
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 LINKED = "karpenter.sh/linked"
 PROVISIONER_HASH = "karpenter.sh/provisioner-hash"
-"""Hash of the static fields: current on a Provisioner, as of creation on a Machine."""
+"""The hash of a Provisioner's static fields, whose change causes drift.
+
+A Provisioner carries its current hash, and a Machine the hash from when it was created.
+"""
 NODE_TEMPLATE_HASH = "karpenter.k8s.aws/nodetemplate-hash"
-"""The same for an AWSNodeTemplate."""
+"""Like ``PROVISIONER_HASH``, for the static fields of an AWSNodeTemplate."""
 VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
-"""On a Node: mirrors its Machine's conditions (R14). unmoor writes only the next two values."""
+"""On a Node: mirrors its Machine's conditions (R14). unmoor writes only "expired" or "drifted"."""
 DISRUPTION_EXPIRED, DISRUPTION_DRIFTED = "expired", "drifted"
 KARPENTER_MANAGED_BY = "karpenter.sh/managed-by"
 EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
 
 TERMINATION_FINALIZER = "karpenter.sh/termination"
-"""On Nodes and Machines. Karpenter uses it too, so never act on an unmanaged Machine's node."""
+"""The finalizer of Nodes and Machines.
+
+Karpenter uses it too, so never act on the node of a Machine that unmoor does not manage.
+"""
 
 # cluster-autoscaler annotations.
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
 
-# Fields that v1alpha5 lacks, on objects converted for a plan (docs/input.md).
+# Annotations on the Provisioners and Machines that a plan converts from NodePools and node groups.
+# They hold the fields that v1alpha5 lacks (docs/input.md).
 CONVERTED_FROM = "converted.unmoor.dev/from"
-"""On a Provisioner or Machine: one of the next two."""
+"""On a Provisioner or Machine: whether it was converted from a "NodePool" or a "NodeGroup"."""
 FROM_NODE_POOL, FROM_NODE_GROUP = "NodePool", "NodeGroup"
 NODE_LABELS = "converted.unmoor.dev/node-labels"
 """On a Provisioner: node labels that ``spec.labels`` may not hold, as ``key=value,key=value``."""
 CONSOLIDATE_AFTER = "converted.unmoor.dev/consolidate-after"
-"""On a Provisioner: how long after its last pod event a node may be consolidated; a duration."""
+"""On a Provisioner: how long a node must go without a pod event before it may be consolidated."""
 LAST_POD_EVENT = "converted.unmoor.dev/last-pod-event"
 """On a Machine: when a pod was last added to or removed from its node (RFC 3339)."""
 EXPIRE_AFTER = "converted.unmoor.dev/expire-after"
@@ -131,7 +138,7 @@ MANAGED_BY = "unmoor.dev/managed-by"
 LAUNCH_ATTEMPT = "unmoor.dev/launch-attempt"
 """On a Machine: the number of the launch attempt, written before the cloud is called."""
 STATIC_FIELDS = "unmoor.dev/made-from"
-"""On a Machine: each static field as it was when its hashes were written, as JSON."""
+"""On a Machine: the field values that its drift hashes were computed from, as JSON."""
 CREATED_FOR = "unmoor.dev/made-for"
 """On a Machine: the pods that it was created for, as comma-separated "namespace/name"."""
 REPLACEMENT_FOR = "unmoor.dev/replacement-for"
@@ -147,25 +154,32 @@ PRICE_BOOK = "unmoor.dev/price-book"
 DISRUPTION = "unmoor.dev/disruption"
 """On a Node: the name of the Disruption that acts on it, set in the same patch as the cordon."""
 CORDONED = "unmoor.dev/cordoned"
-"""On a Node that unmoor cordoned: the command's name, "termination", "apply" or "shutdown"."""
+"""On a Node that unmoor cordoned: which part of unmoor set the cordon.
+
+The value is a Disruption's name, "termination", "apply" or "shutdown".
+"""
 SHUTDOWN_CLAIM = "shutdown"
-"""The value of ``unmoor.dev/cordoned`` with a cordon that the agent removes."""
+"""The value of ``unmoor.dev/cordoned`` when the shutdown agent set the cordon and will remove
+it.
+"""
 SHUTTING_DOWN = "unmoor.dev/shutting-down"
-"""The taint that the agent sets on its Node during a shutdown."""
+"""The taint that the shutdown agent sets on its Node during a shutdown."""
 SHUTDOWN_CONFIG = "unmoor.dev/shutdown-config"
-"""On a Node: JSON, its agent's grace periods by priority and logind's inhibitor limit."""
+"""On a Node: its shutdown agent's grace periods by priority and logind's delay limit, as JSON."""
 MOVED = "unmoor.dev/moved"
-"""On a Node that ``unmoor apply`` drains: JSON, the owners whose pods must be ready again."""
+"""On a Node that ``unmoor apply`` drains: the owners whose pods must become ready again, as
+JSON.
+"""
 PLAN = "unmoor.dev/plan"
 """On a Disruption that ``unmoor apply`` has created: the digest of its plan."""
 SOFT_TAINT = "unmoor.dev/going-soon"
-"""The PreferNoSchedule taint that keeps replacement pods off likely next candidates."""
+"""The PreferNoSchedule taint that keeps new pods off the nodes likely to be disrupted next."""
 OUT_OF_SERVICE_RECORD = "unmoor.dev/out-of-service"
-"""On a Node with the out-of-service taint: JSON, its author, time and evidence."""
+"""On a Node with the out-of-service taint: who set it, when and on what evidence, as JSON."""
 BUDGETS = "unmoor.dev/budgets"
 """On a Provisioner: its disruption budgets, as a JSON list."""
 PAUSED = "unmoor.dev/paused"
-"""On a Provisioner or Node: pauses disruption; may give author, reason and end time."""
+"""On a Provisioner or Node: pauses disruption. The value may say who, why and until when."""
 OBSERVE = "unmoor.dev/observe"
 """On a Provisioner: commands for its nodes are recorded but not executed."""
 OBSERVED = "unmoor.dev/observed"
@@ -173,15 +187,16 @@ OBSERVED = "unmoor.dev/observed"
 RECLAIM_AT = "unmoor.dev/reclaim-at"
 """On a Machine, after a spot warning: when the cloud reclaims its instance (RFC 3339)."""
 DRAIN_DEADLINE = "unmoor.dev/drain-deadline"
-"""On a Node: when its drain is forced: a time (RFC 3339), or a duration from its deletion."""
+"""On a Node: when its drain is forced, as a time (RFC 3339) or a duration after its deletion."""
 
 TRUE = "true"
 """The only value that enables an annotation or label; "True" and "1" do not."""
 LIFECYCLE_LABELS: Mapping[str, str] = {REGISTERED: TRUE, INITIALIZED: TRUE}
 """The labels that every managed node gets while it starts."""
 FALSE = "false"
-"""The only non-empty value that disables one of unmoor's blocking annotations. Any other value
-blocks disruption, which is the safe reading of a typo.
+"""The only non-empty value that turns off an unmoor annotation that blocks disruption.
+
+Any other value still blocks it, so that a typo is harmless.
 """
 
 _AWS_INSTANCE_LABELS = (
@@ -357,14 +372,15 @@ def is_restricted_tag(key: str) -> bool:
 
 
 MAX_COMPARED_CHARS = 200
-"""Far longer than any valid name."""
+"""``closest_match`` skips longer input. The limit is far above the length of any valid name."""
 
 
 def closest_match(name: str, choices: Iterable[str]) -> str:
     """Return the choice that ``name`` is probably a typo of, "" if none is close.
 
     Close means that one contains the other, or that fewer than a fifth of the characters differ.
-    Ties are broken by name. Overlong input is not compared, since this runs in every pass.
+    Ties are broken by name. Very long input is not compared, because this runs each time the
+    cluster is evaluated.
     """
     if len(name) > MAX_COMPARED_CHARS:
         return ""

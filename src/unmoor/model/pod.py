@@ -1,4 +1,4 @@
-"""Released import path, kept for compatibility (docs/compatibility.md)."""
+"""Keeps an import path of an earlier release working (docs/compatibility.md)."""
 
 from unmoor.model.core.pod import Pod, PodSpec, PodStatus
 

@@ -18,9 +18,9 @@ MILLI = 10**6
 MAX_QUANTITY = (2**63 - 1) * NANO
 """The largest quantity, in nano units; larger ones are capped."""
 MAX_TEXT_CHARS = 256
-"""Bounds the parsing time."""
+"""Longer text is rejected, so that parsing cannot take long."""
 MAX_CACHE_ENTRIES = 8192
-"""A cluster typically uses a few hundred distinct quantity strings."""
+"""The size of the parse cache. A cluster typically uses a few hundred distinct quantities."""
 
 _DECIMAL = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
 _BINARY = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
@@ -30,7 +30,7 @@ _SYNTAX = re.compile(
     r"(?:[eE](?P<exponent>[+-]?[0-9]+)|(?P<suffix>[KMGTPE]i|[numkMGTPE]?))"
 )
 _MAX_EXPONENT = 2 * MAX_TEXT_CHARS
-"""Beyond this exponent, every accepted text yields the cap or the smallest quantity."""
+"""Exponents are clamped to this. Larger ones would give the same capped or smallest quantity."""
 
 _HINT = (
     "use a number with an optional suffix (n, u, m, k, M, G, T, P, E or Ki to Ei), e.g. 500m or 2Gi"

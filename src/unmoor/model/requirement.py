@@ -44,7 +44,7 @@ class RequirementError(ValueError):
 class NodeSelectorRequirement(Struct):
     """A requirement in API form (core/v1 NodeSelectorRequirement).
 
-    Any text decodes; it is validated separately.
+    Decoding accepts any strings. They are validated separately.
     """
 
     key: str = ""

@@ -1,9 +1,9 @@
 """Arithmetic on resource lists.
 
 Amounts are integers: cpu in millicores, everything else in base units (bytes, pods, devices),
-rounded up as in the API. They are clamped to :data:`MAX_AMOUNT`, so that the engine's 64-bit arrays
-cannot overflow into a false fit (N22). A request at the limit fits nowhere, since its real size is
-unknown.
+rounded up as in the API. They are clamped to :data:`MAX_AMOUNT`, so that an overflow in the
+engine's 64-bit arrays cannot make a pod appear to fit (N22). A request of ``MAX_AMOUNT`` fits
+nowhere, since its real size is unknown.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ EPHEMERAL_STORAGE = "ephemeral-storage"
 PODS = "pods"
 
 MAX_AMOUNT = 2**62 - 1
-"""The largest amount in either direction: the sum and difference of any two are 64-bit integers."""
+"""The largest absolute amount. The sum or difference of any two amounts still fits in 64 bits."""
 
 MILLI_CORES = 1000
 MAX_DISPLAY_DIGITS = 4

@@ -23,9 +23,9 @@ BOUND_PATTERN = "0*[0-9]{1,18}"
 BOUND_DESCRIPTION = "one non-negative integer of at most 18 digits"
 MAX_LABELS = 100
 MAX_TAINTS = 100
-"""In each of taints and startupTaints."""
+"""The limit applies to ``taints`` and to ``startupTaints`` separately."""
 MAX_REQUIREMENTS = 100
-"""The API server requires these limits to bound the cost of CEL rules."""
+"""The API server requires these three limits to bound the cost of the CRDs' CEL rules."""
 MAX_SHOWN_CHARS = 200
 """How much of a user's value a message repeats; an API object may hold a megabyte."""
 

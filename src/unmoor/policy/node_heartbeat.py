@@ -1,8 +1,8 @@
 """Evidence that a node's machine is running, independent of the cloud API.
 
-A cloud that does not find a machine may have been queried in the wrong account or region. A renewed
-kubelet Lease, or a fencing plug-in that reports power on, is stronger evidence. A missing heartbeat
-never proves that a machine is gone.
+If the cloud does not find an instance, unmoor may have queried the wrong account or region. A
+renewed kubelet Lease, or a fencing plug-in that reports the power as on, overrules that answer. A
+missing heartbeat never proves that a machine is gone.
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ from unmoor.model.state.snapshot import View
 
 
 def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
-    """Return a clause with evidence that the machine is running, or ""."""
+    """Return a phrase that says why the machine is known to be running, or "" if nothing shows
+    that.
+    """
     for node in view.nodes_by_provider_id(provider_id):
         if _is_lease_renewed(view, node, moment):
             return f"the kubelet of node {node.name} is renewing its Lease"
@@ -30,11 +32,11 @@ def find_liveness_evidence(view: View, provider_id: str, moment: Moment) -> str:
 
 
 def _is_lease_renewed(view: View, node: Node, moment: Moment) -> bool:
-    """Return whether Ready is True or False and the Lease was renewed recently.
+    """Return whether the kubelet renewed its Lease recently and the Ready condition is not Unknown.
 
-    The control plane sets Ready to Unknown within a minute, by its own clock. The Lease uses the
-    node's clock, so the threshold (``timing.heartbeatTimeout``) is generous; it matters only if
-    nothing updates the condition.
+    The control plane sets Ready to Unknown within a minute of the last heartbeat. The Lease's
+    timestamp comes from the node's clock, which may be skewed, so ``timing.heartbeatTimeout`` is
+    generous. That timeout matters only if nothing updates the condition.
     """
     lease = view.get(LEASES, node.name, names.NODE_LEASES)
     renewed_at = None if lease is None else lease.spec.renew_time

@@ -30,7 +30,9 @@ from unmoor.policy.verdict import Method
 
 SETTING = "unmoor.observe"
 MAX_ACTIVE_OBSERVED = 200
-"""Caps the active observed commands, since every pass simulates all of them."""
+"""The maximum number of active observed commands. Every disruption pass must simulate all of
+them.
+"""
 METHOD_CONDITIONS = frozenset({MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY})
 """The Machine conditions that trigger disruption methods."""
 

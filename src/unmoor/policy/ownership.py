@@ -1,8 +1,9 @@
 """Decides whether this controller manages a node or a machine.
 
-The finalizer ``karpenter.sh/termination`` is shared with Karpenter, so it proves nothing. A Machine
-is managed if it has the managed-by annotation and belongs to the configured cloud. With another
-provider ID scheme, its state is unknown and must never be treated as gone.
+The finalizer ``karpenter.sh/termination`` does not show ownership, because Karpenter uses it too. A
+Machine is managed if it has the managed-by annotation and belongs to the configured cloud. If its
+provider ID names another cloud, the state of its instance is unknown, and it must never be treated
+as gone.
 
 ``unmoor drain`` and ``unmoor rescue`` act on nodes that the user names and skip this check.
 """
@@ -19,7 +20,9 @@ from unmoor.model.kinds import MACHINES
 from unmoor.model.state.snapshot import OperatorIdentity, View
 
 MAX_LISTED_OWNERS = 3
-"""Number of other cluster names in a message, those with the most machines first."""
+"""The maximum number of other clusters that a warning names. Those with the most machines come
+first.
+"""
 
 
 def get_scheme(provider_id: str) -> str:
@@ -40,9 +43,10 @@ def has_managed_by_annotation(annotations: dict[str, str], identity: OperatorIde
 
 
 def is_managed_machine(machine: Machine, identity: OperatorIdentity) -> bool:
-    """Return whether the annotation names this cluster and the scheme, if set, matches.
+    """Return whether the machine is annotated for this cluster and belongs to the configured cloud.
 
-    Without a cloud no machine is managed, since its instance cannot be launched or queried.
+    A machine without a provider ID needs only the annotation. If no cloud is configured, no machine
+    is managed, since its instance cannot be launched or queried.
     """
     has_cloud = bool(identity.scheme)
     is_annotated = has_managed_by_annotation(machine.metadata.annotations, identity)
@@ -50,7 +54,10 @@ def is_managed_machine(machine: Machine, identity: OperatorIdentity) -> bool:
 
 
 def is_managed_node(view: View, node: Node) -> bool:
-    """Return whether all the node's Machines are managed, or it has none and is annotated."""
+    """Return whether all the node's Machines are managed.
+
+    A node without a Machine is managed if it has the managed-by annotation itself.
+    """
     if not is_managed_scheme(node.provider_id, view.identity):
         return False
     machines = view.machines_by_provider_id(node.provider_id)

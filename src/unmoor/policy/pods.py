@@ -59,11 +59,12 @@ def describe_unreadable(key: Key, problem: str) -> str:
 
 
 class StuckPodTimeouts(msgspec.Struct, frozen=True):
-    """A terminating pod is stuck ``after_s`` past its grace period, on both clocks.
+    """When a terminating pod counts as stuck: ``after_s`` past its grace period, by both the wall
+    clock and the monotonic clock.
 
     ``first_seen`` maps pod UIDs to the monotonic time at which they were first seen terminating; a
-    missing pod starts now. If it is None, only the wall clock is used, which suffices for callers
-    that delete nothing.
+    pod that is not listed counts as first seen now. If it is None, only the wall clock is used,
+    which suffices for callers that delete nothing.
     """
 
     after_s: float

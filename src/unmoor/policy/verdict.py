@@ -37,7 +37,7 @@ class Method(StrEnum):
 class Reason(StrEnum):
     """Why an action is blocked, delayed or taken. Every value is used and tested.
 
-    A value has a docstring only if its message is assembled from several parts.
+    A value has a docstring only if its verdict's message is assembled from several parts.
     """
 
     # The node is not a candidate.
@@ -49,28 +49,36 @@ class Reason(StrEnum):
     LABEL_MISSING = "label-missing"
     PROVISIONER_MISSING = "provisioner-missing"
     PROVISIONER_INVALID = "provisioner-invalid"
-    """The invalid field, its value and the remedy."""
+    """The provisioner is invalid. The message gives the field, its value and the remedy."""
     SHUTTING_DOWN = "shutting-down"
-    """The node is shutting down or may be rebooting, and until when it is skipped."""
+    """The node is shutting down or may be rebooting. For a reboot, the message says until when it
+    is skipped.
+    """
     NOMINATED = "nominated"
     MANUALLY_UNCORDONED = "taken-back"
-    """A user uncordoned the node during a command, and until when it is skipped."""
+    """A user uncordoned the node during a command. The message says until when it is skipped."""
     NODE_UPDATE_REJECTED = "write-refused"
-    """The API server rejected a node update: the error, and how the command continues."""
+    """The API server rejected a node update. The message gives the error, and how the command
+    continues.
+    """
     DO_NOT_EVICT = "do-not-evict"
     AWAITING_NEXT_COMMAND = "next-command"
     CIRCUIT_BREAKER_OPEN = "braked"
     """A cluster-wide condition stops all disruption methods."""
     PAUSED = "paused"
-    """The cluster, provisioner or node is paused: by whom, why and until when."""
+    """The cluster, provisioner or node is paused. The message says by whom, why and until when."""
     OBSERVED = "observed"
     """The command is only recorded, not executed, or has been recorded already."""
     BUDGET_EXHAUSTED = "budget-spent"
     """The provisioner's disruption budget is exhausted."""
     CONCURRENCY_LIMIT = "at-limit"
-    """A limit on concurrent disruptions is reached: the setting, its value and the usage."""
+    """A limit on concurrent disruptions is reached. The message gives the setting, its value and
+    the usage.
+    """
     NODE_POOL_CONSTRAINT = "pool-bound"
-    """It would violate a NodePool's minValues or limits.nodes, or a node group's minimum."""
+    """The command would violate a NodePool's minValues or limits.nodes, or a node group's minimum
+    size.
+    """
     # Emptiness.
     NOT_CONFIGURED = "not-configured"
     NOT_EMPTY = "not-empty"
@@ -92,9 +100,11 @@ class Reason(StrEnum):
     # Consolidation.
     DO_NOT_CONSOLIDATE = "do-not-consolidate"
     UNDERUTILIZED = "underutilized"
-    """The node can be consolidated: what that requires and saves."""
+    """The node can be consolidated. The message says what that requires and saves."""
     PODS_UNSCHEDULABLE = "no-place"
-    """A pod would not fit elsewhere, or is predicted to stay Pending: the pod and the cause."""
+    """A pod would not fit elsewhere, or is predicted to stay Pending. The message gives the pod and
+    the cause.
+    """
     TOO_MANY_REPLACEMENTS = "needs-machines"
     NOT_CHEAPER = "not-cheaper"
     PRICE_UNKNOWN = "price-unknown"
@@ -102,19 +112,23 @@ class Reason(StrEnum):
     LOW_SAVINGS_OR_COOLDOWN = "not-worth-it"
     """A replacement would save too little, or move a workload again."""
     VALIDATION_BACKOFF = "withdrawn"
-    """The same command failed validation: how often, the last reason, and the next retry."""
+    """The same command recently failed validation. The message gives the count, the last reason and
+    the next retry.
+    """
     # A command is waiting or has ended.
     COMMAND_RUNNING = "command-running"
-    """A command is running: its name, and what it is waiting for."""
+    """A command is running. The message gives its name, and what it is waiting for."""
     WORKLOADS_RECOVERING = "pods-settling"
     RECOVERY_ABANDONED = "settling-given-up"
-    """Moved pods that are no longer waited for, and why."""
+    """The command has stopped waiting for some moved pods to become ready. The message says why."""
     CANCELLED_BY_UNCORDON = "cancelled-by-uncordon"
-    """A user cancelled a command by uncordoning its nodes: the command and the nodes."""
+    """A user cancelled a command by uncordoning its nodes."""
     VALIDATION_FAILED = "no-longer-right"
-    """A command failed validation: what changed since it was created."""
+    """A command failed validation. The message says what changed since it was created."""
     REPLACEMENT_FAILED = "replacement-failed"
-    """A replacement did not become ready: its name, the reason, and the next retry."""
+    """A replacement did not become ready. The message gives its name, the reason and the next
+    retry.
+    """
     ROLLED_BACK = "rolled-back"
     # A drain is waiting.
     LOAD_BALANCER = "load-balancer"
@@ -145,7 +159,7 @@ class Reason(StrEnum):
     FORCE_DETACHED = "force-detached"
     # Interruptions.
     INTERRUPTED = "interrupted"
-    """The interruption that the cloud announced for an instance."""
+    """The cloud announced an interruption of the instance."""
     MALFORMED_MESSAGE = "malformed-message"
     # Machine lifecycle.
     INVALID = "invalid"
@@ -165,18 +179,22 @@ class Reason(StrEnum):
     """The node's resources differ from those that its machine expected."""
     # Provisioning for pending pods.
     NOT_PROVISIONABLE = "not-provisionable"
-    """Why no node is launched for an unschedulable pod."""
+    """No node is launched for an unschedulable pod. The message says why."""
     TYPES_UNKNOWN = "types-unknown"
     PROVISIONER_SKIPPED = "provisioner-skipped"
     PLANNED = "planned"
     UNPLACEABLE = "unplaceable"
-    """The constraint that fails on the closest destination, and by how much."""
+    """A pod fits nowhere. The message says which constraint fails where it comes closest, and by
+    how much.
+    """
     CREATION_REJECTED = "creation-refused"
-    """The API server rejected the creation of a machine: the error and the next retry."""
+    """The API server rejected the creation of a machine. The message gives the error and the next
+    retry.
+    """
     PREFERENCE_RELAXED = "preference-given-up"
     MAY_HINDER_CONSOLIDATION = "may-hinder-consolidation"
     SETTINGS_INVALID = "settings-invalid"
-    """The invalid key, its value and the remedy."""
+    """A setting is invalid. The message gives the key, its value and the remedy."""
 
 
 class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -197,7 +215,9 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     event: str = ""
     is_warning: bool = False
     is_routine: bool = False
-    """An ordinary wait. It is not logged as a warning, whatever the type of its event."""
+    """The verdict reports an ordinary wait, so it is not logged as a warning even if its event is
+    one.
+    """
     is_blocking: bool = True
     """False if the verdict allows an action or only reports one."""
     also_publish_on: tuple[Ref, ...] = ()

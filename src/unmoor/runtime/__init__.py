@@ -1,4 +1,4 @@
-"""The asyncio runtime: ports, informers, work queue, reconcile loop and leader election.
+"""The asyncio runtime: I/O interfaces, informers, work queue, reconcile loop and leader election.
 
-It executes the decisions of the pure packages and holds no policy.
+It executes the decisions of the pure packages and makes none of its own.
 """

@@ -14,7 +14,7 @@ from unmoor.model.moment import Moment
 
 
 class SystemClock:
-    """The ``Clock`` port on real time."""
+    """The ``Clock`` implementation that uses real time."""
 
     def now(self) -> Moment:
         return Moment(wall=datetime.now(UTC), mono=asyncio.get_running_loop().time())
@@ -24,5 +24,7 @@ class SystemClock:
 
 
 def monotonic_s() -> float:
-    """Real time for progress lines, which need no event loop and ignore a virtual one."""
+    """Return real monotonic time, for progress output. It needs no event loop and is never
+    virtual.
+    """
     return time.monotonic()

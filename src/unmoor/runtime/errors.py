@@ -1,4 +1,4 @@
-"""Translates port errors into ``Problem`` values."""
+"""Translates API and cloud errors into ``Problem`` values."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _KIND_BY_CLOUD_ERROR = {
 
 
 def to_problem(err: PortError, ref: Ref | None = None) -> Problem:
-    """A 404 becomes NOT_FOUND only if its Status names ``ref`` itself."""
+    """Convert an error. A 404 becomes NOT_FOUND only if its Status names ``ref`` itself."""
     match err:
         case ApiError() if ref is not None and err.is_not_found(ref):
             return Problem(ProblemKind.NOT_FOUND, err.message, err.code)
@@ -49,13 +49,16 @@ def to_problem(err: PortError, ref: Ref | None = None) -> Problem:
 
 
 def should_read_back(problem: Problem) -> bool:
-    """False after throttling or Retry-After: the server is overloaded and has changed nothing."""
+    """Return whether to read the object again after a failed write.
+
+    After a 429 or a Retry-After it is not read: the server is overloaded and has changed nothing.
+    """
     is_busy = problem.kind is ProblemKind.TOO_MANY_REQUESTS
     return not is_busy and problem.retry_after_s is None
 
 
 def with_retry_after(read_problem: Problem | None, problem: Problem) -> Problem:
-    """Copy the Retry-After of a failed read-back into the original problem."""
+    """Return a write's ``problem`` with the Retry-After, if any, of the read that followed it."""
     if read_problem is None or read_problem.retry_after_s is None:
         return problem
     return msgspec.structs.replace(problem, retry_after_s=read_problem.retry_after_s)

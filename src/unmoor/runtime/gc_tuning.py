@@ -1,12 +1,13 @@
 """Keeps Python's cyclic garbage collector from stalling the controller.
 
 The initial list creates hundreds of thousands of live objects, and scanning them repeatedly costs
-more than creating them, so the collector is off until then. Do not use that in a process that runs
-many clusters.
+more than creating them, so the collector is off until that list is done. Do not pause it this way
+in a process that runs many clusters.
 
 A full collection stops all threads for most of a second and finds almost nothing. So during a pass
-only the young generations are collected, and the survivors are frozen afterwards (``gc.freeze``).
-To bound memory, a full collection runs whenever the heap has doubled since the last one.
+(an evaluation of the whole cluster) only the young generations are collected, and the survivors are
+frozen afterwards (``gc.freeze``). To bound memory, a full collection runs whenever the heap has
+doubled since the last one.
 """
 
 from __future__ import annotations
@@ -45,12 +46,10 @@ MIN_FROZEN_OBJECTS = 200_000
 
 
 class GcTuner:
-    """Keeps full garbage collections out of passes."""
+    """Prevents automatic full garbage collections while the whole cluster is being evaluated."""
 
     def __init__(self, min_frozen: int = MIN_FROZEN_OBJECTS) -> None:
-        """``min_frozen``: the heap size, in allocated blocks, below which no full collection
-        runs.
-        """
+        """No full collection runs while the heap has fewer than ``min_frozen`` allocated blocks."""
         self._min_frozen = min_frozen
         self._max_frozen: int | None = None
         self._lock = threading.Lock()
@@ -59,7 +58,7 @@ class GcTuner:
 
     @contextmanager
     def during_pass(self) -> Iterator[None]:
-        """Collect only young objects inside, and freeze the survivors. Passes may overlap."""
+        """Collect only young objects during the block, then freeze the rest. Blocks may overlap."""
         with self._lock:
             if not self._passes:
                 self._thresholds = gc.get_threshold()
@@ -72,12 +71,13 @@ class GcTuner:
                 self._passes -= 1
                 if not self._passes:
                     gc.set_threshold(*self._thresholds)
-                # Do this after every pass: with overlapping passes, the count may never reach zero.
+                # Freeze after every pass: if passes keep overlapping, there is no last one.
                 self._freeze()
 
     def _freeze(self) -> None:
         gc.freeze()
-        # gc.get_freeze_count() would walk every frozen object, and stop all threads meanwhile.
+        # Count allocated blocks, because gc.get_freeze_count() would stop all threads while it
+        # walks every frozen object.
         if self._max_frozen is not None and sys.getallocatedblocks() <= self._max_frozen:
             return
         if self._max_frozen is not None:

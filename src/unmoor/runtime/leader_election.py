@@ -34,7 +34,7 @@ _CONFLICT = 409
 
 
 class LeaseTimes(msgspec.Struct, frozen=True):
-    """Seconds. A holder that could not renew for ``renew_deadline_s`` stops acting."""
+    """The election's timings. A leader that cannot renew for ``renew_deadline_s`` stops acting."""
 
     duration_s: float = 15.0
     renew_deadline_s: float = 10.0
@@ -59,7 +59,7 @@ class LeaderElector:
         name: str = LEASE_NAME,
         times: LeaseTimes = LeaseTimes(),
     ) -> None:
-        """``identity`` must differ between instances."""
+        """``identity`` must be unique among the controller's replicas."""
         assert identity, "leader election needs a non-empty identity"
         self._api = api
         self._clock = clock
@@ -89,7 +89,7 @@ class LeaderElector:
         while True:
             started_at = self._clock.now().mono
             try:
-                # A later response would be useless.
+                # Time out early enough to try again before the renew deadline.
                 async with asyncio.timeout(self._times.renew_deadline_s / 2):
                     self._renewed_at = started_at if await self._try_acquire_or_renew() else None
             except (PortError, TimeoutError) as error:
@@ -112,7 +112,9 @@ class LeaderElector:
         return message
 
     async def release(self) -> None:
-        """Release the Lease on a clean stop, so that the next instance need not wait."""
+        """Release the Lease on a clean stop, so that the next leader need not wait for it to
+        expire.
+        """
         self._renewed_at = None
         if not self._has_written:
             return
@@ -138,7 +140,8 @@ class LeaderElector:
         spec = _lease_spec(lease)
         holder = spec.get("holderIdentity") or ""
         if holder == self._identity:
-            # A conflict raises without ending leadership: others may edit the Lease's labels.
+            # A conflict here raises but does not end leadership, because it may only mean that
+            # someone edited the Lease's labels.
             await self._write(lease, {})
             return True
         version = str(lease["metadata"]["resourceVersion"])

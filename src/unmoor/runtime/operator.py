@@ -1,6 +1,7 @@
 """Assembles one unmoor process: store, informers, leader election, loop and recorder.
 
-The same reconcilers run against a real cluster and in the simulator. The caller supplies the ports.
+The same reconcilers run against a real cluster and in the simulator. The caller supplies the ports:
+the API client, cloud provider, clock and other I/O.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ SETTINGS_DELETED_MESSAGE = (
     "deleted; the last settings stay in effect. To reset keys to their defaults, re-create it "
     "without them"
 )
-"""Logged because a user may delete the ConfigMap expecting to lift a pause."""
+"""This is logged because a user may delete the ConfigMap and expect that to end a pause."""
 
 WATCHED_KINDS: tuple[Resource[Any], ...] = (
     kinds.NODES,
@@ -74,7 +75,10 @@ OnLeadership = Callable[[bool], None]
 
 
 class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
-    """The ports of one process. ``jitter`` returns numbers from 0 to 1, seeded in simulations."""
+    """The I/O interfaces of one process.
+
+    ``jitter`` returns random numbers from 0 to 1, and is seeded in simulations.
+    """
 
     api: Api
     clock: Clock
@@ -84,14 +88,15 @@ class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
     fencing: Fencing | None = None
     interruptions: Interruptions | None = None
     urgent_executor: Executor | None = None
-    """For provisioning. None: it shares ``executor``."""
+    """The executor for provisioning. If it is None, provisioning shares ``executor``."""
     jitter: Callable[[], float]
 
 
 class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Per-process options. ``cluster`` overrides the cluster name in the settings.
 
-    ``is_observing``: observe mode, which changes no nodes and uses its own Lease.
+    With ``is_observing``, the process only reports decisions, changes no nodes and uses a separate
+    Lease.
     """
 
     identity: str = "unmoor"
@@ -118,7 +123,7 @@ class Operator:
         on_leadership: OnLeadership | None = None,
         on_lease_problem: Callable[[str], None] | None = None,
     ) -> None:
-        """Assemble the components without calling any port.
+        """Assemble the components without doing any I/O.
 
         ``report`` receives informer errors and rejected settings; ``on_lease_problem`` receives
         leader election errors.
@@ -170,7 +175,7 @@ class Operator:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self.informer.run(self.options.watched, self._watch_queries()))
                 await self.informer.wait_synced()
-                # Campaign only after the sync: a replica that cannot list must not hold the Lease.
+                # Join the election only now: a replica that cannot list must not hold the Lease.
                 self._on_leadership(self.leader is None)
                 if self.leader is not None:
                     tasks.create_task(
@@ -198,7 +203,8 @@ class Operator:
     def _reload_settings(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Apply changed settings; an invalid value keeps the last valid one.
 
-        Deleting the ConfigMap changes nothing, so that it can be re-created without a gap.
+        Deleting the ConfigMap changes nothing, so the settings stay in effect while it is
+        re-created.
         """
         key = (self.options.namespace, self.options.settings_name)
         config_map = new if new is not None else old

@@ -1,8 +1,8 @@
-"""The ports that adapters implement, and the errors that they may raise.
+"""The ports, which are the interfaces to external systems, and the errors that they may raise.
 
-The API and cloud ports each have a contract suite that runs against every implementation. Ports
-raise only the errors defined here. The interpreter handles those of effects; the informer, leader
-elector and recorder handle their own.
+The API and cloud ports each have a contract test suite that runs against every implementation.
+Ports raise only the errors defined here. The interpreter handles the errors that effects cause; the
+informer, leader elector and recorder handle their own.
 """
 
 from __future__ import annotations
@@ -84,9 +84,10 @@ CloudErrorKind: TypeAlias = Literal[
 class CloudError(PortError):
     """The cloud rejected a request and changed nothing. ``message`` is the cloud's own.
 
-    ``sold_out``: with "insufficient-capacity", the offerings known to be unavailable.
-    ``keeps_token``: a launch failed before the cloud checked its token, so an earlier call with
-    that token may have succeeded. The launch is retried with the same token.
+    For "insufficient-capacity", ``sold_out`` lists the offerings known to be unavailable.
+
+    ``keeps_token`` means that a launch failed before the cloud checked its idempotency token, so an
+    earlier call with that token may have succeeded. The launch is retried with the same token.
     """
 
     def __init__(
@@ -167,9 +168,9 @@ class DeleteOptions(msgspec.Struct, frozen=True):
 class Api(Protocol):
     """The Kubernetes API. Every method raises ApiError or Unreachable and nothing else.
 
-    Reading decodes to ``resource.type`` (use ``resource.raw()`` for plain JSON). Writing takes and
-    returns plain JSON. Preconditions (``metadata.uid``, ``metadata.resourceVersion``) travel in
-    the body, as the real API has it.
+    Lists and watches decode to ``resource.type`` (use ``resource.raw()`` for plain JSON). Writes
+    take and return plain JSON. Preconditions (``metadata.uid``, ``metadata.resourceVersion``) go in
+    the body, as in the real API.
     """
 
     async def list(
@@ -180,13 +181,19 @@ class Api(Protocol):
         limit: int = ...,
         continue_token: str = ...,
     ) -> ListPage[T]:
-        """One page; ``limit`` 0 means all. ``continue_token`` is the previous page's ``next``."""
+        """Return one page, or everything if ``limit`` is 0.
+
+        ``continue_token`` is the previous page's ``next``.
+        """
         ...
 
     def watch(
         self, resource: Resource[T], query: Query = ..., *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Changes after version ``since``. Ends when the server closes it; 410 is an ApiError."""
+        """Yield the changes after version ``since`` until the server closes the watch.
+
+        An expired version (410 Gone) raises ApiError.
+        """
         ...
 
     async def get(self, ref: Ref) -> JSON:
@@ -216,7 +223,7 @@ class Api(Protocol):
         ...
 
     async def delete(self, ref: Ref, options: DeleteOptions = ...) -> JSON:
-        """DELETE; returns the object (still there with finalizers or grace) or a Status."""
+        """DELETE the object. Return it if finalizers or a grace period keep it, else a Status."""
         ...
 
 
@@ -233,11 +240,11 @@ class Cloud(Protocol):
         ...
 
     async def get(self, provider_id: str) -> CloudInstance:
-        """One instance; "not-found" when it does not exist (any more).
+        """Return one instance, or raise "not-found" if it does not exist or no longer does.
 
-        Never from a cache: "stopped" and "terminated" are taken as proof that nothing runs on it.
-        For ``timing.instanceVisibilityTimeout`` after a launch, this, ``list`` and ``terminate``
-        may miss the instance.
+        The result must never come from a cache, because callers rely on "stopped" and "terminated"
+        to mean that nothing runs on the instance. For ``timing.instanceVisibilityTimeout`` after a
+        launch, ``get``, ``list`` and ``terminate`` may not find the instance.
         """
         ...
 
@@ -246,7 +253,7 @@ class Cloud(Protocol):
         ...
 
     async def terminate(self, provider_id: str) -> None:
-        """Request termination and return once it is accepted; "not-found" if it is gone."""
+        """Request termination and return once it is accepted. Raises "not-found" if it is gone."""
         ...
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
@@ -254,7 +261,7 @@ class Cloud(Protocol):
         ...
 
     async def discover(self, terms: SelectorTerms) -> Selection:
-        """Resolve a node template's selectors; "invalid" if one is malformed."""
+        """Resolve a node template's selectors. Raises "invalid" if one is malformed."""
         ...
 
 
@@ -271,17 +278,17 @@ class Interruptions(Protocol):
         ...
 
     async def acknowledge(self, notice: Interruption) -> None:
-        """Delete a message, as it was last received, from its queue."""
+        """Delete a message from its queue, using the receipt of its latest delivery."""
         ...
 
     async def scheduled(self) -> tuple[Interruption, ...]:
-        """Return the pending scheduled changes, of any cluster. This needs no queue."""
+        """Return the account's pending maintenance events, for all clusters. No queue is needed."""
         ...
 
 
 @runtime_checkable
 class SendsInterruptions(Protocol):
-    """The optional part of a cloud provider."""
+    """Implemented by the cloud providers that can deliver interruption notices."""
 
     def interruptions(self, clock: Clock) -> Interruptions:
         """Return its interruptions port. A process calls this once."""
@@ -316,7 +323,7 @@ class Clock(Protocol):
 
 
 class Executor(Protocol):
-    """Runs a pass over the whole cluster: off the event loop, or inline in virtual time."""
+    """Runs a step that evaluates the whole cluster: on a thread, or inline in a simulation."""
 
     async def run(self, work: Callable[[], R]) -> R:
         """Run ``work`` and return its result; whatever it raises is raised here."""

@@ -35,7 +35,7 @@ COMBINED = "(combined from similar events)"
 MAX_NAME_CHARS = 253
 DIGEST_CHARS = 16
 ERROR_LOG_INTERVAL_S = 60.0
-"""Send failures are logged at most this often; the others are counted."""
+"""A failure to send is logged at most this often. Failures in between are only counted."""
 
 DropReason: TypeAlias = Literal["queue-full", "rate-limited", "refused", "failed"]
 
@@ -68,7 +68,7 @@ class _Series(msgspec.Struct):
     event: Publish
     name: str
     is_combined: bool = False
-    """Its message may differ on each occurrence."""
+    """Whether this Event combines similar ones, so that its message may change each time."""
     count: int = 0
     last_queued: datetime | None = None
 
@@ -81,9 +81,10 @@ class _Aggregate(msgspec.Struct):
 
 
 class EventRecorder:
-    """Publishes events through ``api``; ``run`` must be running.
+    """Publishes events through ``api``. They are sent only while ``run`` is running.
 
-    ``dropped`` counts unsent events by reason, ``repeated`` suppressed repeats, ``sent`` the rest.
+    ``sent`` counts delivered events, ``repeated`` counts suppressed repeats, and ``dropped`` counts
+    the other unsent events by reason.
     """
 
     def __init__(
@@ -95,7 +96,7 @@ class EventRecorder:
         instance: str = "",
         limits: EventLimits = EventLimits(),
     ) -> None:
-        """``component``: what ``kubectl describe`` shows as From; ``instance``: this process."""
+        """``kubectl describe`` shows ``component`` as From. ``instance`` names this process."""
         self._api = api
         self._clock = clock
         self._component = component

@@ -1,7 +1,8 @@
-"""A bounded trace of recent steps: their verdicts, effects and outcomes.
+"""A bounded history of recent reconcile steps, with their verdicts, effects and outcomes.
 
 It is printed when a step crashes or a simulation violates an invariant, and read by ``explain``. It
-holds no secrets and no step memory, and no decision depends on it.
+holds neither secrets nor the state that reconcilers keep between steps, and no decision depends on
+it.
 """
 
 from __future__ import annotations
@@ -36,13 +37,13 @@ from unmoor.runtime.reconcile.reconciler import Key
 MAX_KEYS = 5_000
 MAX_RECORDS_PER_KEY = 40
 MAX_RECORDS = 50_000
-"""Across all keys; the least recently active key is evicted first."""
+"""The limit for all keys together. Above it, the least recently active key is dropped."""
 
 
 class EffectOutcome(msgspec.Struct, frozen=True):
     """The outcome of one effect; ``problem`` is None on success.
 
-    ``crash``: the traceback of an internal error, in which case the problem is UNKNOWN.
+    After an internal error, ``crash`` holds the traceback and the problem's kind is UNKNOWN.
     """
 
     effect: AnyEffect
@@ -63,14 +64,14 @@ class StepRecord(msgspec.Struct, frozen=True):
 
 
 Observer = Callable[[StepRecord], None]
-"""Receives every record; the trace, the metrics and the log are observers.
+"""A callback that receives every StepRecord. The trace, the metrics and the log are observers.
 
-An exception in one observer is reported to the others as a crash of that key.
+If one observer raises, the others receive that as a crash of the key being reconciled.
 """
 
 
 class Trace:
-    """The most recent records of the most recently active keys."""
+    """The latest StepRecords of the most recently reconciled keys."""
 
     def __init__(self, max_records: int = MAX_RECORDS) -> None:
         self._max_records = max_records

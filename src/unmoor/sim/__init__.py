@@ -1,7 +1,7 @@
 """The cluster simulator.
 
-An embedded API server with an HTTP front end, simulated controllers, kubelets and cloud instances,
-fault injection and invariant checks. The production control loop runs against it in virtual or
-paced time. It simulates servers, never unmoor's own clients, and offers no shortcut that production
-code could observe.
+It has an embedded API server with an HTTP front end, simulated controllers, kubelets and cloud
+instances, fault injection and invariant checks. The production control loop runs against it, either
+in virtual time, which skips every wait, or at a multiple of real time. Only servers are simulated,
+never unmoor's own clients, so production code behaves as it does in a real cluster.
 """

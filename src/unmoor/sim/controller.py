@@ -3,7 +3,7 @@
 A controller receives informer events (``on_event``) and enqueues keys. ``sync`` reconciles one key
 from the shared cache and returns when to requeue it. Controllers are level-triggered, so a lost
 event is harmless once the next one arrives. API responses are written to the cache immediately. A
-port error requeues the key with backoff.
+failed API call requeues the key with backoff.
 """
 
 from __future__ import annotations
@@ -37,7 +37,8 @@ class ControllerContext:
     """The API client, clock, informer cache and seed shared by simulated controllers."""
 
     def __init__(self, api: Api, clock: Clock, rng: Random, *, workers: int = 1) -> None:
-        """Take one seed from ``rng``; each delay derives from it and from its subject.
+        """Draw one seed from ``rng``. Every random delay derives from that seed and from the object
+        that it applies to.
 
         ``workers`` is the number of keys that one controller syncs concurrently. One is cheapest
         and suits an API that responds instantly. Use more over a network, so that a slow response

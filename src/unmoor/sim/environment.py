@@ -1,8 +1,8 @@
-"""A simulated cluster with its components, its cloud and unmoor, in virtual or paced time.
+"""A simulated cluster with its components, its cloud and unmoor.
 
-There is one API server and one clock, and a run is determined by its seed. The simulated components
-call the server directly. unmoor uses its own API and cloud ports, which the caller can wrap with
-fault injection or auditing. The caller also supplies the cloud.
+There is one API server and one simulated clock, and a run is determined by its seed. The simulated
+components call the server directly. unmoor uses its own API and cloud ports, which the caller can
+wrap with fault injection or auditing. The caller also supplies the cloud.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from unmoor.sim.node.kubelet import HollowKubelets, KubeletDelays
 from unmoor.sim.virtual_time import EPOCH, VirtualClock
 
 PASS_DELAY_S = (0.0, 0.5)
-"""Duration of one pass over the cluster, drawn for each pass."""
+"""The range from which the duration of each of unmoor's whole-cluster evaluations is drawn."""
 
 
 class SimDelays(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,8 +1,9 @@
 """The named faults of the interactive simulator, and their injection.
 
 ``api-`` and ``cloud-`` faults hit each of unmoor's calls with a probability. The others hit the
-cluster or the unmoor process at random intervals. A group name selects all faults in the group.
-Nothing is injected before ``run``, and an unmoor that runs outside the simulator is never touched.
+cluster or the unmoor process at random intervals. A prefix such as ``api`` names the group of all
+faults that start with it. Nothing is injected before ``run``, and an unmoor that runs outside the
+simulator is never touched.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from unmoor.sim.faults.injectors import (
 )
 
 WARM_UP_S = 15.0
-"""No faults are injected for this long."""
+"""No faults are injected for this long after the start."""
 DOWNTIME_S = (5.0, 30.0)
 """How long unmoor stays down after a restart or kill."""
 KUBELET_OUTAGE_S = (60.0, 180.0)

@@ -27,7 +27,9 @@ TimeJumpHook: TypeAlias = Callable[[float], object]
 MAX_ITERATIONS_PER_INSTANT = 300_000
 """More loop iterations than this without time advancing count as a livelock."""
 MIN_TIMERS_TO_SWEEP = 100
-"""Above this many timers, cancelled ones are swept once they are the majority."""
+"""With more timers than this, cancelled timers are removed from the heap once they are the
+majority.
+"""
 
 
 class Deadlock(RuntimeError):
@@ -117,7 +119,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 def _pop_timer(timers: list[asyncio.TimerHandle]) -> asyncio.TimerHandle:
-    """Pop the earliest timer; cancelling it later does not count towards a sweep."""
+    """Pop the earliest timer, and mark it so that cancelling it later does not count as a cancelled
+    timer in the heap.
+    """
     timer = heapq.heappop(timers)
     timer._scheduled = False  # type: ignore[attr-defined]  # noqa: SLF001  # as the base class does
     return timer

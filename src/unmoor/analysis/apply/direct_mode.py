@@ -60,7 +60,9 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
 
 
 def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
-    """Raise PreconditionError if an eviction order is needed; only the controller keeps one."""
+    """Raise PreconditionError if some pods must be evicted before others, which only the controller
+    can do.
+    """
     for owner in predict_drain(ctx, Drain([node.name for node in nodes])).evict_first[:1]:
         raise PreconditionError(
             f"the pods of {owner.kind} {owner.namespace}/{owner.name} must be evicted first, or "
@@ -81,7 +83,10 @@ def find_concurrent_drain(view: View, node: Node) -> Node | None:
 
 
 def read_moved_owners(node: Node) -> tuple[MovedOwner, ...]:
-    """Return the owners recorded before the drain. Raises PreconditionError if malformed."""
+    """Return the workloads that the node's annotation lists as moved by its drain.
+
+    Raises PreconditionError if the annotation is malformed.
+    """
     text = node.metadata.annotations.get(names.MOVED, "[]")
     try:
         return msgspec.json.decode(text, type=tuple[MovedOwner, ...])

@@ -41,10 +41,11 @@ class ApplyMode(StrEnum):
 
 
 class ApplyProgress(msgspec.Struct, frozen=True, kw_only=True):
-    """In-memory state of one run. Losing it only costs time.
+    """The in-memory state of one ``unmoor apply`` run. Losing it only costs time.
 
-    ``command_index`` counts from 0. ``is_managed``: unmoor manages the nodes. ``has_acted``: this
-    run has moved or waited for pods. ``has_cordoned``: it has cordoned this command's nodes.
+    ``command_index`` counts from 0. ``is_managed`` means that unmoor manages the nodes.
+    ``has_acted`` means that this run has moved pods or waited for them, and ``has_cordoned`` that
+    it has cordoned this command's nodes.
     """
 
     mode: ApplyMode
@@ -62,7 +63,9 @@ class WaitAction(msgspec.Struct, frozen=True):
 
 
 class AwaitRecoveryAction(msgspec.Struct, frozen=True):
-    """Wait for pods moved by an earlier run, and adopt its ``cordoned_nodes`` (R3)."""
+    """Wait until pods moved by an earlier run are ready, and take over the nodes that it cordoned
+    (R3).
+    """
 
     moved: tuple[MovedOwner, ...]
     remedy: str
@@ -77,7 +80,10 @@ class FollowAction(msgspec.Struct, frozen=True):
 
 
 class CordonAction(msgspec.Struct, frozen=True):
-    """Cordon all nodes first so that no pod moves twice, and clean up the ``stale`` nodes."""
+    """Cordon all ``nodes`` before any drain, so that no pod moves twice.
+
+    Also remove the annotations that earlier runs left on the ``stale`` nodes.
+    """
 
     nodes: tuple[Node, ...]
     stale: tuple[Node, ...]
@@ -152,7 +158,8 @@ def _find_blocking_operation(view: View, nodes: Sequence[Node], mode: ApplyMode)
             )
         return f"disruption/{running[0]} is running"
     for node in nodes:
-        # Without the controller, the finalizer keeps a drained Node.
+        # In direct mode no controller removes the finalizer, so do not wait for a drained Node to
+        # disappear.
         is_busy = mode is ApplyMode.CONTROLLER or direct_mode.has_workload(view.pods_on(node.name))
         if node.is_deleting and is_busy:
             return f"node {node.name} is still terminating"

@@ -63,7 +63,7 @@ TRANSIENT_REASONS = frozenset(
 
 
 class PreconditionError(Exception):
-    """A precondition of the plan is not met. ``is_transient``: waiting may fix it."""
+    """A precondition of the plan is not met. ``is_transient`` means that waiting may fix it."""
 
     def __init__(self, *reasons: str, is_transient: bool = False) -> None:
         super().__init__("; ".join(reasons))
@@ -71,7 +71,11 @@ class PreconditionError(Exception):
 
 
 def check_cluster(view: View, plan: PlanDocument) -> None:
-    """Raise PreconditionError unless the cluster has or had the plan's nodes, or its result."""
+    """Raise PreconditionError if the plan seems to be for another cluster.
+
+    The cluster matches if a node that the plan removes still exists or is listed in a Disruption.
+    If no node has the name of a removed one, it is enough that a node kept by the plan exists.
+    """
     refs = [ref for command in plan.commands for ref in command.node_refs]
     disrupted_uids = {node.uid for d in view.sorted(DISRUPTIONS) for node in d.spec.nodes}
     same_name_uids = {node.uid for ref in refs if (node := view.node(ref.name))}
@@ -126,7 +130,11 @@ def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disr
 
 
 def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterator[DisruptedNode]:
-    """Resolve each ``replacement-N`` from the Disruption history, so no other state is needed."""
+    """Yield the command's nodes, with each ``replacement-N`` resolved to the node that was
+    launched.
+
+    The Disruptions of earlier commands record those launches, so no other state is needed.
+    """
     launched = {
         replacement.name: (earlier, index)
         for earlier, command in enumerate(plan.commands[:position])
@@ -197,7 +205,10 @@ def validate_command(
 
 
 def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment) -> str:
-    """Return why a validated node's drain must stop, or "". ``view`` holds it and its pods."""
+    """Return why the drain of a validated node must stop, or "".
+
+    ``view`` must contain the node and its pods.
+    """
     if (current := view.node(node.name)) is None:
         return ""
     if current.uid != node.uid:
@@ -241,7 +252,10 @@ def _find_unplanned_pods(
 
 
 def _has_sibling(pod: Pod, planned_pods: set[str]) -> bool:
-    """Match a recreated pod by name: its controller's name plus one generated suffix."""
+    """Return whether the plan moves another pod of the same controller, judging by pod names.
+
+    Such a name is the controller's name plus one generated suffix.
+    """
     if (owner := pod.metadata.controller) is None:
         return False
     prefix = f"{pod.namespace}/" + f"{owner.name}-"[:GENERATE_NAME_CHARS]

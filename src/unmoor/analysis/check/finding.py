@@ -98,7 +98,7 @@ class Finding(ReportStruct):
 
 
 class CheckContext:
-    """State shared by all checks. ``evictable``: bound pods that a drain would evict."""
+    """State shared by all checks. ``evictable`` lists the bound pods that a drain would evict."""
 
     def __init__(self, view: View, moment: Moment, progress: Callable[[str], None]) -> None:
         self.view, self.moment, self.progress = view, moment, progress

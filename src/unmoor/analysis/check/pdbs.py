@@ -109,7 +109,7 @@ def _has_scale(pods: Sequence[Pod]) -> bool:
 
 
 def _scale_amount(value: int | str | None, replicas: int) -> int:
-    """Kubernetes rounds a percentage up, for both fields."""
+    """Convert a PDB's count or percentage to a number of pods, rounding up as Kubernetes does."""
     match = _AMOUNT.fullmatch(str(value))
     if match is None:
         return 0
@@ -117,7 +117,9 @@ def _scale_amount(value: int | str | None, replicas: int) -> int:
 
 
 def _count_desired_replicas(view: View, pods: Sequence[Pod]) -> int:
-    """Count from the controllers' specs, since some pods may not exist at the moment."""
+    """Sum ``spec.replicas`` of the pods' controllers, since some pods may not exist at the
+    moment.
+    """
     owners = {(owner.kind, owner.name) for pod in pods if (owner := pod.metadata.controller)}
     namespace = pods[0].namespace
     controllers = (view.get(KINDS[kind], name, namespace) for kind, name in owners if kind in KINDS)

@@ -53,7 +53,7 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:
-    """Yield templates of valid, user-written provisioners. Node groups are only inferred."""
+    """Yield the machine templates of valid provisioners, except those inferred from node groups."""
     simulation = cluster.ctx.simulation
     for template in simulation.state.templates if simulation and simulation.types else ():
         pool = cluster.view.provisioner(template.provisioner)
@@ -86,7 +86,10 @@ def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
 
 
 def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
-    """Find pairs that offer the same nodes to the same pods. The first has priority."""
+    """Find pairs of provisioners that offer the same nodes to the same pods.
+
+    The finding is reported for the one that is tried second.
+    """
     for first, second in combinations((t for t in _list_templates(cluster) if t.types), 2):
         reqs_a, reqs_b = _drop_name_requirements(first), _drop_name_requirements(second)
         if set(map(str, first.taints)) != set(map(str, second.taints)):
@@ -180,7 +183,10 @@ def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
 def _estimate_replacements(
     nodes: Sequence[Candidate], measured_s: float | None
 ) -> Iterator[tuple[float, int]]:
-    """Yield (replacement time, TTL) per expiring node. Empty nodes are deleted in one batch."""
+    """Yield (time to replace, TTL) in seconds for each node that has pods and a TTL.
+
+    Empty nodes are skipped, because they are all deleted in one batch.
+    """
     for node in nodes:
         if node.pods and (ttl_s := cost.get_ttl_s(node.machine, node.provisioner)) is not None:
             yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in node.pods), ttl_s

@@ -1,6 +1,7 @@
 """Checks for unsafe shutdown configurations and for leftovers of past shutdowns.
 
-A node without a known configuration is not reported, since its kubelet may have one.
+A node whose shutdown configuration is unknown is not reported, since its kubelet may be configured
+to handle shutdowns.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from unmoor.policy.shutdown.schedule import ScheduledPod
 DEFAULT_GRACE_S = 30
 """The API server's default, which does not indicate how long a pod needs."""
 MAX_LEFTOVER_PODS = 5
-"""Pods terminated by shutdowns that one workload may keep without a finding."""
+"""A workload is reported if it has more than this many pods left over from node shutdowns."""
 
 
 def check_graceful_shutdown(
@@ -75,7 +76,10 @@ def check_graceful_shutdown(
 
 
 def _is_grace_too_short(pod: ScheduledPod) -> bool:
-    """Shortening the default grace period is tolerated, as long as the pod gets some time."""
+    """Return whether a shutdown gives the pod too little time to stop.
+
+    A pod with the default grace period may have it shortened, as long as it gets some time.
+    """
     is_tolerable = pod.requested_grace_s == DEFAULT_GRACE_S and pod.grace_s > 0
     return pod.is_cut_off or (pod.is_shortened and not is_tolerable)
 

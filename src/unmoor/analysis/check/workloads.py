@@ -27,7 +27,9 @@ SPOT_NOTICE_S = 120.0
 WIDESPREAD_RATIO = 0.5
 """A problem is widespread if it affects at least this fraction of the nodes."""
 MAX_DIAGNOSED_PODS = 200_000
-"""Caps the work spent on explaining immovable workloads; each one scans every pod."""
+"""Limits the total pods scanned to explain immovable workloads. Each explanation scans every
+pod.
+"""
 
 
 def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:

@@ -27,7 +27,7 @@ _PHASES = {
 
 
 def explain_disruption(view: View, moment: Moment, command: Disruption) -> Explanation:
-    """The outcome is the command's phase, in lower case."""
+    """Explain a Disruption. The explanation's ``outcome`` is its phase, in lower case."""
     entry, ctx = history.build_entry(command), DisruptionContext(view, moment)
     present = [(view.node(ref.name), ref.uid) for ref in command.nodes if command.is_running]
     sections = (

@@ -41,7 +41,9 @@ class FocusedContext(DisruptionContext):
         return cache
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
-        """Name the pods only; their destinations are listed separately."""
+        """Return a message that only names the pods. ``explain`` lists the rejected nodes
+        separately.
+        """
         return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
 
 

@@ -42,7 +42,7 @@ ELIGIBILITY = (
     GateSpec("deletion", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
     GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
 )
-"""The first failure among these ends the evaluation of a node."""
+"""The gates that are checked first. The first one that fails ends the evaluation of a node."""
 PROTECTION = (
     GateSpec("node annotation", "no annotation protects it", (Reason.DO_NOT_DISRUPT,)),
     GateSpec("labels", "no required label is missing", (Reason.LABEL_MISSING,)),
@@ -63,7 +63,9 @@ PROTECTION = (
     GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
     GateSpec("pod annotations", "no annotation forbids eviction", (Reason.DO_NOT_EVICT,)),
 )
-"""All of these are evaluated, so that no failure hides another."""
+"""The gates that protect a node from every method. All are evaluated, so that no failure hides
+another.
+"""
 PER_METHOD = (
     GateSpec("observe mode", "observe mode is off", (Reason.OBSERVED,)),
     GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.CONCURRENCY_LIMIT)),
@@ -89,7 +91,7 @@ PER_METHOD = (
         (Reason.VALIDATION_BACKOFF, Reason.REPLACEMENT_FAILED),
     ),
 )
-"""Evaluated in order for an unprotected node that a method should disrupt."""
+"""The gates that each method checks, in order, on an unprotected node that it wants to disrupt."""
 
 _FREE_CAPACITY_REMEDY = "free capacity on other nodes, or lower the requests of its pods"
 REMEDIES: Mapping[Reason, str] = {
@@ -153,7 +155,7 @@ def evaluate_gates(
     stop_on_failure: bool,
     is_evaluated: bool = True,
 ) -> Iterator[GateCheck]:
-    """Yield the failures of each gate, or a pass if it has none.
+    """Yield the failures of each gate, or one passing result if it has none.
 
     A gate without failures is reported as skipped if the controller never evaluated it: when
     ``is_evaluated`` is false, or after an earlier failure with ``stop_on_failure``.
@@ -201,7 +203,9 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
 
 
 def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: str) -> GateCheck:
-    """Return how many of a provisioner's nodes may be disrupted for a budget ``reason``."""
+    """Return a check of whether the provisioner's budgets allow disrupting another node for
+    ``reason``.
+    """
     nodes, disrupting = budget_accounting.get_budget_counts(ctx, provisioner.name)
     now = ctx.moment.wall
     budget = budgets.get_allowed(provisioner, reason, nodes, now).message

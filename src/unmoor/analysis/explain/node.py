@@ -42,9 +42,13 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DETAILED_PODS = 3
-"""Number of unschedulable pods whose closest destinations are listed with the node."""
+"""For this many unschedulable pods, the report lists the nodes on which they come closest to
+fitting.
+"""
 MAX_PODS_FOR_DETAILS = 10_000
-"""In larger clusters, details are left to ``explain pod``: they need a second simulation."""
+"""With more pods than this, those details are left to ``explain pod``, as they need a second
+simulation.
+"""
 _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 

@@ -26,7 +26,7 @@ from unmoor.policy.shutdown.status import is_announced_by_kubelet
 
 
 class OutageState(NamedTuple):
-    """How a node is out of service.
+    """A way in which a node can be unavailable.
 
     ``outcome`` is the keyword in the output, ``description`` completes a sentence that starts with
     the node name, and ``remedy`` is a format string.
@@ -61,7 +61,9 @@ READY_BUT_TAINTED = OutageState(
 
 
 def get_outage_state(node: Node) -> OutageState | None:
-    """Return the node's state with the remedy filled in, or None if it is in service."""
+    """Return how the node is unavailable, with the remedy filled in, or None if it is in
+    service.
+    """
     ready = find_condition(node.status.conditions, "Ready")
     if out_of_service_taint.get_out_of_service_taints(node):
         state = READY_BUT_TAINTED if node.is_ready else OUT_OF_SERVICE
@@ -100,7 +102,7 @@ def explain_pod_outage(view: View, moment: Moment, node: Node, pod: Pod) -> tupl
     state, name = get_outage_state(node), "/".join(pod.key)
     if state is None or state.outcome not in {UNREACHABLE.outcome, OUT_OF_SERVICE.outcome}:
         return ()
-    if pod.is_terminal or pod.is_of_its_node:
+    if pod.is_terminal or pod.is_daemon_or_static:
         return ()
     status = get_lost_node_status(view, node, moment)
     pods = tuple(stuck_pod for stuck_pod in status.pods if stuck_pod.name == name)

@@ -1,4 +1,4 @@
-"""Describes planned pod moves, and the closest destinations of unschedulable pods."""
+"""Describes planned pod moves, and where unschedulable pods come closest to fitting."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ def describe_moves(view: View, plan: SchedulingResult) -> dict[str, str]:
 
 
 def explain_unschedulable(view: View, plan: SchedulingResult, key: Key) -> UnschedulablePod:
-    """Return the closest destinations of an unschedulable pod, with the other pods placed."""
+    """Return the nodes on which an unschedulable pod comes closest to fitting, once the other pods
+    are placed.
+    """
     from unmoor.engine.binpacking.scheduler import LazyFailures  # noqa: PLC0415 - imports numpy
 
     assert isinstance(plan.unschedulable, LazyFailures), (

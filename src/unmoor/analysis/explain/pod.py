@@ -1,4 +1,6 @@
-"""Explains whether a pod blocks its node and where it would move, or why it is pending."""
+"""Explains whether a pod blocks its node's removal and where it would move, or why it is
+pending.
+"""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ from unmoor.policy.verdict import Reason
 
 
 def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) -> Explanation:
-    """Explain a provisioner. The outcome is active, or restricted if any gate fails."""
+    """Explain a provisioner. The outcome is ``active``, or ``restricted`` if any check fails."""
     nodes = [node for node in view.sorted(NODES) if node.provisioner_name == provisioner.name]
     ctx = FocusedContext(view, moment, nodes)
     launching = GateSection("Launching nodes", tuple(_launch_gates(ctx, provisioner)))
@@ -149,7 +149,10 @@ def _disruption_gates(ctx: DisruptionContext, pool: Provisioner) -> Iterator[Gat
 def _build_method_section(
     ctx: DisruptionContext, nodes: Sequence[Node], spec: methods_registry.MethodSpec
 ) -> GateSection:
-    """Return one gate per reason, represented by the node for which it expires first."""
+    """Group the method's verdicts by reason, and return a section with one line per group.
+
+    Each line shows the message of the node whose verdict expires first.
+    """
     nodes_by_name = {node.name: node for node in nodes}
     groups: dict[Reason, dict[str, GateCheck]] = {}
     for result in candidates.scan_nodes(

@@ -70,7 +70,7 @@ class RejectedDestination(ReportStruct):
 
 
 class UnschedulablePod(ReportStruct):
-    """A pod that fits nowhere. ``nodes_refusing`` counts the failing nodes per constraint."""
+    """A pod that fits nowhere. ``nodes_refusing`` counts the nodes that fail each constraint."""
 
     pod: str
     destinations: tuple[RejectedDestination, ...] = ()

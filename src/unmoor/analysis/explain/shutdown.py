@@ -1,6 +1,7 @@
-"""Explains how a node's shutdown affects its pods, or its state if it is already down.
+"""Explains how a node's shutdown affects its pods, or the node's state if it is already down.
 
-The configuration is never guessed: the kubelet's own is not in the API objects.
+The kubelet's shutdown settings are not in the API objects. Unless an agent or the user provides
+settings, they are reported as unknown rather than guessed.
 """
 
 from __future__ import annotations
@@ -39,9 +40,10 @@ _INACTIVE = GateCheck(
 
 
 class ShutdownExplanation(Explanation, frozen=True):
-    """An explanation with the phases in which the pods would be stopped.
+    """An explanation that includes the schedule by which the pods would be stopped.
 
-    ``schedule`` is None if no phases are configured or known, or if the node is already down.
+    ``schedule`` is None if no grace periods are configured or known, or if the node is already
+    down.
     """
 
     schedule: ShutdownSchedule | None = None

@@ -84,7 +84,9 @@ def _get_expiry(ctx: DisruptionContext, candidate: Candidate) -> datetime | None
 
 
 def _get_pause_end(ctx: DisruptionContext, candidate: Candidate) -> datetime | None:
-    """The verdict names one pause, but node, provisioner and cluster may all be paused."""
+    """Return when the last of the node, provisioner and cluster pauses ends, or None if one is
+    indefinite.
+    """
     pauses = (
         pause.get_node_pause(candidate.node, ctx.moment),
         pause.get_provisioner_pause(candidate.provisioner, ctx.moment),

@@ -1,9 +1,11 @@
-"""Finds what blocks further savings, and estimates the saving from removing each blocker.
+"""Finds what blocks further savings, such as a PDB or a setting, and estimates what removing each
+blocker would save.
 
-Each blocker is removed alone, on a copy of the cluster after the plan, and planning continues for
-the nodes that it blocked. The workload cooldown is ignored there, since after a large plan it would
-hide every saving; the estimate therefore assumes a long wait. ``PlanScope.price_all_blockers``
-instead removes the blocker before the first command and replans everything, like a what-if.
+Blockers are removed one at a time, each from a copy of the cluster as the plan leaves it, and
+planning continues for the nodes that it blocked. The workload cooldown is ignored there, since
+after a large plan it would hide every saving; the estimate therefore assumes a long wait. With
+``PlanScope.price_all_blockers``, the blocker is instead removed before the first command and
+everything is planned again.
 
 Only a cause that appears in a method's verdict is a blocker.
 """
@@ -39,7 +41,9 @@ from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Reason, Verdict
 
 MAX_NODE_PASSES = 4_000
-"""Caps the work for all blockers: by default, this many passes divided by the node count."""
+"""Limits the work for all blockers together: by default, planning passes times nodes stays below
+this.
+"""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),
     removal.MIN_SAVINGS_SETTING: (
@@ -79,7 +83,11 @@ _Edit = Callable[[Projection], None]
 def rank_blockers(
     initial: Projection, planner: Planner, progress: Callable[[str], None]
 ) -> tuple[PlanBlocker, ...]:
-    """Return the blockers of a plan that began at ``initial``: simulated first, by saving."""
+    """Return the blockers of a plan that began at ``initial``.
+
+    Those with a simulated saving come before those with only an upper bound, and larger savings
+    come first.
+    """
     projection = planner.projection
     blocked, edits = _collect_causes(projection, planner.verdicts)
     unblocked = _find_unblocked_nodes(blocked)
@@ -99,7 +107,8 @@ def rank_blockers(
         elif saving and (passes > 1 or planner.scope.price_all_blockers):
             steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
             scope = replace(planner.scope, deleted=(), steps=steps)
-            # That cooldown ends for all nodes; a narrower search would find other commands.
+            # The workload cooldown ends for all nodes, so search them all. Searching only the
+            # blocked nodes would find different commands than the controller does.
             if not (is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING):
                 scope = replace(scope, nodes=frozenset(unblocked[cause]))
             no_cooldown = _override_setting(cooldown.WORKLOAD_SETTING, 0.0)
@@ -121,7 +130,10 @@ def rank_blockers(
 
 
 def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
-    """Return the nodes with no other blocker. A disabled method does not block the others."""
+    """Return, for each cause, the nodes that nothing else blocks.
+
+    A disabled method does not count as another blocker, since the other methods can still run.
+    """
     is_blocking = {cause: cause.reason is not Reason.NOT_CONFIGURED for cause in blocked}
     counts = Counter(name for cause in blocked if is_blocking[cause] for name in blocked[cause])
     return {
@@ -262,7 +274,10 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
 
 
 def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
-    """The pool in a verdict may be the replacement's rather than the node's."""
+    """Yield each pool limit that the verdicts name, with an edit that removes it.
+
+    The pool may be the replacement's rather than the node's.
+    """
     for evidence in (v.evidence for v in verdicts if v.reason is Reason.NODE_POOL_CONSTRAINT):
         if pool := view.provisioner(str(evidence["pool"])):
             key = str(evidence["bound"])

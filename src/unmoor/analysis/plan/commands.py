@@ -51,7 +51,9 @@ def to_monthly(usd_per_h: float | None) -> float | None:
 def execute_and_describe(
     projection: Projection, command: Command, start_s: float, *, is_estimate: bool
 ) -> schema.PlanCommand:
-    """Apply a command to the projection and describe it. ``start_s`` is the plan offset."""
+    """Apply a command to the projection and describe it. ``start_s`` counts from the start of the
+    plan.
+    """
     nodes = [*filter(None, (projection.node(ref.name) for ref in command.nodes))]
     timeouts = pods.get_stuck_timeouts(projection)
     pods_by_node = {
@@ -123,7 +125,9 @@ def _describe_moves(
 def find_pending_risks(
     command: schema.PlanCommand, unschedulable: Container[Key]
 ) -> Iterator[PlanRisk]:
-    """Yield a risk for each moved pod that bin packing places but default scoring does not."""
+    """Yield a risk for each moved pod that fits when bin packed, but that kube-scheduler may leave
+    Pending.
+    """
     for move in command.moves:
         if parse_key(move.pod) in unschedulable:
             message = (
@@ -176,7 +180,11 @@ def _get_pdb_use(projection: Projection, evicted: Iterable[Pod]) -> Iterator[Bud
 def _estimate_duration_s(
     view: Projection, command: Command, grace_s: Sequence[float], budgets: Iterable[BudgetUse]
 ) -> int:
-    """Assume that pods use their full grace period, and each PDB batch adds one pod start."""
+    """Estimate how long a command takes.
+
+    Pods are assumed to use their full grace period. If a PDB makes the drain evict in batches, each
+    batch adds the time for a pod to start.
+    """
     delay_s = sum(
         spec.validation_delay_s(view.settings.timing) for spec in select_methods({command.method})
     )
@@ -229,7 +237,11 @@ def _find_risks(
 
 
 def _describe_deadlocks(projection: Projection, command: Command, bare_pod: Pod) -> Iterator[str]:
-    """Only a manual deletion starts a drain that can deadlock (R69)."""
+    """Yield a message for each PDB that evicting ``bare_pod`` would leave blocking the drain
+    forever.
+
+    Only a manual node deletion starts such a drain (R69).
+    """
     get_pdbs = partial(drain.get_pdbs, projection)
     if command.method is Method.TERMINATION:
         node_pods = (pod for node in command.nodes for pod in projection.pods_on(node.name))

@@ -55,13 +55,16 @@ class BoundMethod(StrEnum):
 
     LINEAR_PROGRAM = "linear-program"
     RESOURCES = "resources"
-    """From CPU and memory alone. Never above the LP bound, and often far below it."""
+    """The bound uses only CPU and memory. It is never above the linear program's, and often far
+    below.
+    """
 
 
 class LowerBound(msgspec.Struct, frozen=True):
-    """The minimum cluster cost. ``fallback_reason``: why the LP was not solved.
+    """The minimum cluster cost.
 
-    ``fixed_usd_per_h`` is the part paid for unremovable nodes.
+    ``fixed_usd_per_h`` is the part paid for unremovable nodes. ``fallback_reason`` says why the
+    linear program was not solved.
     """
 
     usd_per_h: float

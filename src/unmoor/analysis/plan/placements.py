@@ -1,8 +1,9 @@
 """Predicts where kube-scheduler places the pods that a command evicts.
 
-A command's placements come from bin packing and only prove that the pods fit. The scheduler spreads
-pods, which determines the nodes that can be removed next. So the pods are placed again with default
-scoring, in eviction order, with the soft taints that the controller would set.
+A command's placements come from bin packing and only prove that the pods fit. kube-scheduler
+spreads pods instead, which changes the nodes that can be removed next. So the pods are placed again
+with its default scoring, in eviction order, and with the PreferNoSchedule (soft) taints that the
+controller would set.
 
 The prediction never changes a command's nodes or replacements, and never leaves a placed pod
 without a node.
@@ -45,7 +46,7 @@ class PlacementPredictor:
         self._usage = usage
         self._tainted = {node.name for node in soft_taint.list_tainted_nodes(projection)}
         self.unschedulable: frozenset[Key] = frozenset()
-        """Pods of the last command that default scoring may leave Pending."""
+        """Pods of the last command that kube-scheduler's default scoring may leave Pending."""
         self.evict_first: tuple[EvictionPriority, ...] = ()
         """Owners whose pods the last command evicts first."""
 

@@ -31,14 +31,14 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_NODE_STEPS = 50_000
-"""By default a plan has at most this many commands divided by the node count.
+"""By default, the maximum number of commands in a plan is this value divided by the node count.
 
-Each command takes a pass over all nodes.
+Finding each command requires evaluating all nodes.
 """
 MIN_STEPS = 10
 DEFAULT_WAIT_S = 900.0
 ROUNDING_S = 0.05
-"""Verdicts round the time left to a tenth of a second."""
+"""Allows for the rounding in verdicts, which give the time left to a tenth of a second."""
 
 
 class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,7 +80,8 @@ class Planner:
     ) -> None:
         """``caches`` may come from a planner for a similar cluster.
 
-        With ``is_scored``, moved pods are placed by default scoring; otherwise they are bin packed.
+        With ``is_scored``, moved pods are placed by kube-scheduler's default scoring; otherwise
+        they are bin packed.
         """
         self.projection, self.scope = projection, scope
         self.end_reason = ""
@@ -141,7 +142,8 @@ class Planner:
             return None
         idle_s = 0.0
         while True:
-            # Like the controller's, the first pass sees the cluster unchanged.
+            # As in the controller, the first search for a command runs before any scale-up changes
+            # the cluster.
             is_first = not (index or idle_s)
             if not is_first:
                 self.scale_up.sync(index)
@@ -166,7 +168,9 @@ class Planner:
         return None
 
     def _stop(self, reason: str) -> None:
-        """End early, collecting verdicts without any simulation."""
+        """End the plan early, and collect the remaining nodes' verdicts without simulating any
+        removal.
+        """
         ctx = self._new_context()
         scans = (
             candidates.scan_pass(ctx, spec.method, spec.should_disrupt)
@@ -176,7 +180,10 @@ class Planner:
         self.end_reason = reason
 
     def _build_deletion(self) -> Command:
-        """Deleting a node ignores protections and whether its pods fit elsewhere (R17)."""
+        """Return a command that deletes the nodes in ``scope.deleted``.
+
+        Like a manual deletion, it ignores protections and whether the pods fit elsewhere (R17).
+        """
         nodes = []
         for node in filter(None, map(self.projection.node, self.scope.deleted)):
             machine = self.projection.machine_for_node(node)
@@ -217,7 +224,10 @@ def _build_reservations(
 def _get_next_pass_s(
     ctx: DisruptionContext, verdicts: tuple[Verdict, ...], next_ready_s: float
 ) -> float:
-    """Return seconds until the first pass after a timer or a launch ends, else infinity."""
+    """Return the seconds until the controller's first poll after a TTL, cooldown or launch ends.
+
+    Return infinity if none is in progress.
+    """
     delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
     if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
         delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]

@@ -53,9 +53,10 @@ from unmoor.policy.termination import drain
 
 
 class PlanCaches:
-    """Caches shared by disruption, provisioning and scheduling, by one planner at a time.
+    """Caches that the disruption, provisioning and scheduling simulations share.
 
-    They affect only speed. They retain every pod seen, so they must not outlive the plan.
+    Only one planner may use them at a time. They affect only speed. They retain every pod seen, so
+    they must not outlive the plan.
     """
 
     def __init__(self) -> None:
@@ -82,7 +83,7 @@ class Projection(View):
         self._copy_from(view)
         self.moment = moment
         self.read_at: Moment = view.read_at if isinstance(view, Projection) else moment
-        """The time of the input."""
+        """The time at which the input cluster was read."""
         self.launched: dict[str, Node] = {}
         """Every node launched so far, by name."""
         self._types = offerings.get_types_by_name(view)
@@ -227,7 +228,7 @@ class Projection(View):
         prefix: str = NEW_PREFIX,
         purpose: machine_template.MachinePurpose = machine_template.MachinePurpose(),
     ) -> Machine:
-        """Create a Machine that is not launched yet, numbered after ``prefix``."""
+        """Create a Machine that is not launched yet, named ``<prefix>-<number>``."""
         name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
         assert provisioner is not None, planned.provisioner
         types = node_classes.resolve_for_pool(self, provisioner.name)

@@ -88,7 +88,9 @@ class ScaleUpSimulator:
             self._projection.advance_time(0)
 
     def sync(self, before_command: int) -> bool:
-        """Process everything that is due. Return whether a node or a pod changed."""
+        """Start the machines that are due, and provision for pending pods. Return whether a node or
+        pod changed.
+        """
         projection, launched, started = self._projection, list[PlanReplacement](), list[str]()
         for name in [name for name, at in self._ready_at.items() if at <= projection.moment.mono]:
             del self._ready_at[name]

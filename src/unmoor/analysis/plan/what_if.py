@@ -81,7 +81,10 @@ def _find_object(projection: Projection, text: str, allowed: Collection[str]) ->
 
 
 def delete_objects(projection: Projection, texts: Iterable[str]) -> tuple[str, ...]:
-    """Remove ``pdb/NS/NAME`` and ``pod/NS/NAME``. Return the ``node/NAME`` entries to drain."""
+    """Remove each ``pdb/NS/NAME`` and ``pod/NS/NAME`` from the projection.
+
+    Return the names given as ``node/NAME``, which the plan must drain.
+    """
     nodes = {}
     for obj in [_find_object(projection, text, ("node", "pod", "pdb")) for text in texts]:
         if not isinstance(obj, kinds.NODES.type):
@@ -125,7 +128,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
 
 
 def _recompute_pdb_status(view: Projection, pdb: PodDisruptionBudget) -> PodDisruptionBudget:
-    """Return the PDB with the status that the disruption controller would write."""
+    """Return the PDB with the status that kube-controller-manager would write."""
     spec, status, subject = pdb.spec, pdb.status, f"pdb/{'/'.join(pdb.key)}"
     amounts = [n for n in (spec.min_available, spec.max_unavailable) if n is not None]
     if len(amounts) != 1:

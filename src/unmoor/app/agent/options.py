@@ -13,7 +13,9 @@ from unmoor.policy.shutdown import config
 
 
 class ConfigOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Config paths and unparsed flag values; "" keeps the value from the files."""
+    """The config file paths and the unparsed flags. An empty flag keeps the value from the
+    files.
+    """
 
     config_file: Path | None
     config_dir: Path | None

@@ -42,13 +42,13 @@ KUBELET_IS_ACTIVE = (
 )
 INACTIVE = "inactive: no shutdown period is set, or feature gate GracefulNodeShutdown is off"
 CLIENT_SETTINGS = ClientSettings(burst=600)
-"""The burst covers two requests for each of 250 pods."""
+"""The client's rate limit allows a burst of two requests for each of 250 pods."""
 
 log = structlog.get_logger()
 
 
 class AgentTelemetry:
-    """Implements the ``Telemetry`` port: the kubelet's two gauges and the log (R24)."""
+    """Writes the agent's log and exports the kubelet's two graceful shutdown gauges (R24)."""
 
     def __init__(self) -> None:
         self._registry, self._deduplicator = CollectorRegistry(), Deduplicator(DEDUPE_HISTORY)
@@ -95,7 +95,10 @@ async def connect_logind(options: AgentOptions) -> AsyncIterator[DbusLogind]:
 async def run(
     options: AgentOptions, parsed: Parsed, on_bound: Callable[[BoundPorts], None]
 ) -> None:
-    """Run until signalled. Raises Failure if the lock cannot or should not be taken."""
+    """Run the agent until SIGTERM or SIGINT.
+
+    Raises Failure if logind's inhibitor lock cannot be taken, or if the kubelet already holds one.
+    """
     log.info("starting", version=__version__, node=options.node_name)
     for warning in parsed.warnings:
         log.warning("configuration warning", detail=warning)
@@ -117,7 +120,7 @@ async def run(
     driver = ShutdownDriver(parsed.config, ports)
     handlers = ProbeHandlers(lambda: _not_ready_reason(driver, node), telemetry.scrape)
     port = options.metrics_port
-    gc.freeze()  # a full collection must not delay the first kill
+    gc.freeze()  # A full garbage collection must not delay stopping the first pod.
     async with (
         api,
         serve_probes(
@@ -157,7 +160,7 @@ async def uninstall(options: AgentOptions) -> list[str]:
 
 
 async def _withdraw(options: AgentOptions) -> None:
-    """Try once to undo the last shutdown's Node changes, for an agent that will not run."""
+    """Try once to undo what the last shutdown changed on the Node, before refusing to start."""
     clock = SystemClock()
     try:
         async with connect_logind(options) as logind:

@@ -45,9 +45,10 @@ RBAC_REMEDY = (
 class ConfigCheckReport(msgspec.Struct, kw_only=True, rename="camel"):
     """The result of a configuration check.
 
-    ``schedule`` uses the limit in force once the agent has started; None if the agent is inactive.
-    ``current_limit_s`` is None if logind was unreachable, ``skipped_pods`` if listing pods failed.
-    The last of ``files`` wins. ``drop_in_path`` is what the agent would write.
+    ``schedule`` assumes the logind delay limit that applies once the agent has started; it is None
+    if the agent is inactive. ``current_limit_s`` is None if logind was unreachable, and
+    ``skipped_pods`` is None if the pods could not be listed. ``files`` are the logind config files
+    that set the limit; the last one wins. ``drop_in_path`` is the file that the agent would write.
     """
 
     node: str

@@ -24,7 +24,7 @@ T = TypeVar("T", bound=Object)
 POLL_S = 1.0
 """Interval between two reads of one object."""
 MAX_SNAPSHOT_INTERVAL_S = 30.0
-"""Cap on the doubling interval between two reads of the whole cluster."""
+"""The interval between two reads of the whole cluster doubles up to this limit."""
 
 
 def is_rejection(error: ApiError) -> bool:
@@ -33,7 +33,7 @@ def is_rejection(error: ApiError) -> bool:
 
 
 class TargetCluster:
-    """A live cluster. Its methods raise PortError."""
+    """The live cluster that a plan is applied to. Failed API calls raise PortError."""
 
     def __init__(
         self, api: Api, clock: Clock, options: SnapshotOptions, progress: Callable[[str], None]
@@ -82,7 +82,11 @@ class TargetCluster:
             raise
 
     async def detect_mode(self) -> ApplyMode:
-        """Detect from its Lease whether unmoor is running. Raises Failure if that is ambiguous."""
+        """Choose the mode by whether a running unmoor controller renews its Lease.
+
+        Raises Failure if the Leases cannot be listed, or if unmoor runs in another namespace or
+        with ``--observe``.
+        """
         if namespaces := await self._find_active_leases(LEASE_NAME):
             if self._options.namespace in namespaces:
                 return ApplyMode.CONTROLLER
@@ -115,7 +119,11 @@ class TargetCluster:
         return [lease.namespace for lease in page.items if await self._is_being_renewed(lease)]
 
     async def _is_being_renewed(self, lease: Lease) -> bool:
-        """Wait for an actual renewal, since the holder's clock may differ from the local one."""
+        """Return True if the Lease is renewed before its duration has passed.
+
+        Its timestamp alone proves nothing, because the holder's clock may differ from the local
+        one.
+        """
         until = self.clock.now().after(lease.spec.lease_duration_seconds or LeaseTimes().duration_s)
         while lease.spec.holder_identity and self.clock.now().mono < until:
             self.report(f"checking that {lease.spec.holder_identity} renews its lease")

@@ -42,7 +42,10 @@ async def _wait_until_finished(target: TargetCluster, name: str) -> Disruption:
 
 
 async def wait_for_disruption(target: TargetCluster, name: str) -> None:
-    """Wait for it to finish. Raises Failure unless its nodes are gone and moved pods ready."""
+    """Wait for the Disruption to finish.
+
+    Raises Failure unless its nodes are gone and the pods that it moved are ready.
+    """
     disruption = await _wait_until_finished(target, name)
     reasons = [disruption.status.message] if disruption.status.message else []
     reasons += [

@@ -1,7 +1,7 @@
-"""Removes nodes without a controller: cordon, drain as ``unmoor drain`` does, delete.
+"""Removes nodes without a controller: cordons them, drains as ``unmoor drain`` does, deletes them.
 
-Pods are only ever evicted. It never deletes a node that has pods, removes a finalizer or lifts a
-cordon that it did not set.
+Pods are evicted, never deleted. This module never deletes a node that is not drained, removes a
+finalizer or undoes someone else's cordon.
 """
 
 from __future__ import annotations
@@ -31,11 +31,16 @@ from unmoor.runtime.recorder import EventRecorder
 
 MAX_CONFLICTS = 5
 UNCORDON_TIMEOUT_S = 30.0
-"""The outage that ended the command may still be going on, so an uncordon is retried."""
+"""How long an uncordon is retried, since the outage that ended the command may still be going
+on.
+"""
 
 
 def describe_instance_fate(node: Node) -> str:
-    """Describe what happens to the instance when this (unconverted) Node is deleted."""
+    """Describe what happens to the instance when this Node is deleted.
+
+    ``node`` must come from the API server, because a snapshot may hold a converted copy.
+    """
     instance = f"instance {node.provider_id or '(no providerID)'} of node {node.name}"
     if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
         return f"{instance} KEEPS RUNNING and is billed: terminate it, and shrink its node group"
@@ -45,14 +50,17 @@ def describe_instance_fate(node: Node) -> str:
 
 
 class NodeRemover:
-    """Performs the writes of one command. Methods raise precondition errors, Failure, PortError."""
+    """Cordons, drains and deletes the nodes of one command.
+
+    Its methods raise PreconditionError, Failure or PortError.
+    """
 
     def __init__(self, target: TargetCluster, add_note: Callable[[str], None]) -> None:
         """``add_note`` receives follow-up information for the user."""
         self._target, self._add_note = target, add_note
 
     async def cordon(self, node: Node) -> None:
-        """Cordon a node, and mark the cordon as owned unless the node was already cordoned."""
+        """Cordon a node and annotate the cordon as set by ``unmoor apply``, unless it had one."""
         await self._retry_on_conflict(
             node,
             lambda live: self._patch(
@@ -101,7 +109,11 @@ class NodeRemover:
             self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
 
     async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
-        """Drain and delete a node. ``moved`` is recorded first, so that a later run can resume."""
+        """Drain and delete a node.
+
+        ``moved`` lists the owners of the pods to evict. It is first recorded on the Node, so that a
+        later run can resume waiting for their pods.
+        """
         await self._record_moved_owners(node, moved)
         if moved and (
             other := direct_mode.find_concurrent_drain(
@@ -205,7 +217,11 @@ class NodeRemover:
     async def _retry_on_conflict(
         self, node: Node, write: Callable[[Node], Awaitable[None]]
     ) -> None:
-        """Call ``write`` with the live Node of the same UID; a snapshot's copy may be converted."""
+        """Read the Node and call ``write`` with it, retrying on a conflict.
+
+        The Node is read live because a snapshot may hold a converted copy. Nothing is written if
+        the Node is gone or has a new UID.
+        """
         for _ in range(MAX_CONFLICTS):
             current = await self._target.get(NODES, node.name)
             try:

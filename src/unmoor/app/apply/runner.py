@@ -68,7 +68,10 @@ class ApplyResult(msgspec.Struct):
 
 
 class PlanRunner:
-    """Call ``preview`` or ``apply`` once; ``results`` is valid even if that is cancelled."""
+    """Previews or executes a plan.
+
+    Call ``preview`` or ``apply`` once. ``results`` is valid even if that call is cancelled.
+    """
 
     def __init__(self, target: TargetCluster, plan: PlanDocument, mode: ApplyMode) -> None:
         """``plan`` must come from ``read_plan``."""
@@ -119,7 +122,9 @@ class PlanRunner:
                     result.notes.append(f"once deleted: {direct_mode.describe_instance_fate(node)}")
 
     async def apply(self, timeout_s: float) -> None:
-        """Execute the commands. Each gets ``timeout_s`` in addition to its planned wait."""
+        """Execute the commands. Each may take ``timeout_s`` plus the idle time planned before
+        it.
+        """
         for index, result in enumerate(self.results):
             self._target.report(
                 f"command {index + 1}/{len(self.results)}: {result.method} "
@@ -210,7 +215,7 @@ class PlanRunner:
             action = self._next_action(snapshot)
             if not isinstance(action, WaitAction):
                 return snapshot, action
-            if action.limit_s == inf:  # restart the timeout, as after a command of this run
+            if action.limit_s == inf:  # This wait has no limit, so time the next wait from here.
                 since_s, self._progress = waited_s, replace(self._progress, has_acted=True)
             elif waited_s - since_s >= action.limit_s:
                 raise PreconditionError(*action.reasons)

@@ -98,7 +98,10 @@ def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: A
 
 
 class _ApplySession:
-    """Connects for the preview and again after the prompt, which can take arbitrarily long."""
+    """Runs the preview and then the plan.
+
+    Each gets its own connection, because the prompt between them can take arbitrarily long.
+    """
 
     def __init__(
         self, plan: PlanDocument, mode: str | None, timeout_s: float, **kwargs: Any
@@ -111,7 +114,7 @@ class _ApplySession:
         self._active_runner: PlanRunner | None = None
 
     def run(self, *, is_preview: bool) -> PlanRunner:
-        """Return the runner, whether it finished or was interrupted."""
+        """Preview or apply the plan; return the runner with its results, even if it is partial."""
         work = signals.run_until_signal(
             self._run(is_preview=is_preview), on_force_exit=self._print_partial_results
         )

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from unmoor.runtime.ports import Clock
 
 MAX_BLOCKERS_SHOWN = 10
-"""Applies to the final error only; the progress output has shown all of them."""
+"""The most blockers that the final error lists. The progress output has shown all of them."""
 EVENT_FLUSH_TIMEOUT_S = 1.0
 
 
@@ -246,7 +246,8 @@ class _DrainSession:
 
     def _next_steps(self, last: DrainResult) -> tuple[str, ...]:
         name = last.node
-        is_own_cordon = last.is_cordoned or self._may_have_written  # else it may be a user's
+        # Otherwise a user may have set the cordon.
+        is_own_cordon = last.is_cordoned or self._may_have_written
         advice = f"resume, or `kubectl uncordon {name}` to cancel" if is_own_cordon else "retry"
         return (f"run `unmoor drain {name}` to {advice}", *self._describe_other_nodes())
 

@@ -35,7 +35,7 @@ class CliCommand(click.Command):
         self.examples = examples
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Suggest ``--from`` for a stray argument, which is most likely a dump."""
+        """Parse the arguments; suggest ``--from`` for a stray one, which is most likely a dump."""
         if not any("--from" in param.opts for param in self.params):
             return super().parse_args(ctx, args)
         ctx.allow_extra_args = True
@@ -233,7 +233,8 @@ def _flatten(error: Exception) -> Iterator[Exception]:
 def _is_expected(error: Exception) -> bool:
     if isinstance(error, OSError) and error.errno in DISK_ERRNOS:
         return True
-    # Only a loaded module can have raised, and importing these would slow down `--help`.
+    # Look only in modules that are already loaded: no other can have raised the error, and
+    # importing these would slow down `--help`.
     names = (
         ("unmoor.kube.errors", "ConfigError"),
         ("unmoor.kube.auth.types", "AuthError"),

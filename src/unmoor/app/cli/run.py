@@ -207,6 +207,9 @@ def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[Price
 
 
 def _default_identity() -> str:
-    """In a pod, use the pod name, so that a restarted container regains its lease."""
+    """Return the leader election identity: the host name and the process ID.
+
+    In a pod it is the pod name alone, so that a restarted container regains its Lease.
+    """
     host = socket.gethostname()
     return host if "KUBERNETES_SERVICE_HOST" in os.environ else f"{host}-{os.getpid()}"

@@ -35,12 +35,14 @@ DEFAULT_CLUSTER = "sim"
 DEFAULT_EXAMPLE = "three-zones"
 MAX_NODES_SHOWN = 12
 MAX_SPEED = 100.0
-"""Above this, the Python interpreter cannot keep up."""
+"""Above this ``--speed``, the Python interpreter cannot keep up with the simulation."""
 HELP = "help"
 SLOW_LOAD_OBJECTS = 300
 """Loading this many objects takes more than a second."""
 MIN_HINT_CHARS = 3
-"""Shorter words match almost anything."""
+"""A shorter unknown fault name gets no "did you mean" hint, since it would match almost
+anything.
+"""
 EXAMPLES = (
     "unmoor sim up",
     "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",

@@ -132,7 +132,10 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the same options except ``--sample`` and ``--from``, as separate parameters."""
+    """Add the options of ``source_options``, except ``--sample`` and ``--from``.
+
+    The command receives each one as a separate parameter.
+    """
     for option in reversed(_LIVE_OPTIONS):
         option(function)
     return function
@@ -143,8 +146,8 @@ def read_snapshot(
 ) -> ClusterSnapshot:
     """Read the cluster, with progress on stderr. The caller prints the snapshot's warnings.
 
-    ``keeps_raw`` is needed for an export. ``edits`` are the values of ``set_option``. Raises
-    Failure and API client errors.
+    ``keeps_raw`` also keeps each object's original JSON, which is needed to export it. ``edits``
+    are the ``--set`` arguments. Raises Failure and API client errors.
     """
     from unmoor.app.snapshot import instance_types  # noqa: PLC0415
     from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
@@ -167,7 +170,10 @@ def read_snapshot(
 
 @contextmanager
 def read_inventory(source: SourceOptions, *, keeps_raw: bool) -> Iterator[Inventory]:
-    """Yield the unconverted objects; progress is shown until the block ends."""
+    """Yield the objects as they were read, before NodePools and node groups are converted.
+
+    Progress is shown until the block ends.
+    """
     from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
     from unmoor.app.snapshot import types as snapshot_types  # noqa: PLC0415
     from unmoor.app.snapshot.sources import files  # noqa: PLC0415 - heavy

@@ -174,7 +174,7 @@ def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Ite
 
 
 def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
-    """Runs in a worker process."""
+    """Simulate one seed, usually in a worker process. A crash is returned as a failed result."""
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415  # keeps --help fast
     from unmoor.cloud.catalog.instance_types import ec2_types  # noqa: PLC0415
     from unmoor.cloud.simulated.provider import SimulatedCloud  # noqa: PLC0415
@@ -219,7 +219,7 @@ def _process_pool(processes: int) -> Iterator[Executor]:
 
 
 def _ignore_sigint() -> None:
-    """Ctrl-C reaches the whole process group; only the parent should handle it."""
+    """Ignore Ctrl-C in a worker: it reaches the whole process group, and the parent handles it."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 

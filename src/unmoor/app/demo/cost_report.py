@@ -42,10 +42,11 @@ class CostSum(msgspec.Struct, frozen=True):
 
 
 class CostReport(msgspec.Struct, frozen=True, kw_only=True):
-    """Cost before, after and in total, according to the price book ``prices``.
+    """The hourly cost before and after a simulation, and the total spent.
 
-    Each sum covers the machines with a known price and is None if there are none. The
-    ``unpriced_*`` fields count the other machines, and ``unpriced`` names the first of them.
+    ``prices`` names the source of the prices. Each sum covers the machines with a known price, and
+    is None if only machines without a price ran. The ``unpriced_*`` fields count the machines
+    without a price, and ``unpriced`` names up to ``MAX_UNPRICED_NAMES`` of them.
     """
 
     prices: str

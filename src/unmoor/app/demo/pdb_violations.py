@@ -18,7 +18,7 @@ class PdbViolationTracker:
         self._was_healthy: set[str] = set()
 
     def check(self, view: View) -> None:
-        """Count each PDB's healthy pods. A PDB is enforced once it has first been satisfied."""
+        """Record a violation for each PDB that was satisfied earlier and now lacks healthy pods."""
         for pdb in view.sorted(kinds.PDBS):
             name = f"{pdb.namespace}/{pdb.name}"
             needed = pdb.status.desired_healthy

@@ -52,7 +52,7 @@ STUCK_S = 60.0
 QUIET_S = 20.0
 """After this long without a change, the cluster is considered stable."""
 SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
-"""Deployment annotation: the replicas for the last stage, whose spot node is interrupted."""
+"""Annotation that gives a Deployment's replica count in the spot interruption stage."""
 NO_MACHINES = (
     "the manifests contain no Provisioner or Machine, so there are no nodes to disrupt: add one, "
     "as in examples/shop/1-provisioners.yaml"
@@ -62,7 +62,7 @@ OUTCOMES = (
     ("evictions", "evicted", "pod"),
     ("nodes removed", "removed", "node"),
 )
-"""The timeline's counters that make up the outcome of a stage."""
+"""What is reported after each stage, as (timeline counter, verb, noun)."""
 WATCHED = (
     kinds.NODES,
     kinds.PODS,
@@ -113,7 +113,7 @@ class Demo:
         on_entry: Callable[[TimelineEntry], None],
         on_stage: Callable[[str], None],
     ) -> None:
-        """Requires a virtual-time event loop."""
+        """Must be called on a virtual-time event loop."""
         self._objects = objects
         self._manifest_report = manifest_report
         self._prices = catalog.prices
@@ -248,7 +248,11 @@ class Demo:
         return self._timeline.at_s - self._changed_at >= STUCK_S and self._are_all_initialized()
 
     def _check_scheduling(self) -> list[DemoCheck]:
-        """Runs at the end, since pods that were pending at first may have been scheduled since."""
+        """Check that every Machine is initialized and every pod is scheduled.
+
+        This runs at the end of the demo, because a pod that is pending at first may be scheduled
+        later.
+        """
         pending = ", ".join("/".join(pod.key) for pod in self._pending_pods())
         machines = self._store.sorted(kinds.MACHINES)
         missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
@@ -314,7 +318,7 @@ class Demo:
         ]
 
     def _is_emptiness_done(self) -> bool:
-        """Return True if no pod will finish, no node is empty and no command is running."""
+        """Return True if the cluster is idle, no node is empty and no pod is due to complete."""
         has_finishing_pods = any(
             RUN_SECONDS in pod.metadata.annotations and not pod.is_terminal
             for pod in self._store.sorted(kinds.PODS)
@@ -332,7 +336,8 @@ class Demo:
         scale_targets = stages.find_scale_targets(self._objects)
         if not scale_targets:
             return []
-        # Scale just after a disruption pass, so that the next pass sees the surplus pods gone.
+        # Scale down just after unmoor's periodic search for nodes to disrupt, so that the surplus
+        # pods are gone before the next one.
         poll_s, clock = self._store.settings.timing.disruption_interval_s, self._env.clock
         await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
         self._next_stage("Consolidation")

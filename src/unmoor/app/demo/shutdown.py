@@ -1,4 +1,4 @@
-"""The shutdown demo: a graceful reboot, then a power loss under a StatefulSet.
+"""The shutdown demo: a graceful reboot, then a power loss on the node of a StatefulSet's pod.
 
 It runs ``examples/shutdown`` in a separate cluster. Except for the user's actions, every timeline
 entry reports a change observed in the API.
@@ -63,11 +63,13 @@ class ShutdownDemo:
         self._entries: list[TimelineEntry] = []
         self._stage_started_s = 0.0
         self._terminated_priorities: list[int] = []
-        """In order of termination."""
+        """The priorities of the pods that the shutdown stopped, in the order it stopped them."""
         self._max_attachments = 0
 
     async def run(self) -> ShutdownDemoResult:
-        """Start the cluster silently, then run both stages."""
+        """Start the cluster without reporting its events, then run the reboot and the power
+        loss.
+        """
         objects = read_manifests(find_example("shutdown"))
         await seed_cluster(self._env.server, objects, cluster="sim")
         async with self._env as env:

@@ -43,7 +43,9 @@ MAX_REMOVED_NODES = 1_000
 _NODE_COUNT_PREFIX = re.compile(r"^(0/\d+ nodes are available: )?(\d+ )?")
 """The node counts in kube-scheduler's FailedScheduling message."""
 DEDUPE_HISTORY = 8
-"""Alternating messages are reported once each."""
+"""The number of messages remembered per subject, so that alternating ones are reported once
+each.
+"""
 
 
 class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -69,7 +71,10 @@ def unschedulable_message(pod: Pod) -> str:
 
 
 class Timeline:
-    """Builds the timeline. Subscribe ``on_change`` to a store, and ``on_step`` to a process."""
+    """Builds the timeline.
+
+    Subscribe ``on_change`` to a store, and register ``on_step`` as an observer of the controller.
+    """
 
     def __init__(
         self,
@@ -103,7 +108,7 @@ class Timeline:
         self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_warning))
 
     def highlight(self, actor: str, text: str) -> None:
-        """Add an entry that the short form of the demo includes."""
+        """Add an entry that the demo prints even without ``--verbose``."""
         self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_highlight=True))
 
     def _add_provisioning(self, text: str, *, is_for_pods: bool = True) -> None:
@@ -242,14 +247,14 @@ class Timeline:
         self.add("cluster", f"pod {pod.namespace}/{pod.name} is unschedulable: {message}")
 
     def _report_new_reason(self, pod: Pod, message: str) -> None:
-        """Report a changed reason, once per workload."""
+        """Report a new reason why the pod is unschedulable, once per workload."""
         if self._is_new_reason(pod, message):
             self.add("cluster", f"pod {pod.namespace}/{pod.name} is still unschedulable: {message}")
 
     def _is_new_reason(self, pod: Pod, message: str) -> bool:
-        """Return True if the message has a reason not yet seen for this workload.
+        """Return True if the scheduler's message has a reason not yet seen for this workload.
 
-        Each joining node briefly fails for reasons of its own, so reasons come and go.
+        Every new node briefly rejects the pod while it starts up, so the same reasons come and go.
         """
         parts = [_NODE_COUNT_PREFIX.sub("", part) for part in message.removesuffix(".").split(", ")]
         key = _workload_key(pod)
@@ -384,7 +389,7 @@ def _subject_name(verdict: Verdict) -> str:
 
 
 def _grouping_key(verdict: Verdict) -> str:
-    """Equal for verdicts that differ only in their subject, which are reported together."""
+    """Return a key shared by verdicts that differ only in their subject, to report them as one."""
     return (
         f"{verdict.reason} {verdict.is_routine} "
         f"{verdict.message.replace(_subject_name(verdict), '')}"

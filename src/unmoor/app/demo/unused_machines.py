@@ -34,7 +34,10 @@ class UnusedMachineTracker:
         return machine in self._expected
 
     def set_nominations(self, nominations: Mapping[str, Iterable[Key]]) -> None:
-        """Replace all nominations. Keys have the form ``machine/general-a``."""
+        """Replace the record of which pods are expected on which node or machine.
+
+        The keys of ``nominations`` have the form ``machine/general-a``.
+        """
         self._nominated = {pod for pods in nominations.values() for pod in pods}
         for target, pods in nominations.items():
             kind, _, name = target.partition("/")

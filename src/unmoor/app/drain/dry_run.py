@@ -1,8 +1,9 @@
 """``unmoor drain --dry-run``: predicts a drain pod by pod, without writing.
 
 Pods are classified by the same policy as in a real drain, then checked with a dry-run eviction,
-which also covers admission webhooks and RBAC. A dry run does not consume a PDB, so each result
-applies to that pod alone; pods that would exhaust a PDB for good are held nevertheless.
+which also covers admission webhooks and RBAC. A dry run does not use up a PDB's allowed
+disruptions, so each result applies to that pod alone. As an exception, pods are reported as blocked
+if evicting them would exhaust a PDB permanently.
 """
 
 from __future__ import annotations
@@ -37,7 +38,11 @@ PAGE_SIZE = 500
 
 
 class PodDryRun(msgspec.Struct, frozen=True, kw_only=True):
-    """The prediction for one pod. ``action`` is evicted, held, awaited or stays."""
+    """The prediction for one pod.
+
+    ``action`` is "evicted", "held" (its eviction is blocked), "awaited" (the drain waits for it
+    without evicting it) or "stays".
+    """
 
     pod: str
     action: str = msgspec.field(name="what")

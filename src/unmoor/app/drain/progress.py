@@ -21,14 +21,14 @@ STYLES = {
     "waiting": "dim",
 }
 PROBLEM_STATES = {"held": "blocked", "stuck": "stuck"}
-"""The label of each state whose message is a sentence that names the pod and its problem."""
+"""Labels of the states that indicate a problem. Their messages already name the pod."""
 LABELS = PROBLEM_STATES | {"waiting": "waiting for eviction", "gone": "deleted"}
 FINAL_STATES = {"gone", "finished"}
 """States of a pod that the drain no longer waits for."""
 
 
 class DrainPrinter(Protocol):
-    """Prints the events of consecutive drains; entered once around all of them."""
+    """Prints the progress of drains. One ``with`` block covers the drains of all nodes."""
 
     def __enter__(self) -> Self:
         """Start printing."""

@@ -100,7 +100,7 @@ class NodeDrainer:
         on_event: Callable[[DrainEvent], None],
         abort_reason: Callable[[View, Moment], str] = lambda _view, _moment: "",
     ) -> None:
-        """``on_event`` receives every event. A non-empty ``abort_reason`` stops the drain."""
+        """``on_event`` receives every event. The drain fails if ``abort_reason`` returns a text."""
         self.node = node
         self.states: dict[str, str] = {}
         """The state of each remaining pod, by namespace/name."""

@@ -37,9 +37,9 @@ from unmoor.policy.shutdown.out_of_service_taint import TAINT
 _WORD = re.compile(r"[^-./:,= ]+")
 _ALPHABET = digits + ascii_lowercase
 _PIVOT = "replacement"
-"""The name of a plan's new nodes. Every word keeps its sort position relative to it."""
+"""The name of a plan's new nodes. A pseudonym sorts on the same side of it as the original word."""
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
-"""In the range that RFC 2544 reserves for tests."""
+"""The first substitute IP address, in the range that RFC 2544 reserves for tests."""
 
 
 class Pseudonyms:
@@ -73,7 +73,9 @@ class Pseudonyms:
         return table[text] if self._is_assigned else table.setdefault(text, text)
 
     def assign(self) -> None:
-        """End the first pass. From now on, an unrecorded input raises KeyError."""
+        """Assign pseudonyms to all recorded inputs. From now on, any other input raises
+        KeyError.
+        """
         words = sorted({word for text in self._names for word in _WORD.findall(text)})
         width = len(_to_base36(len(words)))
         ranks = {
@@ -141,7 +143,7 @@ _STANDARD_CONDITION = re.compile(
     r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
     r"DisruptionTarget|(Memory|Disk|PID)Pressure|NetworkUnavailable"
 )
-"""Conditions of pods and nodes. Readiness gates and problem detectors add user-named ones."""
+"""The condition types of pods and nodes that are kept. Others may have user-chosen names."""
 _DROPPED_FIELDS = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
 _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
@@ -158,7 +160,7 @@ _DESCRIPTIVE_LABELS = {
     names.REGISTERED,
     names.OBSERVED,
 }
-"""Both key and value are kept."""
+"""Labels whose key and value are both kept."""
 _KNOWN_KEYS = {
     *_DESCRIPTIVE_LABELS,
     *node_groups.GROUP_LABELS,
@@ -178,7 +180,7 @@ _KNOWN_KEYS = {
     "pod-template-hash",
     "controller-revision-hash",
 }
-"""Only the key is kept."""
+"""Keys of labels, taints and tags that are kept, even where their values are replaced."""
 _SYSTEM_KEY = re.compile(
     r"(karpenter\.sh|(sim\.)?unmoor\.dev)/.*|kubernetes\.io/pvc?-protection|node\.kubernetes\.io/"
     r"(not-ready|unreachable|unschedulable|out-of-service|network-unavailable|\w+-pressure)"
@@ -257,7 +259,7 @@ class Anonymizer:
         return self._pseudonyms.name(text)
 
     def anonymize_object(self, body: JSON) -> JSON:
-        """Return an anonymized copy of a pruned object."""
+        """Return an anonymized copy of an object that ``prune_object`` returned."""
         result: JSON = self._value("", body)
         kind, name = body.get("kind"), body.get("metadata", {}).get("name")
         if kind in INPUT_KINDS:

@@ -44,7 +44,7 @@ _AWS_SETTINGS = {
     "aws.reservedENIs",
     "aws.vmMemoryOverheadPercent",
 }
-"""The other ``aws.*`` settings identify the account, and no plan depends on them."""
+"""The ``aws.*`` settings in a dump. The others identify the account, and no plan needs them."""
 _SETTINGS = _AWS_SETTINGS | {key for key in settings.ACCEPTED_KEYS if not key.startswith("aws.")}
 _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "Container": {"image": Any},
@@ -62,7 +62,9 @@ _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "PersistentVolumeSpec": dict.fromkeys(("capacity", "accessModes", "claimRef"), Any),
     "ProvisionerSpec": {"provider": AWSNodeTemplateSpec},
 }
-"""Extra fields by struct name, each with its type or its field tree."""
+"""Fields that only ``unmoor sim replay`` needs, by struct name, each with its type or field
+tree.
+"""
 
 
 def prune_object(inventory: Inventory, kind: str, obj: Object) -> JSON:

@@ -63,7 +63,8 @@ def _pruned_objects(inventory: Inventory, activity: str) -> Iterator[JSON]:
     objects = (
         (kind, obj) for kind, resource in INPUT_KINDS.items() for obj in inventory.sorted(resource)
     )
-    minimums = minimum_sizes(inventory)  # the status itself is free text, full of names
+    # The autoscaler's status is not saved: it is free text, full of names.
+    minimums = minimum_sizes(inventory)
     for count, (kind, obj) in enumerate(objects):
         if count % PROGRESS_OBJECTS == 0:
             inventory.progress(f"{activity}: {count:,} of {len(inventory):,} objects")

@@ -19,7 +19,7 @@ from unmoor.model.core.meta import JSON, Ref
 from unmoor.policy.ownership import get_scheme
 
 FALLBACK_ZONE = "nowhere"
-"""A provider ID must contain a zone."""
+"""Used for a Machine without a zone label, because a provider ID must contain a zone."""
 UNKNOWN_CLOUD = "an unknown cloud"
 
 
@@ -61,7 +61,10 @@ def _get_dict(body: JSON | None, field: str) -> JSON:
 
 
 def _provider_id(ref: Ref, body: JSON) -> str:
-    """Return the ID of a launched Machine, else "". Only objects with a UID keep their status."""
+    """Return the provider ID of a launched Machine, or "" for any other object.
+
+    A Machine without a UID does not count as launched, because its status is dropped on loading.
+    """
     if ref.kind != kinds.MACHINES.kind or not body["metadata"].get("uid"):
         return ""
     return str(_get_dict(body, "status").get("providerID") or "")
@@ -77,7 +80,10 @@ def _merge_labels(*bodies: JSON | None) -> dict[str, str]:
 
 
 def _zone_and_name(ref: Ref, machine: JSON, node: JSON | None) -> tuple[str, str]:
-    """The instance is named after its node, since the simulated kubelet runs on it."""
+    """Return the zone and name of a Machine's simulated instance.
+
+    The instance is named after its node, because the simulated kubelet runs on it.
+    """
     scheme, _, path = _provider_id(ref, machine).partition(":///")
     zone, _, name = path.partition("/")
     if scheme == SIMULATED_SCHEME and zone and name and "/" not in name:

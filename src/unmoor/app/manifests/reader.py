@@ -1,8 +1,9 @@
 """Reads manifests from files, directories or standard input.
 
-Accepts YAML and JSON, multi-document files and lists. An error names the file, document, field,
-value and remedy. Kinds that are not served are skipped and counted; a CRD in the input serves its
-kind. An object with a UID came from an API server, so only its metadata is validated.
+It accepts YAML and JSON, multi-document files and lists. An error names the file, document, field,
+value and remedy. Kinds that the simulated API server does not serve are skipped and counted, unless
+a CRD in the input defines them. An object with a UID came from an API server, so only its metadata
+is validated.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ ManifestList: TypeAlias = list[tuple[Ref, JSON]]
 
 SUFFIXES = (".yaml", ".yml", ".json")
 MAX_ERRORS_SHOWN = 5
-"""Per object."""
+"""The most validation errors that are shown for one object."""
 POD_COUNT_FIELDS = ("replicas", "parallelism", "completions")
 MAX_PODS_PER_OBJECT = 10_000
 CREATED_FIRST = (
@@ -42,7 +43,7 @@ CREATED_FIRST = (
     "Provisioner",
     "AWSNodeTemplate",
 )
-"""Kinds that other objects refer to."""
+"""Kinds that are created before the rest, because other objects refer to them."""
 STDIN = "-"
 LIST = "List"
 
@@ -59,7 +60,7 @@ def infer_cluster_name(objects: ManifestList, default: str) -> str:
 
 
 class ManifestReport(msgspec.Struct):
-    """By-products of reading: the number of ``skipped`` objects per kind, and source files."""
+    """The number of ``skipped`` objects per kind, and the file that each object was read from."""
 
     skipped: Counter[str] = msgspec.field(default_factory=Counter)
     files: dict[Ref, str] = msgspec.field(default_factory=dict)
@@ -77,9 +78,10 @@ class ManifestReport(msgspec.Struct):
 
 
 def read_manifests(*paths: Path, report: ManifestReport | None = None) -> ManifestList:
-    """Read files, directories (not recursively) or ``-`` for stdin, in creation order.
+    """Read files, directories (not recursively) or ``-`` for stdin.
 
-    ``report`` receives the skipped kinds and the source files.
+    The objects are returned in the order in which to create them. ``report`` receives the skipped
+    kinds and the source files.
     """
     served, documents = dict(SERVED_KINDS), []
     report = ManifestReport() if report is None else report

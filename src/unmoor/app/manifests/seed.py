@@ -1,8 +1,8 @@
-"""Seeds a simulated cluster from manifests or a dump.
+"""Loads manifests or a dump into a simulated cluster.
 
 An object with a UID came from another API server and is restored with its UID, timestamps, owners
 and status, so that pods keep their nodes and owners. Other objects are created as by ``kubectl
-apply``. Nodes without a simulated Instance are labelled for the hollow kubelets.
+apply``. A Node without a simulated Instance is labelled so that it gets a simulated kubelet.
 """
 
 from __future__ import annotations
@@ -102,7 +102,8 @@ def _check_owners_present(objects: ManifestList) -> None:
             if kind in SERVED_KINDS and owner.get("uid") not in uids:
                 missing.setdefault(kind, f"{ref} is owned by {kind.lower()}/{owner.get('name')}")
     if missing:
-        # A missing owner cannot name its own owner, so suggest the usual kind.
+        # A missing owner may have an owner too, which the input cannot show, so also suggest the
+        # kind that usually owns it.
         needed_kinds = dict.fromkeys(
             kind
             for owner_kind in missing

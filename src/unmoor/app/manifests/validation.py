@@ -24,7 +24,7 @@ OBJECT_META = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
 QUANTITY = "io.k8s.apimachinery.pkg.api.resource.Quantity"
 MAX_BY_FORMAT = {"int32": 2**31 - 1, "int64": 2**63 - 1}
 MIN_HINT_CHARS = 3
-"""Shorter names match almost anything."""
+"""A shorter unknown field gets no "did you mean" hint, since it would match almost anything."""
 TYPES: dict[str, tuple[type, ...]] = {
     "string": (str,),
     "boolean": (bool,),

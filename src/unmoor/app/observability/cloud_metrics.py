@@ -13,7 +13,10 @@ from unmoor.runtime.ports import Clock, Cloud, CloudError, Unreachable
 T = TypeVar("T")
 
 CONTROLLER = "unmoor"
-"""Karpenter labels by calling controller; here one interpreter makes all calls."""
+"""The value of the ``controller`` label.
+
+Karpenter sets it to the calling controller, but unmoor makes all cloud calls from one place.
+"""
 
 
 class MeteredCloud:

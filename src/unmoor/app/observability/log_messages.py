@@ -42,12 +42,12 @@ ERROR_REASONS = frozenset(
         Reason.INCONSISTENT,
     )
 )
-"""Warning verdicts that are logged at error level."""
+"""A warning with one of these reasons is logged at error level."""
 
 DISRUPTION_RECONCILER = "deprovisioning"
 """The reconciler that evaluates the whole cluster every few seconds."""
 QUEUE_DEPTH = "provisioner_scheduling_queue_depth"
-"""The metric in which a provisioning pass reports its pending pods."""
+"""The metric in which provisioning reports its number of pending pods."""
 
 Fields = dict[str, Any]
 LogLine = tuple[str, str, Fields]
@@ -150,7 +150,7 @@ def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
 
 
 def _deletion_level_and_verb(effect: Delete) -> tuple[str, str]:
-    """Deleting an orphaned Lease is routine, so it is logged at debug."""
+    """Return the log level and verb. Deleting an orphaned Lease is routine, so it gets debug."""
     return ("debug" if effect.ref.kind == LEASES.kind else "info"), "deleted"
 
 
@@ -182,7 +182,7 @@ _MILESTONES = {
     "machines_initialized": "machine initialized",
     "machines_disrupted": "machine is eligible for disruption",
 }
-"""Metric samples that identify a patch with a more specific message."""
+"""The log message for a patch that carries one of these metrics, instead of a generic message."""
 
 
 def _launch_fields(effect: Patch, machine: Machine | None) -> Fields:

@@ -1,8 +1,8 @@
 """Structured logging of the controller's steps, with deduplication.
 
 Output is JSON lines or text. An unchanged verdict, effect failure or crash is logged once per log
-deduplication interval (a day by default). A crash is logged with the trace of its key. Object
-bodies are never logged, and effects carry no secrets.
+deduplication interval (a day by default). A crash is logged with the recent steps for the same key.
+Object bodies are never logged, and effects carry no secrets.
 """
 
 from __future__ import annotations
@@ -52,14 +52,19 @@ class Deduplicator:
     """
 
     def __init__(self, history: int = 0) -> None:
-        """With a ``history`` of earlier messages per key, alternating ones are reported once."""
+        """Remember ``history`` earlier messages per key, so that alternating ones are reported
+        once.
+        """
         self._history = history
         self._entries: OrderedDict[Hashable, dict[str, float]] = OrderedDict()
 
     def filter_new(
         self, key: Hashable, messages: Sequence[str], *, now_s: float, repeat_s: float
     ) -> list[str]:
-        """Record the current messages of ``key``; return those not reported in ``repeat_s``."""
+        """Record the current messages of ``key``; return those to report.
+
+        A message is reported if it is new, or was last reported at least ``repeat_s`` ago.
+        """
         previous = self._entries.get(key, {})
         new = [
             text for text in messages if text not in previous or now_s - previous[text] >= repeat_s
@@ -79,13 +84,16 @@ class Deduplicator:
 
 
 DEDUPE_HISTORY = 4
-"""An unreachable server produces alternating errors; each is logged once."""
+"""The number of earlier errors remembered per key.
+
+An unreachable server produces alternating errors, and each should be logged once.
+"""
 ERROR_REPEAT_INTERVAL_S = 60.0
 """An unchanged watch or lease error is logged again after this long."""
 MAX_FIELD_CHARS = 2_000
-"""Objects and API responses can contain arbitrarily long text."""
+"""Longer log fields are truncated, since objects and API responses can hold text of any length."""
 SLOW_PASS_INTERVAL_S = 60.0
-"""A longer gap between two disruption passes is unusual."""
+"""A longer gap between two searches for nodes to disrupt is unusual, and is logged."""
 
 
 def configure_logging(*, level: str, log_format: str, stream: TextIO | None = None) -> None:
@@ -176,7 +184,7 @@ class LogObserver:
             self._write(*log_messages.format_verdict(verdict), record.reconciler)
 
     def log_informer_error(self, resource: Resource[Any], problem: str) -> None:
-        """Log an invalid object or a failed watch; in an outage, not on every retry."""
+        """Log an invalid object or a failed watch, without repeating the error on every retry."""
         if isinstance(problem, InvalidObjectMessage):
             if self._should_log(problem, problem, self._dedupe_interval_s):
                 self._log.error("invalid object", kind=resource.kind, error=problem)

@@ -41,9 +41,9 @@ NAMESPACE = "karpenter"
 WINDOW_S = 600.0
 """The maximum age of an observation in a summary's quantiles."""
 MAX_WINDOW_SIZE = 10_000
-"""Per label combination; beyond this, the oldest observations are dropped early."""
+"""The most observations that a summary keeps per label combination; the oldest are dropped."""
 MAX_SERIES = 10_000
-"""Per metric; further label combinations are recorded with all labels empty."""
+"""The most label combinations per metric. Further ones are recorded with all labels empty."""
 QUANTILES = (0.0, 0.5, 0.9, 0.99, 1.0)
 _BUCKETS = (
     ".005 .01 .025 .05 .1 .15 .2 .25 .3 .35 .4 .45 .5 .6 .7 .8 .9 1 1.25 1.5 1.75 2 2.5 3 3.5 4 "
@@ -52,13 +52,17 @@ _BUCKETS = (
 BUCKETS_S = tuple(float(text) for text in _BUCKETS.split())
 
 ALL_METHODS = "all"
-"""Karpenter times each method; here they share one pass, and the policy has no clock."""
+"""The value of the ``method`` label of ``deprovisioning_evaluation_duration_seconds``.
+
+Karpenter times each disruption method separately. unmoor evaluates all methods in one call that
+cannot read a clock, so it can only time them together.
+"""
 
 
 class Metrics:
-    """The metrics of a process; observes every step.
+    """The metrics of a process. Call it with the record of every reconcile step.
 
-    ``view`` supplies the nodes and pods, if set. ``worker_counts`` returns the active and maximum
+    ``view``, if set, supplies the nodes and pods. ``worker_counts`` returns the active and maximum
     workers of each reconciler.
     """
 

@@ -13,7 +13,7 @@ METRIC = "pods_startup_time_seconds"
 
 
 class PodStartupObserver:
-    """A store listener. Only pods that were first seen as Pending are timed."""
+    """Listens to the store and times the startup of pods that were first seen as Pending."""
 
     def __init__(self, metrics: Metrics, clock: Clock) -> None:
         self._metrics = metrics

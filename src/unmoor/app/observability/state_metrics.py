@@ -1,7 +1,7 @@
 """Node and pod gauges, computed at scrape time.
 
-Nothing is kept between scrapes, so deleted objects disappear. Objects beyond the series limits are
-aggregated without identifying labels.
+Nothing is kept between scrapes, so the series of deleted objects disappear. Nodes beyond
+``MAX_NODES`` and pods beyond ``MAX_PODS`` are summed into series without identifying labels.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ STATE_METRICS = tuple(
 )
 """The metrics that this collector produces."""
 MAX_NODES = 1_000
-"""Nodes with their own series: six metrics with a few resources each."""
+"""The most nodes that get their own series. Each has six metrics, with a series per resource."""
 MAX_PODS = 10_000
-"""Pods with their own series."""
+"""The most pods that get their own series."""
 
 _LabelValues = dict[str, str]
 
@@ -110,7 +110,7 @@ def _node_resources(node: Node, pods: Iterable[Pod]) -> dict[str, Resources]:
 
 
 def _parse_quantities(quantities: Quantities) -> Resources:
-    """Skip malformed quantities; the controllers report them."""
+    """Parse the quantities, skipping malformed ones, which the controllers report."""
     amounts = {}
     for name, value in quantities.items():
         try:

@@ -1,4 +1,4 @@
-"""Wires up ``unmoor run``: ports, controller, HTTP servers, logging, metrics, systemd."""
+"""Wires up ``unmoor run``: API and cloud clients, controller, probes, logs, metrics, systemd."""
 
 from __future__ import annotations
 
@@ -75,7 +75,11 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _LiveSettings:
-    """The settings for the cloud provider, which is connected before the controller exists."""
+    """Gives the cloud provider the current settings and cluster name.
+
+    The provider is connected before the controller exists, so the initial values apply until
+    ``view`` is set.
+    """
 
     def __init__(self, initial: Settings, cluster: str) -> None:
         self.view: View | None = None

@@ -17,7 +17,7 @@ from unmoor.app.render import plan_summary
 from unmoor.model.formatting import HOURS_PER_MONTH
 
 MAX_DETAILS = 50
-"""Entries per list of a command. Every move is also shown with its node."""
+"""The most entries in each list of a command's details. Every move is also shown with its node."""
 
 
 def render_page(plan: PlanDocument) -> str:

@@ -179,7 +179,10 @@ def summarize(plan: PlanDocument) -> list[LabeledText]:
 
 
 def _what_if_rows(plan: PlanDocument) -> Iterator[LabeledText]:
-    """Compare a what-if with its baseline plan; ``--at`` does not count as an edit."""
+    """Yield rows that compare a what-if plan with the plan without its edits.
+
+    ``--at`` does not count as an edit.
+    """
     keys = [flag.removeprefix("--set settings.").partition("=")[0] for flag in plan.what_if]
     if ignored := tuple(key for key in keys if key in IGNORED_KEYS):
         yield "No effect", f"unmoor ignores {format_names(ignored)}"
@@ -393,7 +396,10 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
 
 
 def pick_stay_reason(node: PlanNode) -> LabeledText:
-    """Return the most informative reason why a node stays, with its setting, and a message."""
+    """Return the most informative reason why a node is kept, and its message.
+
+    If the message names a blocking setting, that setting is appended to the reason.
+    """
     relevant = [
         s for s in node.skip_reasons if s.reason not in NOT_APPLICABLE_REASONS
     ] or node.skip_reasons[-1:]

@@ -66,10 +66,10 @@ MIN_TEXT_COLUMNS = 20
 MAX_NAME_COLUMNS = 63
 # Limits that apply unless verbose:
 MAX_DETAILED = 3
-"""Commands shown in full; MAX_LISTED more get one line each."""
+"""The number of commands shown in full. The next ``MAX_LISTED`` are only summarized."""
 MAX_LISTED = 20
 MAX_NOTES = 8
-"""Applies to blockers, reasons to stay and skipped inputs."""
+"""The most entries in the lists of blockers, reasons to keep a node and skipped inputs."""
 MAX_BARS = 30
 MAX_CHARS = 1200
 

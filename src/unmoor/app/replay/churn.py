@@ -16,10 +16,10 @@ from unmoor.sim.controllers.replay import workload_uid
 
 
 class Churn:
-    """A Poisson process; each event adds or removes one replica of a ReplicaSet."""
+    """Adds or removes one replica of a random ReplicaSet at random times (a Poisson process)."""
 
     def __init__(self, env: Restored, seed: int) -> None:
-        """``env`` must already have been entered."""
+        """Must be called inside ``async with env``."""
         self._env, self._rng = env, Random(f"churn/{seed}")
         self._initial_sizes = env.successors.replicas.copy()
         self._pods = [
@@ -32,7 +32,7 @@ class Churn:
         self.events = 0
 
     async def run(self, share_per_h: float) -> None:
-        """Change this share of the pods in an hour, until cancelled."""
+        """Add or remove ``share_per_h`` of the pods per hour, on average, until cancelled."""
         while rate := share_per_h * len(self._pods) / HOUR:
             await self._env.clock.sleep(self._rng.expovariate(rate))
             await self._scale(self._rng.choice(self._pods), self._rng.random(), self._rng.random())
@@ -43,7 +43,8 @@ class Churn:
         uid = workload_uid(template)
         alive = [p for p in store.pods_owned_by(uid) if not (p.is_deleting or p.is_terminal)]
         size = workloads.replicas[uid]
-        # Always grows at half its initial size, and always shrinks at one and a half times.
+        # The chance of growing falls from 100% at half the initial size to 0% at 1.5 times that
+        # size.
         step = 1 if size <= 1 or not alive or draw < 1.5 - size / self._initial_sizes[uid] else -1
         if step > 0:
             await workloads.scale_up(template)

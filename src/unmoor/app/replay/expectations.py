@@ -21,7 +21,11 @@ STAT_NAMES = (*ReplayStats.__struct_encode_fields__, *ViolationKind)
 
 
 class ReplayExpectations(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Limits by statistic or violation kind, and globs for nodes and ``namespace/pod``."""
+    """The contents of an ``--expect`` file.
+
+    ``at_most`` and ``at_least`` map a statistic or a kind of violation to a limit. The other fields
+    are glob patterns for node names or ``namespace/pod``.
+    """
 
     at_most: dict[str, float] = {}
     at_least: dict[str, float] = {}

@@ -1,4 +1,8 @@
-"""Completes a snapshot's objects, so that simulated controllers leave them as they are."""
+"""Prepares a snapshot's objects for a replay.
+
+Missing owners and fields are filled in, so that the simulated controllers do not delete or change
+the objects.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from unmoor.sim.fixtures import settings_config_map
 from unmoor.sim.node.kubelet import HOLLOW_LABEL, READY
 
 PLACEHOLDER_LABEL = f"{names.SIM_GROUP}/stand-in"
-"""Marks a generated owner that the dump lacks."""
+"""Marks a pod owner that was generated because the dump lacks it."""
 _WORKLOADS = ("ReplicaSet", "StatefulSet", "DaemonSet", "Job")
 _DRIFTED_SPECS: dict[str, JSON] = {
     DriftReason.IMAGE: {"image": "ami-outdated"},
@@ -28,7 +32,7 @@ _DRIFTED_SPECS: dict[str, JSON] = {
 
 
 def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> ManifestList:
-    """Return the objects to load. ``overrides`` are keys of the settings ConfigMap."""
+    """Return the objects to load. ``overrides`` replace entries of the settings ConfigMap."""
     view, identity = snapshot.store, snapshot.store.identity
     objects = dict(export.export_objects(snapshot))
     for ref, body in list(objects.items()):

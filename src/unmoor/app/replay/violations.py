@@ -1,4 +1,7 @@
-"""Detects workload constraints that a replay violates, ignoring those already in the dump."""
+"""Detects harm that unmoor does to workloads in a replay, such as evicting a protected pod.
+
+Problems that the dump already had are ignored.
+"""
 
 from __future__ import annotations
 
@@ -50,9 +53,13 @@ class ViolationWatcher:
         """Call ``after_call`` after each of unmoor's successful API calls."""
         self._env, self._view = env, env.ctx.store
         self._satisfied_preferences: dict[tuple[str, ...], set[str]] = {}
-        """By origin: the preferences that a removed pod satisfied, until its replacement binds."""
+        """The preferred affinity terms that each removed pod satisfied, until its replacement is
+        bound.
+
+        The key identifies the original pod, as in ``removed``.
+        """
         self.removed: dict[str, tuple[str, ...]] = {}
-        """The origin of each removed pod, by uid."""
+        """Maps each removed pod's UID to the original pod: itself, or the one that it replaced."""
         self.violations: dict[tuple[str, ViolationKind], ReplayViolation] = {}
         self._view.subscribe(self._on_change)
 

@@ -37,7 +37,7 @@ SYNC_S = 1e-3
 
 
 class _PermissiveCloud(SimulatedCloud):
-    """Also matches selectors by ID, since a dump does not include the real account."""
+    """A simulated cloud that also accepts selectors by ID, since a dump lacks the real account."""
 
     def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
         by_tags = {
@@ -48,10 +48,11 @@ class _PermissiveCloud(SimulatedCloud):
 
 
 class Restored(Environment):
-    """A simulated cluster with a snapshot's objects; its store is synced once it is entered.
+    """A simulated cluster with a snapshot's objects. Its store is synced inside ``async with``.
 
-    ``scheduler`` may be replaced before entering. ``successors.origin`` maps pods to those in the
-    dump. ``notes`` lists assumptions, and ``rejected`` the objects that failed validation.
+    ``scheduler`` may be replaced before that block. ``successors.origin`` maps each pod to the pod
+    in the dump that it stands for. ``notes`` lists assumptions, and ``rejected`` the objects that
+    failed validation.
     """
 
     def __init__(
@@ -71,7 +72,7 @@ class Restored(Environment):
             epoch=survey.moment.wall,
         )
         self.survey = survey
-        self.stage = self.ctx  # its name in release 0.1.0
+        self.stage = self.ctx  # `stage` is what `ctx` was called in release 0.1.0.
         self.scheduler: SimController = SimScheduler(self.ctx)
         self.successors = replay.PodReplacer(self.ctx, self.server.get)
         self.notes: list[str] = []

@@ -1,8 +1,8 @@
 """The simulated cluster behind ``unmoor sim up``, with its API served over HTTP.
 
-All components, including unmoor and API timestamps, share one paced clock. The first minutes are
-fast-forwarded, so that machines have booted when the cluster is announced. That warm-up ends at the
-host's current time, so at speed 1 both clocks agree afterwards.
+All components, including unmoor and API timestamps, share one clock that runs at ``--speed``. The
+first minutes are fast-forwarded, so that machines have booted when the cluster is reported as up.
+That warm-up ends at the host's current time, so at speed 1 both clocks agree afterwards.
 """
 
 from __future__ import annotations
@@ -43,16 +43,19 @@ from unmoor.sim.http import HttpApiServer, RequestInfo
 from unmoor.sim.http.server import ServingOptions
 
 WARMUP_S = 120.0
-"""Simulated seconds before the cluster is announced. The slowest machine boots in 75."""
+"""Simulated seconds before the cluster is reported as up. The slowest machine boots in 75 s."""
 HEALTH_CHECK_INTERVAL_S = 1.0
 PORT_ERRNOS = (errno.EADDRINUSE, errno.EACCES)
-"""These errors point to the port; all others point to the host."""
+"""A failure to listen with one of these errors is blamed on ``--port``, any other on ``--host``."""
 PORT_REMEDY = "choose another port, or 0 for a free one"
 HOST_REMEDY = "use an address of this host, or 0.0.0.0 for all"
 UNMOOR_USER_AGENT = "unmoor"
-"""unmoor's own writes are not reported, since their effects are."""
+"""Most writes with this user agent are not reported, since the timeline shows their results."""
 FORCED_POD_DELETION = (UNMOOR_USER_AGENT, "delete", "pods")
-"""A deletion at a drain deadline. It is reported, because pods are normally evicted."""
+"""Identifies unmoor's deletion of a pod at a drain deadline.
+
+It is reported, because pods are normally evicted.
+"""
 SCHEDULER = "default-scheduler"
 """The source of FailedScheduling events."""
 EVENT_SOURCES = {
@@ -80,7 +83,9 @@ WATCHED = (
 
 
 class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Options of ``unmoor sim up``. unmoor manages ``cluster``; ``port`` 0 picks a free one."""
+    """Options of ``unmoor sim up``. ``cluster`` is the cluster name; ``port`` 0 picks a free
+    port.
+    """
 
     objects: ManifestList
     catalog: PricedCatalog
@@ -178,7 +183,7 @@ class Sandbox:
         self._up_at_s: float | None = None
         self._initial_cost = CostSum()
         self._warmup_entries: list[tuple[TimelineEntry, datetime]] = []
-        """Printed once the cluster is announced."""
+        """Entries from the warm-up, which are printed once the cluster is reported as up."""
 
     async def run(self, file: KubeconfigFile) -> None:
         """Serve until cancelled, and return after cleanup."""
@@ -333,7 +338,7 @@ class Sandbox:
             self._warmup_entries.append((entry, wall))
 
     def _print_entry(self, entry: TimelineEntry, wall: datetime, up_at_s: float) -> None:
-        """Entries from the warm-up get a negative time."""
+        """Print an entry with its time since the end of the warm-up, which may be negative."""
         shown = msgspec.structs.replace(entry, at_s=round(entry.at_s - up_at_s, 1))
         self._printer.print_entry(shown, wall)
 

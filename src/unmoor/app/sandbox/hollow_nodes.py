@@ -27,7 +27,9 @@ from unmoor.sim.node.instances import InstanceController, InstanceDelays
 from unmoor.sim.node.kubelet import HollowKubelets, KubeletDelays
 
 UNSCALED_FIELDS = ("lease_every_s", "status_every_s", "forget_s")
-"""Leases must be renewed on time at any speed."""
+"""Delays that ``--speed`` does not shorten. Leases, for example, are renewed at the usual
+interval.
+"""
 
 
 class HollowNodeEvent(msgspec.Struct, frozen=True):

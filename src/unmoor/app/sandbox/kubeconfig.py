@@ -1,8 +1,8 @@
 """Manages the kubeconfig file of a simulated cluster.
 
-The file is locked while in use, so two clusters cannot share it and a killed process leaves no
-stale lock. It is empty until it is written in one call. A file that ``unmoor sim up`` did not write
-is never overwritten.
+The file is locked with ``flock`` while in use, so two clusters cannot share it and a killed process
+leaves no stale lock. It stays empty until its whole content is written at once. A file that
+``unmoor sim up`` did not write is never overwritten.
 """
 
 from __future__ import annotations

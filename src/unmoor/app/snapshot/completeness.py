@@ -1,7 +1,8 @@
-"""Detects what is missing from an inventory, and whether that makes a plan unsafe.
+"""Detects what is missing from the input, and whether that makes a plan unsafe.
 
-kubectl output does not record which kinds were requested. A kind without objects counts as missing
-if other objects refer to it. PDBs always do, since nothing refers to them.
+kubectl output does not record which kinds were requested, so a kind without objects counts as
+missing if other objects refer to it. Nothing refers to PDBs, so their absence always counts, unless
+the input shows that they were listed.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ REQUIRED_KINDS = {
     "ConfigMap": "the settings, including a pause",
     "Disruption": "commands that are running or recent",
 }
-"""Kinds without which no saving is safe, and what each is needed for."""
+"""Kinds whose absence makes a plan unsafe, each with what unmoor cannot see without it."""
 OPTIONAL_KINDS = {
     "NodeClaim": "drift, and the time of each node's last pod event",
     "StorageClass": "where unbound volumes can be created",
@@ -110,8 +111,12 @@ def report_inconsistencies(inventory: Inventory) -> None:
 
 
 def _report_missing_pods(inventory: Inventory) -> None:
-    """Pods that were listed without ``-A``, or with a selector, make nodes look empty."""
-    is_full_dump = _is_full_dump(inventory)  # in a full dump, such an owner just has a stale status
+    """Report workloads and PDBs that have ready pods of which none is in the input.
+
+    That happens if pods were listed without ``-A`` or with a selector, and makes nodes look empty.
+    """
+    # In a full dump, an owner without pods just has a stale status.
+    is_full_dump = _is_full_dump(inventory)
     seen = {namespace for namespace, _ in inventory.objects["Pod"]}
     owners = {
         (owner.kind, pod.namespace, owner.name)

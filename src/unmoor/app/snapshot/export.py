@@ -45,7 +45,8 @@ def _export_object(snapshot: ClusterSnapshot, resource: Resource[Any], obj: Obje
         full = without_nulls(msgspec.json.decode(raw))
         body = _apply_diff(full, _to_json(msgspec.convert(full, resource.type)), body)
     elif resource is kinds.NODE_TEMPLATES:
-        # Converted from an EC2NodeClass: the simulated account lacks its IDs but matches any tag.
+        # This template was converted from an EC2NodeClass. The simulated account does not have its
+        # IDs but matches any tag, so select by tag instead.
         spec = body.get("spec", {})
         spec.update({key: {"Name": "*"} for key in ID_FORMATS if "aws-ids" in spec.get(key, ())})
     return {**body, "apiVersion": resource.api_version, "kind": resource.kind}

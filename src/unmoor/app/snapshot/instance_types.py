@@ -60,7 +60,7 @@ class _TypeEntry(msgspec.Struct):
 
 
 def read_type_file(file: str, text: str) -> tuple[InstanceType, ...] | None:
-    """Return the types, or None if ``file`` is not a JSON list and may be a price book.
+    """Parse a JSON list of instance types; return None for other text, which may be a price file.
 
     Raises Failure naming the file and the field.
     """
@@ -121,7 +121,10 @@ _FAMILY_LABEL_SUFFIXES = (
 
 
 class ClusterCatalog(PricedCatalog, frozen=True):
-    """``substitute_region`` is the region of the prices, if the cluster is in another."""
+    """The instance types and prices for one cluster.
+
+    ``substitute_region`` is the region of the prices, or "" unless the cluster is in another.
+    """
 
     substitute_region: str = ""
 
@@ -271,7 +274,10 @@ def _with_zone_ids(instance_type: InstanceType, zones: Mapping[str, str]) -> Ins
 def _add_node_types(
     listed: Sequence[InstanceType], nodes: Sequence[Node], zones: Sequence[str]
 ) -> tuple[InstanceType, ...]:
-    """Add the types that only nodes have. Their devices are derived per pool, later."""
+    """Add the instance types that nodes use but ``listed`` lacks.
+
+    Their extended resources, such as GPUs, are left out here and derived later for each pool.
+    """
     nodes_by_type = group_by_type(nodes)
     is_ec2 = any(instance_type.name in nodes_by_type for instance_type in listed) or all(
         node.provider_id.startswith("aws:") for node in nodes
@@ -304,7 +310,7 @@ def _add_node_types(
 
 
 def _filter_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[InstanceType, ...]:
-    """Drop the offerings of other zones; none is added, as a cloud's list is complete."""
+    """Keep only the offerings in ``zones``. None is added, because a cloud's list is complete."""
     return tuple(
         replace(t, offerings=tuple(o for o in t.offerings if not zones or o.zone in zones))
         for t in types
@@ -312,7 +318,7 @@ def _filter_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[
 
 
 def _map_to_zones(instance_type: InstanceType, zones: Sequence[str]) -> InstanceType:
-    """A zone that the catalog lacks gets the highest price of the zones that it has."""
+    """Offer the type in ``zones``. A zone that the catalog lacks gets the type's highest price."""
     by_price = sorted(instance_type.offerings, key=lambda offering: offering.price_usd_per_h or 0.0)
     most_expensive = {offering.capacity_type: offering for offering in by_price}
     by_zone = {(offering.zone, offering.capacity_type): offering for offering in by_price}

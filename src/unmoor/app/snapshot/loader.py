@@ -1,7 +1,8 @@
-"""Builds a cluster snapshot from an inventory.
+"""Builds a cluster snapshot from an ``Inventory``, the objects as they were read.
 
-A cluster that unmoor manages is stored as it is; any other is converted and adopted in memory. No
-clock is read, so the same files give the same snapshot.
+A cluster that unmoor manages is stored as it is. In any other, NodePools or node groups are
+converted to Provisioners, and their nodes are marked as managed, in memory only. No clock is read,
+so the same files give the same snapshot.
 """
 
 from __future__ import annotations
@@ -36,13 +37,16 @@ DEFAULT_CLUSTER = "cluster"
 FALLBACK_TIME = datetime(2000, 1, 1, tzinfo=UTC)
 """The snapshot time for an input without any timestamp."""
 MONOTONIC_S = 1e6
-"""Far from zero, so that startup delays do not apply."""
+"""The snapshot's monotonic time. It is far from zero, so that delays after startup do not apply."""
 
 RARE_GC_THRESHOLDS = (500_000, 2, 1)
 
 
 class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The same as the options of ``unmoor run``. ``keeps_raw`` keeps each object's JSON."""
+    """Options for building a snapshot, named as for ``unmoor run``.
+
+    ``keeps_raw`` keeps each object's original JSON.
+    """
 
     prices: str = ""
     keep_rest: bool = False
@@ -58,7 +62,7 @@ class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
         return Inventory(key, keeps_raw=self.keeps_raw, progress=progress)
 
     def read_prices(self) -> PriceSource:
-        """Raises Failure for invalid prices."""
+        """Parse ``--prices`` and ``--cloud``. Raises Failure for invalid prices."""
         return PriceSource(self.prices, keep_rest=self.keep_rest, cloud=self.cloud)
 
 
@@ -96,7 +100,7 @@ def from_files(
 
 
 def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> ClusterSnapshot:
-    """Build the snapshot; the inventory is unchanged. ``cluster_name`` is as for ``run``."""
+    """Build the snapshot without changing ``found``. ``cluster_name`` is ``--cluster-name``."""
     found.progress(f"indexing {len(found):,} objects")
     skipped_before = len(found.skipped)
     moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)

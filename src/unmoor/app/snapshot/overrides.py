@@ -25,9 +25,9 @@ _NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1
 
 
 def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterable[str]) -> None:
-    """Apply the edits, those to the v1 fields of ``nodepool/NAME`` first.
+    """Apply the ``--set`` edits, starting with those to Karpenter v1 fields of a NodePool.
 
-    Raises WhatIfError, also for a value that a plan could not honor.
+    Raises WhatIfError for an invalid edit, or for a value that a plan could not honor.
     """
     originals = snapshot.unconverted.sorted(NODE_POOLS) if snapshot.unconverted else []
     pools, others = {pool.name: pool for pool in originals}, []
@@ -63,7 +63,8 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSna
     for kind in kinds.KINDS.values():
         for key, obj in after.all(kind).items():
             if obj != before.all(kind).get(key):
-                # A projection marks the nodes of a running command as deleted.
+                # A projection marks the nodes of a running command as deleted, so keep the
+                # snapshot's own deletion timestamp.
                 deleted_at = snapshot.store.all(kind).get(key, obj).metadata.deletion_timestamp
                 adoption.overwrite(snapshot.store, with_meta(obj, deletion_timestamp=deleted_at))
     snapshot.store.configure(after.settings)

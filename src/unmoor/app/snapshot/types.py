@@ -59,7 +59,11 @@ class SkippedInput(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
-    """A kind that was not read, ``why``, and what it ``hides``. See SkippedInput.is_safe."""
+    """A kind that is missing from the input.
+
+    ``why`` gives the cause or remedy, and ``hides`` what unmoor cannot see without the kind.
+    ``is_safe`` means that its absence makes no node look easier to remove.
+    """
 
     kind: str
     why: str
@@ -141,11 +145,11 @@ DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 AUTOSCALER_STATUS = "cluster-autoscaler-status"
 PROGRESS_OBJECTS = 2_000
 PLAUSIBLE_YEARS = range(2000, 2200)
-"""A time outside these is a placeholder, and does not date a dump."""
+"""A timestamp outside these years is a placeholder, and is not used to infer a dump's time."""
 _KIND_BY_TYPE = {resource.type: kind for kind, resource in INPUT_KINDS.items()}
 _KIND_BY_LOWER = {kind.lower(): kind for kind in INPUT_KINDS}
 _NON_OBJECT_KINDS = {"Status", "Table", "List", *(f"{kind}List" for kind in INPUT_KINDS)}
-"""An API error or a nested list: the objects that it stands for are missing."""
+"""Kinds of API errors, tables and nested lists, which mean that the actual objects are missing."""
 _STATUS_TIME_FIELDS = ("start_time", "last_pod_event_time", "finished_at")
 
 

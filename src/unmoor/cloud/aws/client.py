@@ -1,4 +1,4 @@
-"""The AWS SDK behind two calls, with rate limits, paging, assumed roles and port errors."""
+"""Wraps the AWS SDK with rate limits, paging and assumed roles, and converts its errors."""
 
 from __future__ import annotations
 
@@ -31,8 +31,9 @@ READ_TIMEOUT_S = 30
 """Longer than the 20 s of an SQS long poll."""
 DESCRIBE_RATE = (10, 50)
 MUTATE_RATE = (5, 50)
-"""Calls per second and burst, for each EC2 action: EC2's smallest default buckets. They are shared
-with everything else in the account, so throttling can still occur."""
+"""Calls per second and burst for each EC2 action, set to EC2's lowest default rate limits. The
+whole account shares those limits, so throttling can still occur.
+"""
 
 _MODEL_LOADER = loaders.create_loader()
 """Shared by all sessions: the EC2 service model is large and slow to parse."""
@@ -46,9 +47,10 @@ _CREDENTIAL_ERRORS = (
 
 
 class AwsClient:
-    """Calls AWS in one region. Raises CloudError (``errors.AwsError`` for a code) or Unreachable.
+    """Calls AWS in one region. Credentials and endpoints come from the SDK's usual sources.
 
-    Credentials and endpoints come from the SDK's usual environment and files.
+    Calls raise Unreachable or CloudError, which is an ``errors.AwsError`` if AWS refused the call
+    with an error code.
     """
 
     def __init__(
@@ -144,7 +146,8 @@ class AwsClient:
                 extra_args={"RoleSessionName": "unmoor", "DurationSeconds": int(key[1])},
             )
             creds = AioDeferredRefreshableCredentials(fetcher.fetch_credentials, "assume-role")
-            # The default refreshes 15 minutes early: at every call, for a 15-minute session.
+            # By default, credentials are refreshed 15 minutes before they expire, so a 15-minute
+            # session would be refreshed on every call.
             creds._advisory_refresh_timeout = key[1] / 3  # noqa: SLF001 - no public setter
             creds._mandatory_refresh_timeout = key[1] / 15  # noqa: SLF001
             session = _new_session()

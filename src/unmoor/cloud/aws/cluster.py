@@ -17,7 +17,10 @@ if TYPE_CHECKING:
 
 
 class ClusterInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """``ca_bundle`` is base64 PEM, ``version`` is like ``1.33``; "" where unknown."""
+    """What a node needs to know to join the cluster. Unknown fields are empty.
+
+    ``ca_bundle`` is base64-encoded PEM, and ``version`` looks like ``1.33``.
+    """
 
     name: str
     endpoint: str = ""

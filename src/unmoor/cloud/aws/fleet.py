@@ -33,9 +33,10 @@ MAX_TAG_VALUE_CHARS = 256
 
 
 class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
-    """What a launch depends on. ``types`` are resolved for its node class, ``subnets`` by zone.
+    """The inputs of a launch. ``types`` are resolved for its node class; ``subnets`` is keyed by
+    zone.
 
-    ``has_own_prices``: the user's prices differ from EC2's, so EC2 cannot rank the offerings.
+    ``has_own_prices`` means that the user supplied prices, so EC2 cannot rank the offerings.
     """
 
     request: LaunchRequest
@@ -48,7 +49,10 @@ class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FleetRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """One CreateFleet call without its client token. ``overrides``: as sent, by offering."""
+    """One CreateFleet call, without its client token.
+
+    ``overrides`` maps each offering to the launch template override that requests it.
+    """
 
     capacity_type: str
     parameters: JSON
@@ -157,7 +161,10 @@ def _allocation_strategy(capacity_type: str, *, has_own_prices: bool) -> JSON:
 def _with_templates(
     inputs: LaunchInputs, choices: Sequence[OfferingChoice]
 ) -> Iterator[tuple[OfferingChoice, str, LaunchTemplate | None]]:
-    """Pair each offering with its launch template's name, and its content unless user-managed."""
+    """Yield each offering with its launch template's name and content.
+
+    The content is None if the user manages the launch template.
+    """
     request, capacity_type = inputs.request, choices[0].offering.capacity_type
     node_class = request.node_class
     if node_class.launch_template:

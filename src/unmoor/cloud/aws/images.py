@@ -18,7 +18,7 @@ from unmoor.runtime.ports import CloudError
 NAME_KEY = "aws::name"
 OWNERS_KEY = "aws::owners"
 DEFAULT_OWNERS = "self,amazon"
-"""For a search by name: any account can publish an image under any name."""
+"""Restricts a search by name, because any account can publish an image under any name."""
 
 _GPU_COUNT = f"{names.INSTANCE_LABEL_PREFIX}gpu-count"
 _ACCELERATOR_COUNT = f"{names.INSTANCE_LABEL_PREFIX}accelerator-count"

@@ -110,7 +110,7 @@ def _interruption_queue() -> JSON:
         )
         for name, (source, detail_type) in _RULES.items()
     }
-    # A message can terminate a node, so no other rule may send one.
+    # A message can terminate a node, so only these rules may send to the queue.
     from_rules = {
         "Sid": "SendFromRules",
         "Effect": "Allow",

@@ -26,7 +26,7 @@ _DESCRIBE = (
 _IMAGE_PARAMETERS = ("eks/optimized-ami", "bottlerocket", "ami-windows-latest")
 _TAGGED_AT_LAUNCH = ("fleet", "instance", "volume")
 _TAGGED_BY_LAUNCH_TEMPLATE = ("network-interface", "spot-instances-request")
-"""A launch template that the user manages does not give these the ownership tags."""
+"""These resources get no ownership tags if the user manages the launch template."""
 _USED_AT_LAUNCH = (
     *("image", "snapshot", "subnet", "security-group", "launch-template"),
     *("key-pair", "placement-group", "capacity-reservation"),
@@ -42,7 +42,9 @@ def make_document(*statements: JSON) -> JSON:
 
 
 def make_text_document(*statements: JSON) -> JSON:
-    """Return a document with parameters in its keys: CloudFormation substitutes only in text."""
+    """Return a policy document as text, so that CloudFormation substitutes parameters in keys
+    too.
+    """
     return {"Fn::Sub": json.dumps(make_document(*statements))}
 
 
@@ -51,7 +53,9 @@ def only_if(condition: str, value: object) -> JSON:
 
 
 def build_controller_policy() -> JSON:
-    """Allow what ``unmoor run --cloud aws`` calls, and changes only to what it created."""
+    """Allow the calls of ``unmoor run --cloud aws``. It may change only resources that it
+    created.
+    """
     queue_actions = ["sqs:DeleteMessage", "sqs:GetQueueUrl", "sqs:ReceiveMessage"]
     # Pod Identity's session tags are transitive, so the next role needs TagSession too.
     assume_actions = ["sts:AssumeRole", "sts:TagSession"]
@@ -144,6 +148,6 @@ def _ec2_arns(*kinds: str) -> list[JSON]:
 
 
 def _ec2_arn(kind: str) -> str:
-    """Any account: the subnets of a shared VPC belong to another one."""
+    """Return an ARN that matches any account, since another account owns a shared VPC's subnets."""
     account = "" if kind in _WITHOUT_ACCOUNT else "*"
     return f"arn:${{AWS::Partition}}:ec2:${{AWS::Region}}:{account}:{kind}/*"

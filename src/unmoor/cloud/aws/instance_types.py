@@ -79,9 +79,9 @@ class InstanceTypeProvider:
         self._refreshing: asyncio.Task[None] | None = None
 
     async def list(self) -> tuple[InstanceType, ...]:
-        """Return the types, sorted by name: the identical tuple until something changes.
+        """Return the types, sorted by name. The same tuple is returned until something changes.
 
-        Only the first list is waited for, and only then can this raise CloudError or Unreachable.
+        Until a fetch has succeeded, this waits for one and may raise CloudError or Unreachable.
         Later refreshes run in the background.
         """
         if self._types:
@@ -113,7 +113,7 @@ class InstanceTypeProvider:
     def _due_tables(self) -> tuple[_Table[Any, Any], ...]:
         settings, region = self._settings(), self._client.region
         intervals: dict[_Table[Any, Any], float] = {}
-        # Without a list nothing can be launched, so there is no pause between attempts.
+        # Nothing can launch until the types are known, so until then retry without a delay.
         intervals[self._specs] = intervals[self._zones] = TYPES_REFRESH_S if self._types else 0
         if pricing.has_price_list(region) and not settings.aws.isolated_vpc:
             intervals[self._on_demand] = settings.timing.pricing_refresh_interval_s

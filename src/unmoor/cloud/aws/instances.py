@@ -32,7 +32,7 @@ TERMINATE_IDLE_S = 0.5
 
 _PROVIDER_ID = re.compile(rf"{AWS_SCHEME}:///([^/]+)/(i-[0-9a-z]+)")
 _PER_INSTANCE_ERRORS = {errors.INSTANCE_NOT_FOUND, "OperationNotPermitted", "UnauthorizedOperation"}
-"""One instance can cause these, and then fails its whole batch."""
+"""A single instance can cause these errors, which fail the call for its whole batch."""
 
 
 def provider_id(zone: str, instance_id: str) -> str:
@@ -40,7 +40,7 @@ def provider_id(zone: str, instance_id: str) -> str:
 
 
 class Instances:
-    """Never reads from a cache. Just after a launch, EC2 may not know the instance yet."""
+    """Reads and terminates instances without a cache. EC2 may not show a new instance at once."""
 
     def __init__(self, client: AwsClient, cluster: Callable[[], str]) -> None:
         """``cluster`` returns the name of the cluster whose instances may be terminated."""
@@ -122,7 +122,9 @@ class Instances:
         return {instance.token: instance for instance in map(_convert, items)}
 
     async def _terminate_ids(self, ids: Sequence[str]) -> Mapping[str, PortError]:
-        """Return the errors by id. A batch that one instance may have failed is bisected."""
+        """Return the errors by id. If one instance may have caused the failure, retry in two
+        halves.
+        """
         try:
             response = await self._client.call("ec2:TerminateInstances", InstanceIds=ids)
         except PortError as error:

@@ -1,4 +1,4 @@
-"""The interruptions port on AWS: EventBridge events from SQS, and DescribeInstanceStatus."""
+"""Reads interruption notices from SQS (EventBridge events) and from DescribeInstanceStatus."""
 
 from __future__ import annotations
 
@@ -166,7 +166,7 @@ def _decode(body: str) -> tuple[InterruptionKind, tuple[str, ...], str, _Event]:
 
 
 def _parse_time(text: str) -> datetime | None:
-    """An unreadable time is no reason to drop a warning."""
+    """Return None for an unreadable time, so that the notice is still handled."""
     try:
         time = datetime.fromisoformat(text)
     except ValueError:

@@ -1,15 +1,15 @@
 """Launches at most one instance per launch token, even if responses are lost.
 
-EC2 honours a client token only for identical parameters, spends it even when the fleet launches
+EC2 honours a client token only for identical parameters, uses it up even when the fleet launches
 nothing, and may not show a new instance for minutes. So:
 
 * The launch token is also an instance tag, which is looked up before every launch.
 * The n-th fleet of a launch has the client token ``hash(launch token, n)``. Fleet n + 1 is sent
 only after EC2 has reported that fleet n launched nothing. A restarted process starts at 0, and gets
 either the earlier response or a parameter mismatch.
-* A rejected call is no such report: EC2 has no record of it, so a retry may launch.
+* A rejected call does not advance n: EC2 has no record of it, so a retry may still launch.
 * A mismatch means that an earlier call reached EC2. Only the tag is checked from then on.
-* Every other error keeps the launch token, except for insufficient capacity.
+* After any other error except insufficient capacity, the Machine keeps its launch token.
 """
 
 from __future__ import annotations
@@ -48,9 +48,10 @@ log = structlog.get_logger()
 
 @dataclass
 class _TokenState:
-    """In-memory state of a launch token. Losing it costs time only.
+    """In-memory state of a launch token. Losing it only costs time.
 
-    ``spent``: fleets that launched nothing. ``unanswered``: the fleet whose response was lost.
+    ``spent`` counts the fleets that launched nothing. ``unanswered`` is the fleet whose response
+    was lost.
     """
 
     used_at: float
@@ -93,7 +94,8 @@ class Launcher:
                 if isinstance(error, AwsError) and error.code == errors.TOKEN_MISMATCH:
                     state.mismatch_at, instance = self._clock.now().mono, None
                 else:
-                    # A copy: discovery and batches hand one error to several callers.
+                    # Raise a copy, because discovery and batched calls share one error object
+                    # between several callers.
                     raise CloudError(
                         error.kind,
                         error.message,
@@ -226,7 +228,9 @@ class Launcher:
 
 
 def _launched_result(response: JSON) -> JSON | None:
-    """Return the result that has an instance. It means success, whatever errors come with it."""
+    """Return the result that has an instance. If there is one, the launch succeeded despite any
+    errors.
+    """
     return next((item for item in response.get("Instances", ()) if item.get("InstanceIds")), None)
 
 
@@ -245,7 +249,9 @@ def _matching_overrides(fleet: FleetRequest, result: JSON) -> list[tuple[Offerin
 
 
 def _fleet_error(failures: Sequence[JSON]) -> CloudError:
-    """Report the most actionable failure: other errors, then quotas, then capacity."""
+    """Return the most actionable failure. Quota errors rank next to last, and capacity errors
+    last.
+    """
     if not failures:
         return CloudError("failed", "ec2:CreateFleet returned neither an instance nor an error")
     failure = min(

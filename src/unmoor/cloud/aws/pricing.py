@@ -62,7 +62,10 @@ class _PriceListItem(msgspec.Struct):
 
 
 class RegionPrices(msgspec.Struct, frozen=True):
-    """The prices of a region. An empty table has not been fetched, and its fallback applies."""
+    """The prices of a region. Until a table is fetched, its prices come from a fallback.
+
+    On-demand prices fall back to the bundled catalog, and spot prices to a fraction of on-demand.
+    """
 
     region: str
     on_demand: OnDemandPrices
@@ -88,7 +91,8 @@ class RegionPrices(msgspec.Struct, frozen=True):
             price = self.spot.get((instance_type, zone))
             is_available = price is not None
         elif capacity_type == names.SPOT and price:
-            # The same share in every zone: an assumed difference must not move nodes.
+            # Assume the same discount in every zone, so that a guessed price difference never
+            # causes a node to be replaced.
             price = round(price * max(instance_types.load().spot_share.values()), 5)
         return Offering(
             zone=zone, capacity_type=capacity_type, price_usd_per_h=price, is_available=is_available
@@ -100,7 +104,7 @@ def has_price_list(region: str) -> bool:
 
 
 def has_usd_spot_prices(region: str) -> bool:
-    """The spot price history does not name its currency."""
+    """Decide by region, because the spot price history does not name its currency."""
     return not region.startswith(_OTHER_CURRENCY)
 
 

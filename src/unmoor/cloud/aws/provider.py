@@ -1,4 +1,4 @@
-"""The cloud port on EC2."""
+"""The EC2 implementation of the ``Cloud`` interface."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ log = structlog.get_logger()
 
 @asynccontextmanager
 async def connect(context: CloudContext) -> AsyncIterator[AwsCloud]:
-    """The entry point ``aws``. Raises CloudError when no region is configured."""
+    """Connect to AWS; this is the ``aws`` plugin's entry point. Raises CloudError without a
+    region.
+    """
     client = AwsClient(lambda: context.settings().aws, context.clock, region=context.region)
     async with client:
         cloud = AwsCloud(client, context)
@@ -82,7 +84,9 @@ class AwsCloud:
         return Selection(subnets=tuple(s for s in selection.subnets if s.zone == instance.zone))
 
     async def get(self, provider_id: str) -> CloudInstance:
-        """Return one instance. Its state does not depend on the instance types being available."""
+        """Return one instance. If the instance types cannot be listed, only its type's details are
+        missing.
+        """
         instance = await self._instances.get(provider_id)
         if not self._by_name:
             with suppress(PortError):
@@ -115,7 +119,8 @@ class AwsCloud:
     async def clean_up_launch_templates(self) -> None:
         """Delete unused launch templates until cancelled.
 
-        It starts with the first launch, so that a standby or an observer deletes nothing.
+        Waits for the first launch, so that a standby replica or an observe-only process deletes
+        nothing.
         """
         await self._has_launched.wait()
         while True:

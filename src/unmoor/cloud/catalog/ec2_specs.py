@@ -1,4 +1,4 @@
-"""Converts an item of EC2's DescribeInstanceTypes to node labels and a data sheet.
+"""Converts an item of EC2's DescribeInstanceTypes to node labels and hardware specifications.
 
 The bundled catalog and the AWS provider both use :func:`parse_description`, so a type has the same
 labels and capacity offline and online. Label values are spelled as in Karpenter.
@@ -38,7 +38,7 @@ _INSTANCE_LABELS = {
 DESCRIBED_LABELS = frozenset(
     (names.ARCH, names.INSTANCE_TYPE, names.OS, names.REGION, *_INSTANCE_LABELS.values())
 )
-"""Label keys that are known for every EC2 type: where a type lacks one, its nodes lack it too."""
+"""Label keys that the instance type determines: if a type lacks one, so do its nodes."""
 
 
 class AcceleratorSpec(msgspec.Struct, frozen=True, array_like=True):
@@ -59,7 +59,7 @@ class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=Tru
     memory_mib: int
     capacity_types: tuple[str, ...]
     interfaces: int
-    """On the default network card; the VPC CNI assigns no pod addresses on the others."""
+    """Counts only the default network card, since the VPC CNI does not use the others for pods."""
     addresses_per_interface: int
     branch_interfaces: int
     max_volumes: int | None
@@ -225,7 +225,10 @@ def _extended_resources(
 
 
 def _baseline_mbps(network: Mapping[str, Any]) -> int:
-    """Prefer the advertised total to the sum of the cards, which may share one limit."""
+    """Return the baseline network bandwidth.
+
+    Network cards may share one limit, so the advertised total is preferred to their sum.
+    """
     cards = network.get("NetworkCards", ())
     total = _TOTAL_BANDWIDTH.fullmatch(network.get("NetworkPerformance", ""))
     if len(cards) > 1 and total:

@@ -18,7 +18,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 
 SPOT_NOTE = "spot assumed"
-"""Added to the name of a price book whose spot prices are assumed."""
+"""Appended to the name of the price source to show that its spot prices are estimates."""
 SIMULATED_FAMILIES = frozenset(
     (
         *("c6a", "c6g", "c6i", "c7a", "c7g", "c7i", "c7i-flex", "c8g", "c8i"),
@@ -29,7 +29,9 @@ SIMULATED_FAMILIES = frozenset(
         *("inf1", "inf2", "trn1"),
     )
 )
-"""Fixed, so that a seed produces the same simulated cluster when the catalog gains families."""
+"""The families that the simulated cloud offers. The list is fixed so that a seed produces the same
+cluster when the catalog gains families.
+"""
 
 
 class BundledCatalog(msgspec.Struct, frozen=True):

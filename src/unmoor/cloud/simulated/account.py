@@ -24,7 +24,7 @@ SECURITY_GROUPS = "securityGroups"
 DEFAULT_GROUP = "sg-default"
 NAME_FILTERS = ("aws::name", "Name")
 IGNORED_FILTERS = frozenset({"aws::owners"})
-"""A simulated account has a single owner."""
+"""These filters are ignored because a simulated account has a single owner."""
 ANY = "*"
 
 
@@ -77,7 +77,7 @@ def discover_resources(
 
 
 def _select_images(data: Mapping[str, str], selectors: SelectorTerms) -> Iterable[AMI]:
-    """Yield the selected images, or else those of the family, newest first."""
+    """Yield the images that match the image selector or, without one, the family; newest first."""
     default = AccountResource(
         f"ami-{selectors.family.lower()}", {"family": selectors.family}, matches_any_tag=True
     )

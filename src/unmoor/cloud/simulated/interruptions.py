@@ -1,11 +1,11 @@
-"""The interruptions port of the simulated cloud, derived from its Instance objects.
+"""The interruption queue of the simulated cloud, derived from its Instance objects.
 
 An Instance produces a message when it stops or terminates, and for each of ``NOTICE_LABELS``:
 
     kubectl label instance NAME sim.unmoor.dev/spot-warning=$(date +%s)
 
-There is one queue, whatever its name, and it lives in this object. A new one delivers the notices
-of all existing Instances again, which at-least-once delivery allows.
+All queue names refer to one in-memory queue. After a restart it delivers the notices of all
+existing Instances again, which at-least-once delivery allows.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class SimulatedInterruptions:
         self._sent: dict[str, set[str]] = {}
         """The ids of the messages that each Instance has produced."""
         self._messages: dict[str, tuple[Interruption, float]] = {}
-        """By id, with the monotonic time from which each is visible."""
+        """The queued messages by id, each with the monotonic time at which it becomes visible."""
         self._receipts = count(1)
 
     async def receive(
@@ -74,7 +74,7 @@ class SimulatedInterruptions:
             del self._messages[notice.id]
 
     async def scheduled(self) -> tuple[Interruption, ...]:
-        """Return the running Instances that are labelled for maintenance."""
+        """Return a notice for each running Instance that is labelled for maintenance."""
         try:
             page = await self._api.list(INSTANCES, Query(labels=MAINTENANCE))
         except ApiError as error:

@@ -51,7 +51,9 @@ from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, Query, Unreac
 T = TypeVar("T")
 
 CLUSTER_LABEL = "sim.unmoor.dev/cluster"
-"""Instance label with a digest of the cluster name, which may not be a valid label value."""
+"""Instance label that holds a digest of the cluster name, since the name itself may not be a valid
+label value.
+"""
 ID_CHARS = 17
 """Hexadecimal digits in an instance's name, as on EC2."""
 PAGE_SIZE = 500
@@ -68,7 +70,7 @@ _STATES = {
 
 
 def connect(context: CloudContext) -> AbstractAsyncContextManager[SimulatedCloud]:
-    """The entry point ``simulated``."""
+    """Create the provider that is registered as the ``simulated`` entry point."""
     if context.api is None:
         raise CloudError("invalid", "the simulated cloud needs a connection to a cluster")
     book = context.price_book
@@ -76,7 +78,7 @@ def connect(context: CloudContext) -> AbstractAsyncContextManager[SimulatedCloud
 
 
 class SimulatedCloud:
-    """The cloud port over the Kubernetes API."""
+    """Implements ``Cloud`` by reading and writing Instance objects in the Kubernetes API."""
 
     scheme = SIMULATED_SCHEME
 
@@ -90,7 +92,7 @@ class SimulatedCloud:
         return {it.name: it for it in self._configured_types or ec2_types()}
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        """Create the Instance for this token, or return the existing one."""
+        """Create the Instance for the request's idempotency token, or return the existing one."""
         name = instance_name(request.token)
         existing = await self._find_previous_launch(name)
         if existing is not None:
@@ -169,7 +171,7 @@ class SimulatedCloud:
         }
 
     def _overrides(self, request: LaunchRequest, it: InstanceType) -> dict[str, Any]:
-        """Record what the node class changes, for the instance's simulated kubelet."""
+        """Return the spec fields that tell the simulated kubelet what the node class overrides."""
         base, reported = self._types[it.name], request.node_class.imported.volume_limits
         overrides = NodeOverrides(
             labels=None if it.labels == base.labels else it.labels,
@@ -184,7 +186,11 @@ class SimulatedCloud:
     def _resolve(
         self, request: LaunchRequest, settings: dict[str, str]
     ) -> tuple[InstanceType, ...]:
-        """If no type has an image, skip image matching; ``_resolve_attachments`` reports it."""
+        """Return the requested instance types, adjusted for the node class.
+
+        If no type has an image, images are ignored here so that ``_resolve_attachments`` can report
+        the error.
+        """
         named = offering_selection.filter_requested_types(self._types.values(), request)
         selectors = request.node_class.selectors
         selection = Selection() if selectors is None else self._discover(selectors, settings)
@@ -192,7 +198,10 @@ class SimulatedCloud:
         return resolve(selection) or resolve(Selection(subnets=selection.subnets))
 
     async def _find_previous_launch(self, name: str) -> Instance | None:
-        """If this lookup fails, the outcome of the token's launch is unknown."""
+        """Return the Instance that an earlier attempt created, if any.
+
+        A failure other than a rate limit raises Unreachable, because the Instance may exist.
+        """
         try:
             return await _map_errors(lambda: self._find(name))
         except CloudError as error:
@@ -248,7 +257,7 @@ class SimulatedCloud:
             raise Unreachable(f"{name} exists but cannot be read: {error}") from error
 
     async def _list(self, query: Query, cluster: str) -> tuple[CloudInstance, ...]:
-        """Decode page by page, so that the event loop is not blocked for long."""
+        """List the cluster's instances, decoding page by page so as not to block the event loop."""
         listed: tuple[CloudInstance, ...] = ()
         after = ""
         while True:

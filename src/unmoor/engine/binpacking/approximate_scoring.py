@@ -1,8 +1,8 @@
-"""An array approximation of kube-scheduler's default scoring, for the largest pods first.
+"""A vectorized approximation of kube-scheduler's default scoring that places large pods first.
 
 It covers the scores that affect capacity: least allocated, balanced allocation, and default
-spreading of an owner's pods over nodes and zones. Pod preferences are handled by relaxation, as
-elsewhere in the engine.
+spreading of an owner's pods over nodes and zones. As elsewhere in the engine, a pod's preferences
+are treated as requirements and dropped one by one if it does not fit.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ MAX_NODE_SCORE = 100.0
 SPREAD_WEIGHT = 2
 """The weight of the spread score; the resource scores have weight 1."""
 DEFAULT_SKEWS = (2, 4)
-"""maxSkew minus one of the default hostname and zone constraints."""
+"""``maxSkew - 1`` for kube-scheduler's default hostname and zone spread constraints."""
 
 
 def count_pods_by_owner(nodes: Iterable[StateNode]) -> OwnerPodCounts:

@@ -28,10 +28,10 @@ from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.model.core.meta import Key
 
 MAX_ROUNDS = 3
-"""A round covers all swap groups; the first round without a gain is the last."""
+"""The most iterations over all swap groups. The optimizer stops after one that saves nothing."""
 MIN_PAIRS, MAX_PAIRS, PODS_PER_PAIR = 100, 2_500, 4
-"""Bounds on the size pairs examined, which grow with the pod count so that optimizing stays a
-fraction of the solve time. The largest groups go first.
+"""These bound how many pairs of pod sizes are examined, starting with the largest groups. The
+number grows with the pod count, so that optimizing stays a fraction of the solve time.
 """
 MAX_TABLE_ENTRIES = 1_000_000
 """Caps the cost table of one group: pods times distinct sizes."""
@@ -186,7 +186,10 @@ class SwapGroup:
             index += 1
 
     def _update_deltas(self, slots: Numbers) -> None:
-        """Recompute the cost change of these slots for each size; infinite if unknown."""
+        """Recompute how the machine's cost would change if each of these pods had each size.
+
+        The change is infinite if a cost is unknown.
+        """
         machines, count = self._machines[slots], len(self._sizes)
         without_pod = self._optimizer.requests[machines] - self._sizes[self._current[slots]]
         requests = (without_pod[:, None, :] + self._sizes).reshape(len(slots) * count, -1)
@@ -233,7 +236,7 @@ class SwapGroup:
 
 
 def _find_swap_groups(machines: list[PackedMachine]) -> Iterator[list[PodSlot]]:
-    """Yield groups of swappable slots. Pods with volumes or exclusive resources stay."""
+    """Yield groups of swappable pods, leaving out those with volumes or exclusive resources."""
     groups: dict[Hashable, list[PodSlot]] = {}
     keys: dict[int, Hashable] = {}
     for index, machine in enumerate(machines):

@@ -1,8 +1,8 @@
 """Groups pods into equivalence classes: pods with identical scheduling constraints.
 
-A class has one relaxation level. Classes that differ only in size (container requests and host
-ports) share a profile. ``gc=False`` keeps the structs out of the cyclic collector, which would
-otherwise scan them repeatedly.
+All pods of a class have dropped the same number of preferences (the relaxation level). Classes that
+differ only in size (container requests and host ports) share a ``PodProfile``. ``gc=False`` keeps
+the structs out of the cyclic collector, which would otherwise scan them repeatedly.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _GET_OTHER_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(
 
 
 class PodProfile(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """What classes of one relaxation level share when they differ only in size.
+    """The data shared by equivalence classes that differ only in pod size.
 
     ``base_info`` omits the size; ``node_filter_id`` identifies the inputs of the node filters.
     """
@@ -107,7 +107,8 @@ class EquivalenceClasses:
     def _intern(self, pod: Pod) -> int:
         spec = pod.spec
         fields, sizes = (pod.metadata.labels, *_GET_OTHER_FIELDS(spec)), _GET_SIZE_FIELDS(spec)
-        # Identical objects are equal, and the pods keep them alive, so ids are not reused.
+        # Look up by object id first, which is faster than by content. The pods keep the objects
+        # alive, so ids are not reused.
         metadata = (pod.namespace, _unique_identity(pod), pod.is_deleting)
         identity = (*metadata, *map(id, fields))
         profile_id = self._by_identity.get(identity)
@@ -176,9 +177,10 @@ class EquivalenceClasses:
 
 
 def _unique_identity(pod: Pod) -> tuple[str, str, bool] | None:
-    """A pod with an ephemeral volume is unique, even among pods that had the same name.
+    """Return a key that gives the pod a class of its own, or None if it can share one.
 
-    So is a nominated pod, which may use the capacity that it holds.
+    A pod with an ephemeral volume differs even from earlier pods of the same name. A nominated pod
+    differs because it may use the capacity that is reserved for it.
     """
     volumes = pod.spec.volumes
     is_unique = (volumes and any(volume.ephemeral is not None for volume in volumes)) or (

@@ -42,7 +42,9 @@ class ExistingNodes:
         self.state_nodes = [usage.state_node for usage in usages]
         self.count = len(usages)
         self.nodes: dict[int, ExistingNode] = {}
-        """Built lazily, by index, for the few nodes whose host ports or volumes are checked."""
+        """Node objects by index, built only for the few nodes whose ports or volumes are
+        checked.
+        """
         self._usage_cache = usage_cache
         self.removed: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
         """The nodes removed in this simulation, with their signatures and pod counts."""
@@ -72,7 +74,7 @@ class ExistingNodes:
     def update_nodes(self, nodes: Mapping[int, ExistingNode], *, volumes_changed: bool) -> None:
         """Replace nodes with versions that differ only in their pods.
 
-        ``volumes_changed``: an added or removed pod has volumes.
+        Set ``volumes_changed`` if an added or removed pod has volumes.
         """
         indices = np.array(list(nodes), dtype=np.int64)
         for index, node in nodes.items():
@@ -155,7 +157,9 @@ class ExistingNodes:
         return mask.nonzero()[0] + start
 
     def fit_initially(self, pod_class: EquivalenceClass) -> Flags:
-        """Return which nodes fit the class before the simulation; capacity only shrinks since."""
+        """Return which nodes fit the class before any pod is placed; no other node can fit
+        later.
+        """
         mask: Flags = self.filter_nodes(pod_class) & ~self._is_overcommitted
         for column, amount in pod_class.nonzero_requests:
             mask &= self._initial_free[:, column] >= amount

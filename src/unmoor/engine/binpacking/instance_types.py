@@ -35,7 +35,9 @@ Costs = npt.NDArray[np.float64]
 MAX_CACHED_MASKS = 10_000
 """The cache of ``max_allocatable`` is cleared at this size."""
 MAX_CACHED_LABELS = 1_000
-"""The same for ``labels``: pods can name any label, and the table outlives them."""
+"""The label and volume limit caches are cleared at this size, since pods can name any label and the
+table outlives them.
+"""
 
 
 class InstanceTypeTable:
@@ -74,7 +76,7 @@ class InstanceTypeTable:
         return list(self._groups) == list(group_ids) and self.columns == tuple(columns)
 
     def flags(self, group: tuple[InstanceType, ...]) -> Flags:
-        """Return the mask of this group's types, without those that have a negative allocatable."""
+        """Return the mask of the types in ``group``, except those with a negative allocatable."""
         return self._flags[id(group)]
 
     def _build_flags(self, group: tuple[InstanceType, ...]) -> Flags:
@@ -201,7 +203,7 @@ class RequirementGroup:
         return flags
 
     def adds_custom_labels(self, other: RequirementGroup) -> bool:
-        """Check for a custom label that ``other`` lacks.
+        """Check whether this group has a requirement on a custom label that ``other`` lacks.
 
         Only such a label can make a machine fit pods that did not fit it before.
         """
@@ -369,8 +371,8 @@ class PriceList:
     def lookup(self, requests: Amounts) -> Costs:
         """Return the cost for each row of requests; infinite if no type fits.
 
-        A binary search on the running maximum of each resource gives the earliest possible type. It
-        fits if more expensive types are larger; otherwise the rest are scanned.
+        A binary search on the running maximum of each resource finds the first type that could fit.
+        If that type does not fit, the later types are scanned.
         """
         index: Numbers = np.zeros(len(requests), dtype=np.int64)
         for column in range(requests.shape[1]):

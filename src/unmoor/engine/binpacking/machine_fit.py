@@ -29,7 +29,7 @@ class MachineFitter:
         self._alternatives: dict[int, tuple[tuple[int, Requirements], ...]] = {}
 
     def is_unconstrained(self, pod_class: EquivalenceClass) -> bool:
-        """Check whether the class has an alternative without any requirements."""
+        """Check whether one of the class's alternative requirement sets is empty."""
         return any(not len(alternative) for alternative in pod_class.pod_info.alternatives)
 
     def get_alternatives(self, pod_class: EquivalenceClass) -> tuple[tuple[int, Requirements], ...]:
@@ -123,7 +123,7 @@ class MachineFitter:
     def possible_domains(
         self, key: str, req_group: RequirementGroup, flags: Flags
     ) -> tuple[int, ...]:
-        """Return the domains of a label that a machine not yet added could be in."""
+        """Return the domains of a label that a new machine with these types could be in."""
         domains = self._tracker.domains(key)
         if key == names.HOSTNAME:
             return (domains.intern(NEW_HOST),)

@@ -44,8 +44,8 @@ def to_bitset(domains: Iterable[int]) -> int:
 class PackedMachine:
     """A new or in-flight machine during bin packing.
 
-    ``flags`` are its remaining instance types. ``allowed_types`` are those that limits would permit
-    if its pods were swapped for others of a different size.
+    ``flags`` is the mask of the instance types that still fit. ``allowed_types`` is the mask of
+    those that provisioner and volume limits permit; the cost optimizer chooses among them.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class NewMachines:
         self.all: list[PackedMachine] = []
         self.in_flight_count = 0
         self.max_free: Amounts = np.zeros((columns, 16), dtype=np.int64)
-        """By resource, then machine, so that comparisons run over contiguous memory."""
+        """Indexed by resource, then machine, so that comparisons run over contiguous memory."""
         self.order: Counts = np.zeros(16, dtype=np.int64)
         """Sort keys: fewest pods first, then oldest."""
         self.req_group_ids: Counts = np.zeros(16, dtype=np.int64)
@@ -146,7 +146,9 @@ class NewMachines:
         return index
 
     def get_mutable(self, index: int) -> PackedMachine:
-        """Return a machine to modify; an in-flight one is copied, for ``undo``."""
+        """Return a machine to modify. An in-flight one is copied so that ``undo`` can restore
+        it.
+        """
         machine = self.all[index]
         if index < self.in_flight_count and index not in self._saved:
             self._saved[index] = machine
@@ -245,7 +247,10 @@ class NewMachines:
     def match_domains(
         self, domains: TopologyDomains, allowed: Flags, *, or_unlabeled: bool
     ) -> Flags:
-        """Return which machines can be in an allowed domain or, with ``or_unlabeled``, in none."""
+        """Return which machines can be in an allowed domain.
+
+        With ``or_unlabeled``, machines that lack the label match too.
+        """
         table = self.domain_table(domains)
         if domains.capacity > MAX_BITSET_DOMAINS:
             mask: Flags = np.any(table & allowed[: table.shape[1]], axis=1)

@@ -58,8 +58,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.requirement import Requirements
 
 MAX_DIAGNOSIS_COST = 500_000
-"""Caps the pod, node and type checks (about 7 us each) spent on one result's reasons. The first
-diagnosis always runs.
+"""Caps the pod, node and type checks (about 7 us each) spent on explaining the unschedulable pods
+of one result. The first pod is always explained.
 """
 PROVISIONER_DIAGNOSIS_COST = 10
 """The cost of diagnosing one provisioner, excluding its types."""
@@ -77,7 +77,7 @@ class Diagnoser:
         self._by_class: dict[int, tuple[FilterFailure, ...]] = {}
 
     def get_self(self) -> Diagnoser:
-        """Return self, for use as a constant factory."""
+        """Return this diagnoser; the bound method serves as a ``get_diagnoser`` callback."""
         return self
 
     def estimate_cost(self, key: Key) -> int:
@@ -95,7 +95,11 @@ class Diagnoser:
         return self._by_class[pod_class.number]
 
     def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
-        """Return the failures of every node, and of every provisioner or else of the pod itself."""
+        """Return the failures of each node and of each provisioner.
+
+        If the pod is invalid or there are no destinations, the second list holds the pod's own
+        failures.
+        """
         if key not in self._unplaced:
             return [], [self._invalid[key]]
         nodes, provisioners = self._reference.destinations(self._get_class(key).pod_info)
@@ -116,7 +120,8 @@ class Diagnoser:
 class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
     """The failures of each unschedulable pod, computed on access and cached.
 
-    Returns () once ``max_cost`` is spent; a later result can diagnose that pod if it is read first.
+    Once ``max_cost`` is spent, further pods get (). Such a pod can be diagnosed in a later result,
+    if it is looked up earlier there.
     """
 
     def __init__(
@@ -144,7 +149,7 @@ class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
         return self._cache[key]
 
     def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
-        """Return :meth:`Diagnoser.destinations`, regardless of the budget."""
+        """Return :meth:`Diagnoser.destinations`, even if ``max_cost`` is spent."""
         return self._get_diagnoser().destinations(key)
 
     def reset_budget(self) -> None:
@@ -170,7 +175,10 @@ def reuse_result(result: SchedulingResult) -> SchedulingResult:
 
 
 def _estimate_cost(scheduler: reference.ReferenceScheduler, pod_class: EquivalenceClass) -> int:
-    """Count every pod once per constraint, and a provisioner's types once per alternative."""
+    """Estimate how many checks it takes to diagnose the class.
+
+    Every pod is checked once per constraint, and every instance type once per requirement set.
+    """
     info = pod_class.pod_info
     constraints = (
         1 + len(info.spreads) + sum(map(len, info.pod_affinity)) + len(info.pod_anti_affinity)
@@ -182,7 +190,7 @@ def _estimate_cost(scheduler: reference.ReferenceScheduler, pod_class: Equivalen
 
 
 def _estimate_template_cost(template: MachineTemplate, pod_info: PodInfo) -> int:
-    """Types excluded by the provisioner's defaults count too."""
+    """Estimate the checks for one provisioner, including the types that its defaults exclude."""
     wider = without_type_defaults(template) or template
     undefined = names.PROVIDER_LABELS
     alternatives = sum(
@@ -247,7 +255,7 @@ def _to_new_machine(
 
 
 def _find_price_book(instance_type: InstanceType, requirements: Requirements) -> str:
-    """Return the price book of the cheapest offering; searched only if the type has several."""
+    """Return the price source of the type's cheapest offering."""
     return (
         cheapest_offering(instance_type, requirements).price_book
         if instance_type.spot_price_book
@@ -376,7 +384,9 @@ class BinPacker:
                 failed += 1
 
     def _place_nominated(self) -> None:
-        """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
+        """Place nominated pods where they still fit, repeatedly, since one pod may unblock
+        another.
+        """
         nominations = self.state.nominations
         node_indices = index_by_name(state_node.name for state_node in self.existing.state_nodes)
         machine_indices = index_by_name(machine.name for machine in self.machines.all)
@@ -392,7 +402,10 @@ class BinPacker:
         self.queue = deque(entry for entry in self.queue if entry[0].key not in self.placements)
 
     def _try_nomination(self, pod: Pod, node_index: int | None, machine_index: int | None) -> bool:
-        """Place the pod on its nominee with the least relaxation. A node wins over a machine."""
+        """Place the pod where it is nominated, dropping as few preferences as possible.
+
+        If a node and a machine both have the nominated name, the node is used.
+        """
         if node_index is None and machine_index is None:
             return False
         for relaxation in range(max_relaxation(pod, has_soft_taints=self.has_soft_taints) + 1):
@@ -439,7 +452,7 @@ class BinPacker:
         return tuple(by_content.values())
 
     def _retry_key(self, pod_class: EquivalenceClass) -> tuple[int, int, int]:
-        """A class that did not fit cannot fit until this value changes."""
+        """Return a value that must change before a class that did not fit is worth retrying."""
         return (
             len(self.machines) + self._label_additions,
             self.tracker.anti_affinity_count,
@@ -469,7 +482,11 @@ class BinPacker:
     def _with_watched(
         self, pod_class: EquivalenceClass, topology: TopologyFilter
     ) -> TopologyFilter:
-        """Add the watched terms, for which pending machines are pinned to a domain."""
+        """Extend the filter with the pending pods' spread selectors that match this class.
+
+        A pending machine that takes such a pod is pinned to one domain, so that the pod can be
+        counted.
+        """
         cached = self._machine_filters.get(id(topology))
         if cached is None or cached[0] is not topology:
             watched = self.tracker.get_watched_terms(pod_class)

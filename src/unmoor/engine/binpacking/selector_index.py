@@ -17,7 +17,7 @@ T = TypeVar("T")
 IndexKey = Hashable
 MATCH_ALL: IndexKey = None
 _ByValue: TypeAlias = dict[str, PodSignature | list[PodSignature]]
-"""Most label values have a single signature, which is stored without a list."""
+"""Signatures by label value. Most values have only one, which is stored without a list."""
 
 
 class LabelKey(NamedTuple):
@@ -82,10 +82,10 @@ class SignatureIndex:
 
     def __init__(self) -> None:
         self._by_namespace: dict[str | None, list[PodSignature]] = {None: []}
-        """None holds all signatures."""
+        """Signatures by namespace; the key None holds all of them."""
         self._by_term: dict[IndexKey, list[PodSignature]] = {}
         self._by_label: dict[str | None, dict[str, _ByValue]] = {}
-        """By namespace and label key, built on demand."""
+        """Signatures by namespace and label key, built on demand."""
 
     def add(self, signature: PodSignature) -> None:
         for content in (

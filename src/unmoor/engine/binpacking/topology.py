@@ -54,7 +54,7 @@ class TopologyTracker:
         self._eligible_nodes: dict[int, Flags] = {}
         self._seen_terms: set[Hashable] = set()
         self._anti_affinity_terms: SelectorIndex[tuple[AffinityTerm, _GroupSpec]] = SelectorIndex()
-        """A term's group is created only when it selects a pod class."""
+        """Anti-affinity terms by selector. A term gets a group only once it selects a pod class."""
         self._groups_by_signature: dict[int, tuple[TopologyGroup, ...]] = {}
         """The groups that count each registered signature, by signature id."""
         self._signatures = SignatureIndex()
@@ -180,11 +180,11 @@ class TopologyTracker:
     def with_watched(
         self, topology: TopologyFilter, watched: Iterable[AffinityTerm]
     ) -> TopologyFilter:
-        """Extend a filter for use on pending machines."""
+        """Extend a filter with the pending pods' spread selectors, for use on pending machines."""
         return topology.with_watched(self._affinity_group((term,), term) for term in watched)
 
     def get_watched_terms(self, pod_class: EquivalenceClass) -> tuple[AffinityTerm, ...]:
-        """Return the watched terms that select this class."""
+        """Return the pending pods' spread selectors that match this class."""
         terms = self._watched_by_profile.get(pod_class.profile_id)
         if terms is None:
             candidates = self._watched.lookup(pod_index_keys(pod_class.pod_info.pod))
@@ -208,7 +208,7 @@ class TopologyTracker:
         return counts
 
     def activate(self, topology: TopologyFilter) -> None:
-        """Keep the filter's groups current from now on."""
+        """Keep the pod counts of the filter's groups up to date from now on."""
         for group in (*topology.groups, *topology.watched):
             if not group.is_active:
                 self._activate_group(group)
@@ -396,9 +396,10 @@ class TopologyTracker:
         *,
         requirements_changed: bool,
     ) -> None:
-        """Count a pod on a machine, and recount its other pods if the machine was narrowed.
+        """Count a pod on a machine, and recount the machine's other pods if its options have
+        shrunk.
 
-        ``narrowed``: the labels whose possible values may have shrunk.
+        ``narrowed`` names the labels that may now have fewer possible values.
         """
         self.register(signature)
         machines = self._placed_on_machines.setdefault(signature.number, {})
@@ -419,7 +420,7 @@ class TopologyTracker:
 
 
 class _GroupSpec(msgspec.Struct, frozen=True):
-    """What a topology group counts. Every counted pod has ``index_key``."""
+    """Describes what a topology group counts. ``index_key`` finds every pod that it may count."""
 
     content: Hashable
     key: str

@@ -1,10 +1,11 @@
-"""Incremental pod counts per topology domain, one group per distinct constraint.
+"""Incremental pod counts per topology domain, with one group per distinct constraint.
 
-A group counts certain and possible pods and the nodes in each domain. A machine's contribution is
-stored so that it can be withdrawn when the machine is narrowed.
+A group counts the nodes in each domain, the pods that are certainly in it, and the pods that may
+end up in it because their machine is not launched yet. What a machine adds to the counts is stored,
+so that it can be subtracted when the machine's possible domains shrink.
 
 The domains of pending machines are computed lazily, for all machines at once. They are rarely
-needed: an empty domain in which a machine could be launched is already the minimum.
+needed: if a machine could be launched in an empty domain, the global minimum is already zero.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
 
 _EPOCH = 2**40
-"""Exceeds the number of changes in one simulation."""
+"""Larger than the number of changes in one simulation, so that versions never repeat."""
 
 
 class MachinePresence:
@@ -39,7 +40,9 @@ class MachinePresence:
         matches_req_group: Callable[[int], bool] | None,
         matches_domain: Callable[[str], bool],
     ) -> None:
-        """``required_labels`` must be on an eligible machine. A predicate of None accepts all."""
+        """An eligible machine has all ``required_labels`` and passes each predicate that is not
+        None.
+        """
         self._in_domain = MemoizedPredicate(lambda number: matches_domain(domains.names[number]))
         self._domains = domains
         self._required_labels = tuple(
@@ -125,7 +128,7 @@ class MachinePresence:
 
 Counts = npt.NDArray[np.int64]
 WeightFunc = Callable[[PodSignature], int]
-"""How often a signature counts: 0 or 1, or more if it repeats the same term."""
+"""Returns how many times a pod counts: 0 or 1, or more if it repeats an anti-affinity term."""
 Contribution = tuple[tuple[int, ...], int]
 """A machine's possible domains (empty if it is not eligible) and its pod count."""
 NO_CONTRIBUTION: Contribution = ((), 0)
@@ -141,7 +144,9 @@ class TopologyGroup:
         weight: WeightFunc,
         presence: MachinePresence | None,
     ) -> None:
-        """Without ``presence``, all machines count, but only for their pods."""
+        """Without ``presence``, pods count on every machine, and domains without pods are not
+        tracked.
+        """
         self.number = number
         self.domains = domains
         self.presence = presence
@@ -150,9 +155,9 @@ class TopologyGroup:
         """The counted signatures with their weights, by id."""
         self.certain: Counts = np.zeros(domains.capacity, dtype=np.int64)
         self.possible: Counts = _readonly_zeros(domains.capacity)
-        """Allocated only once a pod may be in one of several domains."""
+        """Pods that may be in one of several domains; allocated only once there is such a pod."""
         self.node_counts: Counts = _readonly_zeros(domains.capacity)
-        """Maintained only for groups that have a ``presence``."""
+        """The eligible nodes by domain; maintained only for groups that have a ``presence``."""
         if presence is not None:
             self.node_counts = np.zeros(domains.capacity, dtype=np.int64)
         self.total = 0
@@ -173,7 +178,7 @@ class TopologyGroup:
         return 0 if entry is None else entry[1]
 
     def grow(self) -> None:
-        """Extend the arrays for domains added since."""
+        """Extend the arrays to cover newly added domains."""
         capacity = self.domains.capacity
         if capacity > len(self.certain):
             self.certain = pad_zeros(self.certain, capacity)

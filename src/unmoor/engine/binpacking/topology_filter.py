@@ -18,7 +18,7 @@ from unmoor.engine.pods.pod_info import SpreadConstraint
 
 
 class SpreadState(msgspec.Struct, frozen=True):
-    """A spread constraint and its counts. ``potential``: domains open to new machines."""
+    """A spread constraint and its counts. New machines can be in the ``potential`` domains."""
 
     spread: SpreadConstraint
     group: TopologyGroup
@@ -33,19 +33,21 @@ class SpreadState(msgspec.Struct, frozen=True):
 
 
 class AffinityState(msgspec.Struct, frozen=True):
-    """The counts of a set of affinity terms; ``selects_self``: the pod matches them."""
+    """The pod counts for a set of affinity terms. ``selects_self`` is true if the pod matches
+    them.
+    """
 
     groups: tuple[TopologyGroup, ...]
     selects_self: bool
 
     @property
     def can_bootstrap(self) -> bool:
-        """Whether the pod can be the first: no matching pod exists, and it matches itself."""
+        """Whether the affinity is waived because no pod matches yet and the pod matches itself."""
         return self.selects_self and not any(group.total for group in self.groups)
 
 
 class TopologyFilter:
-    """The topology constraints of one class, or of several that share a profile."""
+    """The topology constraints of the pod classes that differ only in size."""
 
     def __init__(
         self,
@@ -54,9 +56,10 @@ class TopologyFilter:
         pod_anti_affinity: Iterable[TopologyGroup],
         watched: Iterable[TopologyGroup] = (),
     ) -> None:
-        """``pod_anti_affinity`` covers both directions.
+        """``pod_anti_affinity`` counts both the pods that this class avoids and those that avoid
+        it.
 
-        ``watched`` are other pods' spread groups that select this class.
+        ``watched`` are the groups of other pending pods' spread constraints that select this class.
         """
         self.watched = tuple(watched)
         self.spreads = tuple(spreads)

@@ -39,13 +39,13 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 MIN_REBUILD_CLASSES = 4_000
-"""Above this many classes, the cache is rebuilt whenever their number has doubled."""
+"""The cache is rebuilt when the number of pod classes exceeds this and has doubled."""
 _PodClass: TypeAlias = tuple[str, bytes, bool]
 """Pods that no selector can tell apart: namespace, labels, and whether they are terminating."""
 
 
 class SchedulerPodCache(PodUsageCache):
-    """Also caches each pod's scoring requests and PodInfo."""
+    """A ``PodUsageCache`` that also caches each pod's scoring requests and PodInfo."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -64,7 +64,7 @@ class SchedulerPodCache(PodUsageCache):
         return self._scored[key]
 
     def get_pod_info(self, pod: Pod, view: View, relaxation: int | None = None) -> PodInfo:
-        """Return the PodInfo at a relaxation level; None drops all preferences.
+        """Return the PodInfo with ``relaxation`` preferences dropped, or all of them for None.
 
         It is cached until another view is passed, so ``view`` must be immutable.
         """
@@ -106,10 +106,12 @@ class TermIndex:
 
     def __init__(self) -> None:
         self._terms: dict[str | None, dict[Hashable, tuple[AffinityTerm, Counter[str]]]] = {}
-        """By the one namespace that a term selects in; None for any other term."""
+        """Terms by namespace; a term that does not select exactly one namespace is under None."""
 
     def add(self, term: AffinityTerm, pods: Mapping[str, int], weight: int) -> None:
-        """Add the weight for each pod in ``pods``, counted by node name; negate it to remove."""
+        """Add ``weight`` for each pod in ``pods``, a count by node name. A negative weight
+        subtracts.
+        """
         content = term.content
         terms = self._terms.setdefault(_single_namespace(term.pod_selector), {})
         _, nodes = terms.setdefault(content, (term, Counter()))
@@ -132,14 +134,14 @@ class Cache:
         self.view = view
         self.nodes: dict[str, NodeInfo] = {}
         self.anti_affinity_terms = TermIndex()
-        """Required anti-affinity."""
+        """The required anti-affinity terms of the bound pods."""
         self.scoring_terms = TermIndex()
         self._usage = SchedulerPodCache()
         self._stale: set[str] = set()
         self._is_stale = True
         self._pod_counts: dict[_PodClass, Counter[str]] = {}
         self._labels: dict[str | None, list[tuple[_PodClass, dict[str, str]]]] = {}
-        """The classes of each namespace; None holds all."""
+        """The pod classes and their labels by namespace; the key None holds all of them."""
         self._selected: dict[object, tuple[int, list[_PodClass]]] = {}
         self._max_classes = MIN_REBUILD_CLASSES
         self._values: dict[str, list[str | None]] = {}
@@ -172,7 +174,7 @@ class Cache:
         self._stale.add(node)
 
     def invalidate_volumes(self) -> None:
-        """Mark the nodes with volumes stale after a claim, volume or storage class has changed."""
+        """Mark the nodes with volumes stale after a PVC, volume or storage class has changed."""
         self._stale.update(
             name
             for name, node in self.nodes.items()

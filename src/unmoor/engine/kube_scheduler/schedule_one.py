@@ -42,7 +42,7 @@ MAX_FULLY_SCORED_NODES = 100
 dump does not show which.
 """
 DEFAULT_SPREAD_CONSTRAINTS: tuple[tuple[str, int], ...] = ((names.HOSTNAME, 3), (names.ZONE, 5))
-"""Topology key and maxSkew for an owner's pods that have no constraints of their own."""
+"""The topology keys and maxSkew values for owned pods that have no spread constraints."""
 FILTER_ORDER: tuple[Constraint, ...] = (
     Constraint.UNSCHEDULABLE,
     Constraint.TAINT,
@@ -177,7 +177,7 @@ def _score_topology_spread(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cach
     ]
 
     def raw_score(counts: tuple[int | None, ...]) -> int | None:
-        """``counts``: per constraint, the pods in a node's domain; None without the label."""
+        """Score a node from its domain's pod count per constraint (None if it lacks the label)."""
         if keys and None in counts:
             return None
         parts = zip(counts, spreads, weights, strict=True)

@@ -129,14 +129,14 @@ def balanced_allocation(
 
 
 def _evenness(cpu: float, memory: float) -> int:
-    """Half the difference of the used shares is their standard deviation."""
+    """Score how close the used shares of cpu and memory are, from their standard deviation."""
     if cpu > 1.0 or memory > 1.0:
         cpu, memory = min(cpu, 1.0), min(memory, 1.0)
     return int((1.0 - abs(cpu - memory) / 2) * MAX_NODE_SCORE)
 
 
 def spread_weight(domains: int) -> float:
-    """Return the weight of one pod; it grows with the number of domains."""
+    """Return the weight of one pod in the spread score; it grows with the number of domains."""
     return math.log(domains + 2)
 
 

@@ -1,10 +1,10 @@
-"""Solves the bin packing relaxation exactly, as a linear program (the extra ``optimize``).
+"""Solves the bin packing relaxation exactly, as a linear program. Needs the ``optimize`` extra.
 
 The variables are the fraction of each node that stays, the amount of each offering launched, and
-the flow of each pod group to each destination. A node with a pod that fits nowhere else stays
-entirely. Dominated offerings are dropped first.
+the flows: how many pods of each group move to each destination. A node with a pod that fits nowhere
+else stays entirely. An offering is dropped if another is at least as good in every respect.
 
-An optimum has few flows, so column generation starts with none and adds those with a negative
+An optimum uses few flows, so column generation starts with none and adds those with a negative
 reduced cost. Import this module lazily: numpy and the solver take a quarter of a second.
 """
 
@@ -24,15 +24,15 @@ Flags: TypeAlias = NDArray[np.bool_]
 Numbers: TypeAlias = NDArray[np.int64]
 
 MAX_FLOWS = 400_000
-"""Solve time grows faster than the number of flows."""
+"""Larger problems are rejected, since solve time grows faster than the number of flows."""
 MAX_ENTERING = 16
-"""The flows added per pod group in one round."""
+"""The most flows added per pod group in one iteration of column generation."""
 REDUCED_COST_TOLERANCE = 1e-9
-"""USD per hour and pod; HiGHS itself stops at 1e-7."""
+"""Smaller reduced costs, in USD per hour and pod, count as zero. HiGHS itself stops at 1e-7."""
 _PRIMAL_SIMPLEX = 4
-"""HiGHS's ``simplex_strategy``: with more columns, the last basis is still primal feasible."""
+"""The HiGHS ``simplex_strategy`` that can resume from the last basis after columns are added."""
 _SCATTER = 2654435761
-"""The factor of a multiplicative hash of 32 bits."""
+"""The multiplier of a 32-bit hash that breaks ties between flows."""
 INSTALL_HINT = "run pip install '.[optimize]' in a clone of unmoor"
 
 
@@ -256,7 +256,7 @@ class _Program:
 def _select_entering(reduced: Amounts, groups: Numbers) -> Flags:
     """Return which flows to add: of each group, those with the lowest negative reduced cost."""
     index = np.flatnonzero(reduced < -REDUCED_COST_TOLERANCE)
-    # Ties are scattered, or all groups would compete for the same few destinations.
+    # Break ties by hash; otherwise all groups would compete for the same few destinations.
     index = index[np.lexsort((index * _SCATTER % 2**32, reduced[index], groups[index]))]
     rank = np.arange(len(index)) - np.searchsorted(groups[index], groups[index])
     mask = np.zeros(len(reduced), dtype=bool)
@@ -265,7 +265,11 @@ def _select_entering(reduced: Amounts, groups: Numbers) -> Flags:
 
 
 def _drop_dominated(capacity: Amounts, price: Amounts, fitting: Flags) -> list[int]:
-    """Return the indices of the offerings that no other dominates."""
+    """Return the indices of the offerings worth keeping.
+
+    An offering is dropped if another gives as much of each resource per dollar and accepts all of
+    its pods.
+    """
     per_usd = capacity / price[:, None]
     accepted = np.packbits(fitting.T, axis=1)
     remaining = np.lexsort((np.arange(len(price)), -fitting.sum(axis=0), -per_usd.sum(axis=1)))

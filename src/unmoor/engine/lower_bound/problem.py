@@ -34,9 +34,9 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 RATIO_STEPS = 2
-"""Buckets per doubling of the memory-to-cpu ratio."""
+"""Nodes are grouped by their free memory-to-cpu ratio, in this many steps per doubling."""
 NO_CAPACITY = -1
-"""The bucket of a node without free cpu or memory."""
+"""Stands in for the ratio of a node that has no free cpu or no free memory."""
 
 
 class NodeOptions(msgspec.Struct, frozen=True):
@@ -52,7 +52,7 @@ class NodeOptions(msgspec.Struct, frozen=True):
 def build_relaxation(
     state: ClusterState, options: Mapping[str, NodeOptions], is_reschedulable: Callable[[Pod], bool]
 ) -> Relaxation:
-    """``options`` is keyed by node name."""
+    """Build the relaxed bin packing problem. ``options`` is keyed by node name."""
     pod_groups = _PodGroups(state.view)
     nodes = [
         _relax_node(node, options[node.name], pod_groups, is_reschedulable) for node in state.nodes
@@ -88,7 +88,7 @@ def _relax_node(
     pod_groups: _PodGroups,
     is_reschedulable: Callable[[Pod], bool],
 ) -> RelaxedNode:
-    """A remaining node keeps its pods, except terminating ones."""
+    """Convert a node for the relaxed problem. Terminating pods do not use up its capacity."""
     moving: dict[int, int] = {}
     used = [state_node.daemon_reserved]
     for pod in state_node.pods:
@@ -168,7 +168,7 @@ class _PodGroups:
         return self._by_spec[cache_key]
 
     def _intern_constraints(self, stripped: Pod) -> int:
-        # At this level the pod tolerates PreferNoSchedule taints.
+        # With one preference dropped, the stripped pod tolerates PreferNoSchedule taints.
         info = build_base_info(stripped, self._view, 1, has_soft_taints=True)
         can_run = not filters.prefilter_pod(info)
         content = content_key((can_run, filters.pod_filter_inputs(info)))
@@ -234,7 +234,7 @@ def _label(state_node: StateNode, key: str) -> str | None:
 
 
 def _ratio_bucket(free: Resources) -> int:
-    """Bucket free capacity by memory per core."""
+    """Return the free memory per core, rounded on a logarithmic scale."""
     cpu, memory = free.get(resources.CPU, 0), free.get(resources.MEMORY, 0)
     if cpu <= 0 or memory <= 0:
         return NO_CAPACITY

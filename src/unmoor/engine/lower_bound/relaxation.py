@@ -1,9 +1,9 @@
 """Lower bound on cluster cost: the LP relaxation of bin packing.
 
-Pods and nodes may be fractional, so no real packing is cheaper. A remaining node keeps its pods;
-the others flow to free capacity where they are allowed and would fit whole. ``lp`` solves the
-relaxation exactly; :func:`bound_by_resources` gives a weaker bound from CPU and memory alone and
-needs no solver.
+Pods and nodes may be fractional, so no real packing is cheaper. A node that stays keeps its pods.
+The pods of removed nodes move to free capacity where they are allowed and would fit whole. ``lp``
+solves the relaxation exactly; :func:`bound_by_resources` gives a weaker bound from CPU and memory
+alone and needs no solver.
 """
 
 from __future__ import annotations
@@ -91,9 +91,10 @@ class _PricedCapacity(NamedTuple):
 def bound_by_resources(problem: Relaxation) -> float:
     """Return a bound in USD per hour from cpu and memory alone, ignoring node constraints.
 
-    By duality: choose unit prices at which no offering is worth more than it costs. Pods are then
-    worth their requests, minus any value that a node has above its price. This is concave in both
-    prices and never above the optimum, so it is a valid bound wherever the search stops.
+    This uses LP duality. Choose unit prices for cpu and memory at which no offering is worth more
+    than it costs. The bound is the value of the pods' requests, minus any value that nodes have
+    above their price. It is concave in both prices and never above the optimum, so it is valid
+    wherever the search stops.
     """
     nodes = Counter(
         _to_priced_capacity(n.price_usd_per_h, _usable_capacity(problem, n))

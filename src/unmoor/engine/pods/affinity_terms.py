@@ -95,7 +95,7 @@ def build_terms(pod: Pod, terms: Iterable[PodAffinityTerm], view: View) -> tuple
 
 
 def _resolve_namespaces(pod: Pod, term: PodAffinityTerm, view: View) -> frozenset[str] | None:
-    """Default to the pod's namespace; an empty namespaceSelector means all (None)."""
+    """Return the namespaces that the term selects, by default the pod's own; None means all."""
     if term.namespace_selector is None:
         return frozenset(term.namespaces) or frozenset((pod.namespace,))
     if term.namespace_selector.is_empty:
@@ -116,7 +116,7 @@ def _merge_label_keys(
     match_keys: Iterable[str],
     mismatch_keys: Iterable[str],
 ) -> LabelSelector | None:
-    """Keys that the pod does not have are ignored."""
+    """Add the pod's values of these label keys to the selector, skipping keys that it lacks."""
     labels = pod.metadata.labels
     extra = [
         LabelSelectorRequirement(key=key, operator=operator, values=(labels[key],))

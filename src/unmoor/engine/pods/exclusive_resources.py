@@ -20,7 +20,7 @@ from unmoor.model.core.pod_spec import Volume
 
 
 class InlineDisk(msgspec.Struct, frozen=True):
-    """A disk without a claim. ``source`` is its volume type in the API.
+    """A disk that the pod spec names directly, without a PVC. ``source`` is its volume type.
 
     If ``servers`` is set, two disks are the same only if they share a server.
     """

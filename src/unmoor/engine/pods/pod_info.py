@@ -1,9 +1,10 @@
-"""A pod's parsed requests and constraints at one relaxation level.
+"""A pod's parsed requests and constraints, after some number of its preferences are dropped.
 
-A preference is treated as required until it is relaxed. An unschedulable pod relaxes one at a time,
-in this order: preferred pod affinity, then preferred pod anti-affinity, each by descending weight;
-preferred node affinity, of which only the heaviest term applies at a time; ScheduleAnyway spread
-constraints in spec order; finally it tolerates PreferNoSchedule taints.
+That number is the relaxation level. A preference is treated as required until it is dropped. An
+unschedulable pod drops one at a time, in this order: preferred pod affinity, then preferred pod
+anti-affinity, each by descending weight; preferred node affinity, of which only the heaviest term
+applies at a time; ScheduleAnyway spread constraints in spec order; finally it tolerates
+PreferNoSchedule taints.
 
 For new nodes, the node selector, node affinity terms and volume topologies are multiplied out into
 alternative requirement sets, which are tried in order. Existing nodes are matched against the terms
@@ -55,7 +56,7 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 MAX_ALTERNATIVES = 64
-"""A pod with more combinations is rejected as invalid."""
+"""A pod whose node affinity and volumes give more requirement sets is rejected as invalid."""
 
 
 def build_alternatives(
@@ -94,9 +95,10 @@ def build_alternatives(
 
 
 def _term_requirements(term: NodeSelectorTerm) -> list[Requirement]:
-    """Raises RequirementError also for terms that no new node can match: empty, or by name.
+    """Convert a node selector term to requirements for a new node.
 
-    A term that only excludes a node name is fine, since a new node has another name.
+    Raises RequirementError if the term is invalid, empty, or selects a node by name. A term that
+    only excludes a node name is fine, since a new node has another name.
     """
     if not term.match_expressions and not term.match_fields:
         raise RequirementError("an empty term matches no node")
@@ -211,7 +213,10 @@ def with_size(base_info: PodInfo, pod: Pod, cache: RequestsCache | None = None) 
 def build_base_info(
     pod: Pod, view: View, relaxation: int = 0, *, has_soft_taints: bool = False
 ) -> PodInfo:
-    """Build a PodInfo without size, cleared first so that it cannot leak to other pods."""
+    """Build a PodInfo without requests or exclusive resources, which ``with_size`` adds.
+
+    Pods of different sizes share the result, so the pod's ``SIZE_FIELDS`` are cleared first.
+    """
     pod = msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, **_NO_SIZE))
     preferences = _list_preferences(pod, has_soft_taints=has_soft_taints)
     relaxed = preferences[: min(relaxation, len(preferences))]
@@ -367,7 +372,7 @@ def _build_affinity_terms(
 
 
 def _check_topology_keys(groups: Iterable[tuple[AffinityTerm, ...]]) -> Iterator[FilterFailure]:
-    """The API server rejects such terms, but a file may contain them."""
+    """Report affinity terms without a topologyKey, which a file may contain."""
     if any(not term.key for group in groups for term in group):
         message = "a pod affinity term has no topologyKey: set it to a node label"
         yield FilterFailure(Constraint.INVALID, "spec.affinity", message)

@@ -21,7 +21,7 @@ from unmoor.model.resources import Quantities, Resources
 
 MIN_INT32, MAX_INT32 = -(2**31), 2**31 - 1
 MAX_SHOWN_DIGITS = 20
-"""An invalid number may have thousands of digits."""
+"""Longer numbers are abbreviated in messages, since an invalid one may have thousands of digits."""
 
 
 def check_int32_fields(pod: Pod, affinity: Affinity) -> Iterator[FilterFailure]:
@@ -172,7 +172,11 @@ def _effective_requests(
 def _sum_containers(
     pod: Pod, for_running: ContainerResourcesFunc, for_init: ContainerResourcesFunc | None = None
 ) -> dict[str, int]:
-    """Only containers and sidecars can be resized; other init containers use ``for_init``."""
+    """Combine the resources of the pod's containers as kube-scheduler does.
+
+    ``for_running`` gives those of containers and sidecars, which can be resized; ``for_init`` gives
+    those of other init containers.
+    """
     for_init = for_init or _container_requests
     sidecars: dict[str, int] = {}
     highest: dict[str, int] = {}
@@ -195,7 +199,10 @@ def _with_overhead(pod: Pod, requests: Resources) -> dict[str, int]:
 def _pod_level_requests(
     declared: ResourceRequirements | None, requests: resources.Resources
 ) -> dict[str, int]:
-    """A pod-level limit applies only if neither the pod nor a container requests the resource."""
+    """Return the pod-level requests.
+
+    A pod-level limit stands in only if neither the pod nor a container requests the resource.
+    """
     if declared is None:
         return {}
     limits = _parse_amounts(declared.limits)
@@ -209,7 +216,9 @@ def _is_pod_level(name: str) -> bool:
 
 
 def _container_requests(container: Container) -> dict[str, int]:
-    """A limit without a request is a request (the API server's default)."""
+    """Return the container's requests. As in the API server, a missing one defaults to the
+    limit.
+    """
     declared = container.resources
     return _parse_amounts({**declared.limits, **declared.requests})
 

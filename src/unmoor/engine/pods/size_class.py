@@ -24,7 +24,7 @@ def size_class(pod: Pod, requests: Resources) -> int:
 
 
 def _is_constrained(pod: Pod) -> bool:
-    """Check for node constraints or a claim, whose volume is usually zonal."""
+    """Check for a node selector, node affinity or a PVC, whose volume is usually zonal."""
     affinity = pod.spec.affinity
     has_node_affinity = affinity is not None and affinity.node_affinity is not None
     has_claim = any(volume.persistent_volume_claim is not None for volume in pod.spec.volumes)

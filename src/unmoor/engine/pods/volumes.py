@@ -1,12 +1,12 @@
 """The node constraints and attach counts of a pod's volumes.
 
-As in kube-scheduler, a bound claim follows its volume's topology, and a WaitForFirstConsumer claim
-follows its class's. An unbound Immediate claim makes the pod unschedulable, as does an ephemeral
-volume's claim that the pod does not own.
+As in kube-scheduler, a bound PVC restricts the pod to its volume's topology, and an unbound
+WaitForFirstConsumer PVC to its storage class's. An unbound Immediate PVC makes the pod
+unschedulable, as does an ephemeral volume's PVC that the pod does not own.
 
 A generic ephemeral volume is deleted with its pod, so a bound pod that is rescheduled may go
-wherever a WaitForFirstConsumer class can provision. An unbound claim of a "no-provisioner" class is
-unschedulable, since the volume that it will get is unknown.
+wherever a WaitForFirstConsumer class can provision. An unbound PVC of a "no-provisioner" class
+makes the pod unschedulable, since the volume that it will get is unknown.
 """
 
 from __future__ import annotations
@@ -54,12 +54,13 @@ _TOPOLOGY_LABELS = (
 
 
 class VolumeRequirement(msgspec.Struct, frozen=True, gc=False):
-    """What one claim or inline disk requires of a node.
+    """What one PVC or inline disk requires of a node.
 
-    ``problem``: why no node can work, or "".
+    ``problem``: why no node can use the volume, or "".
     ``topologies``: lists of terms; one term of each list must match the node.
-    ``driver``, ``handle``: the attachment; a handle counts once, and "" counts against no limit.
-    ``is_exclusive``: the claim is ReadWriteOncePod.
+    ``driver``: the CSI driver whose attach limit applies, or "" for none.
+    ``handle``: identifies the volume, so that a shared one counts once.
+    ``is_exclusive``: the PVC is ReadWriteOncePod.
     """
 
     claim: str
@@ -124,9 +125,9 @@ def count_by_driver(needs: Iterable[VolumeRequirement]) -> dict[str, int]:
 
 
 def orphaned_handle(handle: str) -> str:
-    """Return the handle for an attached volume that no pod uses.
+    """Return a distinct handle for an attached volume that no pod uses.
 
-    kube-scheduler counts it in addition to the same volume of an incoming pod.
+    kube-scheduler counts such a volume a second time if the incoming pod uses it.
     """
     return f"{handle} (orphaned)"
 

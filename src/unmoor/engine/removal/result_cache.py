@@ -2,9 +2,10 @@
 
 If only pods change, only their nodes are rebuilt; any other change rebuilds everything.
 
-A simulation is a sequence of attempts, each giving a class its first feasible node or none. It
-repeats exactly if the removed nodes have the same pods, no topology group that it read has changed,
-and no scanned node has gained or lost capacity for that class. Any other result is dropped.
+A simulation is a sequence of attempts, each of which finds the first feasible node for a pod, or
+none. Its result is reused if the removed nodes have the same pods, no topology group that it read
+has changed, and no node that an attempt scanned has gained or lost room for that pod. Any other
+result is dropped.
 """
 
 from __future__ import annotations
@@ -47,7 +48,8 @@ def find_changed_nodes(previous: ClusterState, current: ClusterState) -> list[in
 def _is_same_node(previous: StateNode, current: StateNode) -> bool:
     """Check that a node is unchanged for scheduling, apart from its pods.
 
-    With nominated pods, the arrays do not show what fits, so no change is applied incrementally.
+    A node with nominated pods always counts as changed, since the arrays do not show the capacity
+    that is reserved for them.
     """
     return (
         not (previous.nominated or current.nominated)
@@ -196,7 +198,7 @@ class StateDelta:
         self._indices = indices
         self._positions = {node_index: index for index, node_index in enumerate(indices)}
         self._free = np.stack([before.T, get_free_resources(packer.existing, indices).T])
-        """By state, resource and changed node."""
+        """The free resources, indexed by state (before, after), resource and changed node."""
         self._group_ids = frozenset(group_ids)
         self._usable: dict[int, Flags] = {}
 
@@ -212,7 +214,8 @@ class StateDelta:
         for pod_class, index in entry.attempts if self._indices else ():
             scanned = len(self._indices) if index == NO_NODE else bisect_right(self._indices, index)
             if any(need.is_exclusive for need in pod_class.pod_info.volumes):
-                return False  # A pod on any node may have taken or released the claim.
+                # A pod on any node may have taken or released the ReadWriteOncePod PVC.
+                return False
             if scanned and self._differs(pod_class, free[:, :, :scanned]):
                 return False
             if index in self._positions:

@@ -43,11 +43,11 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 
 MAX_RETAINED_PODS_PER_NODE = 20
-"""Removed and pending pods stay referenced; above this many per node, everything is rebuilt."""
+"""The caches keep deleted and pending pods in memory, and are rebuilt above this many per node."""
 MAX_CACHED_RESULTS = 20_000
-"""The latest results are kept, about 3 kB each; enough for several per node."""
+"""The most results that are cached, at about 3 kB each; enough for several per node."""
 MAX_CACHED_SCORED_RESULTS = 200
-"""Scored simulations cover large node sets, so fewer are kept."""
+"""Simulations with scoring remove many nodes at once, so fewer of their results are cached."""
 
 
 class _Compiled(NamedTuple):
@@ -91,7 +91,8 @@ class RemovalSimulator:
         self._blocking: dict[str, BlockingPod | None] = {}
         self._owner_counts: OwnerPodCounts | None = None
         self._pods_by_index: dict[int, list[Pod]] = {}
-        self._diagnoser: tuple[list[Pod], Diagnoser] | None = None  # It references an old view.
+        # Dropped because it references the old view.
+        self._diagnoser: tuple[list[Pod], Diagnoser] | None = None
 
     def _reset(self, state: ClusterState) -> None:
         self._set_state(state)
@@ -108,7 +109,11 @@ class RemovalSimulator:
         self._soft_tainted = {getattr(target, "name", "") for target in state.iter_soft_tainted()}
 
     def update(self, state: ClusterState) -> None:
-        """Switch states: rebuild nodes whose pods changed, or else all on the next query."""
+        """Switch to a new state.
+
+        If only pods changed, their nodes are updated now. Otherwise the next query rebuilds
+        everything.
+        """
         before, compiled, self._compiled = self.state, self._compiled, None
         indices = result_cache.find_changed_nodes(before, state) if compiled is not None else None
         if compiled is None or indices is None:
@@ -237,7 +242,7 @@ class RemovalSimulator:
                 self.simulation_count += 1
                 entry = build_cache_entry(packer, self._run(packer, prices, removed, pods))
                 packer.undo()
-            else:  # Failures contain amounts, so they are recomputed on the current state.
+            else:  # Failure messages contain amounts, so they are recomputed on the current state.
                 get_diagnoser = partial(self._get_diagnoser, self.state, removed, pods)
                 result = replace(
                     entry.result,
@@ -264,7 +269,10 @@ class RemovalSimulator:
         self._compiled = compiled
 
     def _removes_all_soft_taints(self, removed: frozenset[str]) -> bool:
-        """Without any PreferNoSchedule taint, pods have one relaxation level fewer."""
+        """Check whether no PreferNoSchedule taint would remain.
+
+        Pods then have one preference fewer to drop, so the cached pod classes do not apply.
+        """
         return bool(self._soft_tainted) and removed.issuperset(self._soft_tainted)
 
     def _run(

@@ -1,9 +1,9 @@
 """Finds the nodes that certainly cannot be emptied, for all nodes at once.
 
 A node is unremovable if one of its pods fits nowhere, wherever the others go: the pod is invalid,
-no other node or new machine fits it, or every domain with capacity would exceed maxSkew. Other
-moved pods can raise the minimum domain only by their own number, so the full simulation would fail
-too. A node that is not reported may still be unremovable.
+no other node or new machine fits it, or every domain with capacity would exceed maxSkew. The skew
+check assumes that each other moved pod raises the global minimum by one, which is the best case. A
+node that is not reported may still be unremovable.
 """
 
 from __future__ import annotations
@@ -46,12 +46,13 @@ class _ClassState(msgspec.Struct, gc=False):
     """A class of reschedulable pods and its cached evaluation.
 
     ``pods_by_node``: the first such pod on each node.
-    ``blocked``: the failures by node index; None if not evaluated.
-    ``pod_class``: the relaxation level evaluated last.
+    ``blocked``: by node index, why the pod cannot leave that node; None if not evaluated.
+    ``pod_class``: the class at the relaxation level that was evaluated last.
     ``feasible``: a few nodes with capacity in each spread domain.
     ``group_ids``: the topology groups that were read.
 
-    An unblocked pod stays so while those groups and the capacity of those nodes are unchanged.
+    A pod that is not blocked needs no new evaluation until those groups or the capacity of those
+    nodes change.
     """
 
     sample: Pod
@@ -172,7 +173,10 @@ class UnremovableNodes:
 
 
 class _Evaluator:
-    """One evaluation pass. ``pod_counts`` has the reschedulable pods by node index."""
+    """Finds the nodes that a pod class cannot leave.
+
+    ``pod_counts`` is the number of reschedulable pods by node index.
+    """
 
     def __init__(self, packer: BinPacker, pod_counts: Mapping[int, int]) -> None:
         self._packer = packer
@@ -227,7 +231,7 @@ class _Evaluator:
     def _sample_feasible(
         self, pod_class: EquivalenceClass, spreads: Sequence[SpreadState]
     ) -> tuple[int, ...]:
-        """Return nodes with capacity: per domain, enough that one is not the pod's own."""
+        """Return a few nodes with capacity: two per domain, since one may be the pod's own."""
         indices = self._packer.first_fit.get_head(pod_class)[:MIN_FEASIBLE_NODES]
         fitting = (
             np.flatnonzero(self._packer.existing.fit_initially(pod_class)) if spreads else indices
@@ -239,7 +243,11 @@ class _Evaluator:
         return tuple(dict.fromkeys(indices))
 
     def _is_checkable(self, spread: SpreadState) -> bool:
-        """Check for a hard constraint with few domains, whose nodes do not depend on relaxation."""
+        """Check whether the constraint can be evaluated without a simulation.
+
+        It must be hard, have few domains, and count the same nodes whichever preferences are
+        dropped.
+        """
         is_same = not (spread.spread.honors_taints and self._packer.has_soft_taints)
         return spread.spread.is_hard and is_same and spread.group.domains.capacity <= MAX_DOMAINS
 
@@ -305,8 +313,8 @@ class _Evaluator:
         node_counts[index, own_domain] -= is_counted
         present = node_counts > 0
         if group.presence is not None and len(self._packer.machines):
-            # An in-flight machine leaves a domain only when it gets a pod, so each moved pod can
-            # take at most one away.
+            # An in-flight machine loses a possible domain only when it gets a pod. A domain
+            # therefore stays present if it has more such machines than there are moved pods.
             pod_counts = np.array([self._pod_counts[node_index] for node_index in indices.tolist()])
             present |= group.presence.count_by_domain()[None, :size] > pod_counts[:, None]
         present[:, list(spread.potential)] = True

@@ -38,9 +38,9 @@ from unmoor.model.requirement import Requirement, Requirements, parse_int
 from unmoor.model.resources import PODS, Resources
 
 MAX_REQUIREMENTS_FOR_PAIRS = 12
-"""Above this, pairs of requirements are not tried, since each pair scans all types."""
+"""With more requirements than this, pairs are not tried, since each pair scans all types."""
 MAX_TRIED_REQUIREMENTS = 100
-"""The most requirements that are tried for removal."""
+"""The most requirements that are left out in turn to find the one that excludes all types."""
 MAX_CORRECTED_VALUES = 20
 """The most unknown values for which a correction is searched."""
 MIN_SIMILARITY = 0.85
@@ -120,7 +120,7 @@ def filter_selected_templates(
 
 
 def describe_largest_type(types: Iterable[InstanceType], requests: Resources) -> str:
-    """Name the largest type in a resource that no type has enough of; "" if there is none."""
+    """Name the largest type for a resource that no type has enough of; "" if there is none."""
     candidates = list(types)
     for name, amount in requests.items():
         biggest = max(candidates, key=lambda it: it.allocatable.get(name, 0), default=None)
@@ -221,7 +221,9 @@ def format_requests(requests: Resources) -> str:
 def no_instance_type_failure(
     types: Iterable[InstanceType], requirements: Requirements, requests: Resources
 ) -> FilterFailure:
-    """Return the failure for no remaining type: either size, or requirements and offerings."""
+    """Explain that no type is large enough, or that no large enough one is allowed and
+    available.
+    """
     large_enough = [it for it in types if resources.fits(requests, it.allocatable)]
     requested = format_requests(requests)
     if not large_enough:
@@ -257,9 +259,9 @@ def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
 def explain_defaults(
     failures: FilterFailures, template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailures:
-    """Return the failures, naming the provisioner default wherever one is the cause.
+    """Return the failures, naming the provisioner's default requirement wherever it is the cause.
 
-    ``residual`` are the failures that would remain without the type defaults.
+    ``residual`` are the failures that would remain without the default instance type requirements.
     """
     return tuple(_explain_failure(failure, template, info, residual) for failure in failures)
 
@@ -281,7 +283,7 @@ def _explain_failure(
 def _explain_type_failure(
     failure: FilterFailure, template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailure:
-    """Once the cause is known, the full list of requirements is dropped from the message."""
+    """Add the cause to the message, if it is known, in place of the full list of requirements."""
     cause = _explain_excluded_types(template, info, residual)
     if not cause and (blocking := _explain_blocking_requirement(template, info)):
         return msgspec.structs.replace(failure, message=blocking)
@@ -308,7 +310,7 @@ def _explain_excluded_types(
 
 
 def _explain_blocking_requirement(template: MachineTemplate, info: PodInfo) -> str:
-    """Name the requirement that fails at any size; "" if some alternative leaves a type."""
+    """Name the requirement that excludes all types regardless of size; "" if there is none."""
     combined = (template.requirements.intersection(alt) for alt in info.alternatives)
     messages = [explain_requirements(reqs, template.types, template.defaults) for reqs in combined]
     return messages[0] if messages and all(messages) else ""

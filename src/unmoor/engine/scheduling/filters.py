@@ -31,7 +31,9 @@ ALL_EFFECTS = (*taint.HARD_EFFECTS, taint.PREFER_NO_SCHEDULE)
 
 
 def filter_daemon_pod(pod: Pod, node: Node) -> tuple[FilterFailure, ...]:
-    """Return the failures that capacity cannot fix; a DaemonSet checks only these."""
+    """Return why a DaemonSet pod cannot run on the node, ignoring capacity as its controller
+    does.
+    """
     affinity = pod.spec.affinity
     required = affinity.node_affinity.required if affinity and affinity.node_affinity else None
     target = StateNode(
@@ -143,7 +145,9 @@ def _filter_unschedulable(
 def _filter_node_taints(
     tolerations: tuple[Toleration, ...], node: StateNode, effects: tuple[str, ...]
 ) -> tuple[FilterFailure, ...]:
-    """The cordon taint is not reported again for a cordoned node."""
+    """Return the untolerated taints, except the cordon taint, since a cordon is reported
+    separately.
+    """
     counted = [t for t in node.taints if not (node.is_cordoned and taint.is_same(t, taint.CORDON))]
     return filter_taints(tolerations, counted, effects)
 
@@ -159,7 +163,7 @@ def _filter_node_selector(selector: Mapping[str, str], node: StateNode) -> Itera
 def _filter_node_affinity(
     terms: tuple[NodeSelectorTerm, ...] | None, node: StateNode
 ) -> Iterable[FilterFailure]:
-    """An invalid selector matches no node."""
+    """Yield a failure if no term matches the node. An invalid term matches no node."""
     if terms is None:
         return
     missing = _describe_mismatch(terms, node)
@@ -269,7 +273,7 @@ NODE_FILTERS: tuple[NodeFilter, ...] = (
         ),
     ),
 )
-"""In the order in which failures are reported."""
+"""The filters, in the order in which their failures are reported."""
 
 
 def pod_filter_inputs(info: PodInfo) -> list[object]:

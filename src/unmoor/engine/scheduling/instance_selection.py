@@ -53,7 +53,9 @@ class OfferingChoice(msgspec.Struct, frozen=True):
 
     @property
     def launch_order(self) -> tuple[bool, float, Size, str, str, str]:
-        """The order in which a cloud tries offerings: ``sort_key``, with exotic types last."""
+        """The order in which a cloud tries offerings: ``sort_key``, with metal and accelerators
+        last.
+        """
         return (is_exotic(self.type), *self.sort_key)
 
     def node_labels(self, hostname: str) -> dict[str, str]:
@@ -73,8 +75,8 @@ def cheapest_first(
 ) -> tuple[OfferingChoice, ...]:
     """Return the types to request for a machine, each with its cheapest allowed offering.
 
-    All fit ``requests`` (cpu in millicores, the rest in whole units). Exotic types are dropped if
-    any other remains. At most MAX_INSTANCE_TYPES are returned.
+    All fit ``requests`` (cpu in millicores, the rest in whole units). Bare metal, GPU and
+    accelerator types are dropped if any other remains. At most MAX_INSTANCE_TYPES are returned.
     """
     remaining = filter_instance_types(types, requirements, requests)
     remaining = tuple(it for it in remaining if not is_exotic(it)) or remaining

@@ -1,7 +1,8 @@
-"""The destinations of a solve: existing nodes and pending machines.
+"""The places where pods can be scheduled: existing nodes and pending machines.
 
-An existing node is in one domain per label. A pending machine may be in several until it is
-narrowed; its pods count as possible in each of them and certain in none.
+An existing node is in one topology domain per label. A pending machine may end up in any of several
+until its requirements are narrowed, so its pods count as possibly in each of them and certainly in
+none.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ ZONE_AND_CAPACITY_TYPE = (names.ZONE, names.CAPACITY_TYPE)
 OFFERING_KEYS = (*ZONE_AND_CAPACITY_TYPE, names.ZONE_ID)
 """Every label that follows from the offering, in the order of :func:`offering_values`."""
 NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.HOSTNAME))
-"""Labels that no instance type has and that any may get."""
+"""Labels that do not depend on the instance type, so they never exclude one."""
 
 
 class PodUsage(msgspec.Struct, frozen=True, gc=False):
@@ -82,7 +83,10 @@ class PodUsageCache:
         )
 
     def get_signatures(self, view: View) -> PodSignatures:
-        """Return the signature cache, reset when Namespaces change, since terms select them."""
+        """Return the signature cache.
+
+        It is reset when Namespaces change, since anti-affinity terms can select them by label.
+        """
         if (namespaces := tuple(view.all(NAMESPACES).values())) != self._namespaces:
             self._signatures, self._namespaces = PodSignatures(), namespaces
         return self._signatures
@@ -96,7 +100,7 @@ class PodUsageCache:
         return cached
 
     def _safe_usage(self, pod: Pod) -> Resources:
-        """A pod with unparsable requests uses only a pod slot."""
+        """Return the pod's usage; a pod with unparsable requests uses only a pod slot."""
         try:
             return self.requests.get_usage(pod)
         except QuantityError:
@@ -127,7 +131,9 @@ class ExistingNode:
         self.name = state_node.name
         self.pods: list[Pod] = list(state_node.pods)
         self.used = usage.used
-        """The usage of the initial pods; exact, so that it can be subtracted again."""
+        """The usage of the initial pods, not clamped, so that a pod's share can be subtracted
+        again.
+        """
         self.free = usage.free
         self.exclusive_resources = list(usage.exclusive_resources)
         self.attached = (

@@ -1,8 +1,8 @@
 """Pending pods that kube-scheduler has nominated to a node, usually after preempting others.
 
-On that node only, they count as running for every other pod of the same or a lower priority. They
-satisfy no pod affinity. Stricter than kube-scheduler, a pod whose topology spread would count one
-of them avoids the node, whatever the skew.
+When a pod of the same or a lower priority is checked against that node, the nominated pods count as
+running there, but they satisfy no pod affinity. A pod whose topology spread would count one of them
+avoids the node whatever the skew, which is stricter than kube-scheduler.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ def filter_nominated(info: PodInfo, node: ExistingNode) -> FilterFailures:
     node = node.copy()
     for nominee in nominees:
         node.add_pod(nominee)
-    # Pods that are being preempted still count, so resources that the pod omits may be negative.
+    # Check only the resources that the pod requests. Others may be overcommitted, since pods that
+    # are being preempted still count.
     free = {name: node.free.get(name, 0) for name, amount in info.requests.items() if amount}
     failures = (
         *filters.filter_volume_limits(info.volumes, node.attached, node.state_node.volume_limits),

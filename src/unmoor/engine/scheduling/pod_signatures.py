@@ -32,9 +32,9 @@ class PodSignatures:
 
     def __init__(self) -> None:
         self.all: list[PodSignature] = []
-        """By number."""
+        """The signatures, indexed by ``number``."""
         self.pods: list[Pod] = []
-        """Kept so that the ids of their parts are not reused."""
+        """The pods are kept alive so that the ids of their labels and affinity are not reused."""
         self._by_content: dict[Hashable, PodSignature] = {}
         self._by_identity: dict[Hashable, PodSignature] = {}
         self._by_node: dict[str, tuple[tuple[Pod, ...], list[int]]] = {}

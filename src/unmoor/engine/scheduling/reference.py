@@ -1,10 +1,10 @@
 """The reference scheduler: simple, slow, and the specification of the bin packer.
 
-Nominated pods go to their nominees first, if they still fit. The rest go largest first: to the
-first feasible existing node, else to the pending machine with the fewest pods, else to a new
-machine of the highest-weight provisioner that fits. A pod that does not fit relaxes one preference
-and is requeued. After a full round without a placement or relaxation, the remaining pods are
-unschedulable.
+Pods that an earlier plan nominated to a node or machine go there first, if they still fit. The rest
+go largest first: to the first feasible existing node, else to the pending machine with the fewest
+pods, else to a new machine of the highest-weight provisioner that fits. A pod that does not fit
+drops one preference and is requeued. Once every queued pod has failed with no preference left to
+drop, and none was placed in between, those pods are unschedulable.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def nominated_pods_in_order(queue: Iterable[Key], nominations: Mapping[Key, str]
 
 _NEVER = datetime.max.replace(tzinfo=UTC)
 MAX_NOMINATION_ROUNDS = 3
-"""Nominations are retried, since a later pod may unblock an earlier one."""
+"""How often each nomination is tried, since placing a later pod may unblock an earlier one."""
 
 
 class MachineFit(msgspec.Struct, frozen=True):
@@ -98,7 +98,7 @@ def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
 
 
 def queue_key(pod: Pod, info: PodInfo) -> tuple[int, int, datetime, Key, str]:
-    """Sort largest first, then oldest (R78). ``pod_info`` may be that of an identical pod."""
+    """Sort largest first, then oldest (R78). ``info`` may be that of an identical pod."""
     created = pod.metadata.creation_timestamp or _NEVER
     requests = info.requests
     return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.key, pod.uid)
@@ -164,7 +164,7 @@ def _fit_alternative(
 
 
 def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int]) -> FilterFailures:
-    """Report the exceeded drivers of the closest type. ``limits`` has one entry per type."""
+    """Report the attach limits that the closest type exceeds. ``limits`` has one entry per type."""
 
     def excesses(by_driver: dict[str, int]) -> dict[str, int]:
         over = {name: counts.get(name, 0) - limit for name, limit in sorted(by_driver.items())}
@@ -257,7 +257,9 @@ class ReferenceScheduler:
         )
 
     def _place_nominated(self, queue: deque[PodInfo]) -> None:
-        """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
+        """Place nominated pods where they still fit, repeatedly, since one pod may unblock
+        another.
+        """
         for _ in range(MAX_NOMINATION_ROUNDS):
             infos = {info.pod.key: info for info in queue}
             waiting = [infos[key] for key in nominated_pods_in_order(infos, self.state.nominations)]
@@ -267,7 +269,9 @@ class ReferenceScheduler:
             queue.extend(remaining)
 
     def _try_nomination(self, info: PodInfo) -> bool:
-        """Relax the pod as far as needed to fit its nominee, to avoid launching a machine."""
+        """Place the pod where it is nominated, dropping preferences rather than launching a
+        machine.
+        """
         name = self.state.nominations[info.pod.key]
         nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, self.machines)
         node = next((candidate for candidate in nodes if candidate.name == name), None)
@@ -391,9 +395,10 @@ class ReferenceScheduler:
         self.remaining[template.provisioner] = resources.subtract(limits, spent)
 
     def explain(self, info: PodInfo) -> FilterFailures:
-        """Return why the pod is unschedulable: each provisioner's failures, nearest first.
+        """Return why the pod is unschedulable: each provisioner's failures, closest to fitting
+        first.
 
-        Those of a node or machine come first if it is nearer than any provisioner.
+        Those of a node or machine come first if it comes closer than any provisioner.
         """
         by_node, by_provisioner = self.destinations(info)
         nearest = min(by_node, key=rank_failures, default=None)
@@ -407,7 +412,10 @@ class ReferenceScheduler:
         return tuple(chain.from_iterable(by_provisioner))
 
     def destinations(self, info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
-        """Return the failures of each node or machine, and of each provisioner, nearest first."""
+        """Return the failures of each node or machine, and those of each provisioner.
+
+        The provisioner that comes closest to fitting the pod is first.
+        """
         topo = self.get_topology(info)
         by_provisioner = sorted(
             self._provisioner_failures(info, topo), key=rank_provisioner_failures
@@ -415,7 +423,7 @@ class ReferenceScheduler:
         return list(self._node_failures(info, topo)), by_provisioner
 
     def _provisioner_failures(self, info: PodInfo, topo: Topology) -> list[FilterFailures]:
-        """Provisioners that the pod excludes by name are skipped."""
+        """Return the failures of each provisioner that the pod does not exclude by name."""
         provisioners = [template.provisioner for template in self.state.templates]
         if (
             provisioners

@@ -1,9 +1,9 @@
 """Topology spread and inter-pod affinity, counted over all nodes for one pod.
 
-Counting follows kube-scheduler, with two additions for future nodes. A pod on a machine that may be
-in several domains is possible in each and certain in none: upper bounds count both, lower bounds
-only certain pods. A domain where a node could be launched counts as present and empty, so a
-placement cannot violate maxSkew once that node exists.
+Counting follows kube-scheduler, with two additions for future nodes. A pod on a machine that may
+end up in one of several domains counts as ``possible`` in each and as ``certain`` in none: upper
+bounds include both counts, lower bounds only the certain one. A domain where a node could be
+launched counts as present and empty, so a placement cannot violate maxSkew once that node exists.
 """
 
 from __future__ import annotations
@@ -223,7 +223,10 @@ def is_domain_eligible(info: PodInfo, spread: SpreadConstraint, domain: str) -> 
 def _check_skew(
     info: PodInfo, spread: SpreadConstraint, count: DomainCounts, domains: Sequence[str]
 ) -> FilterFailure | None:
-    """The shortfall is that of the domain closest to accepting the pod."""
+    """Return a failure if the pod would exceed maxSkew in any of these domains.
+
+    The shortfall is that of the domain closest to accepting the pod.
+    """
     min_count = min((count.certain[domain] for domain in count.domains), default=0)
     domain_count = len(count.domains)
     emptiest = f"the minimum is {min_count}"
@@ -250,7 +253,7 @@ def _check_skew(
 def _affinity_count(
     group: tuple[AffinityTerm, ...], term: AffinityTerm, nodes: Iterable[SchedulingNode]
 ) -> DomainCounts:
-    """As in kube-scheduler, a single pod must match all terms of a group."""
+    """Count the pods that match all terms of ``group``, by domain of ``term``'s topology key."""
     count = DomainCounts()
     for node in nodes:
         matching = sum(
@@ -261,7 +264,9 @@ def _affinity_count(
 
 
 def _can_bootstrap(info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts], ...]) -> bool:
-    """The pod can be the first if no matching pod exists and it matches its own terms."""
+    """Check whether the affinity is waived because no pod matches yet and the pod matches
+    itself.
+    """
     return all(count.is_empty for _, count in group) and all(
         term.pod_selector.matches_pod(info.pod) for term, _ in group
     )
@@ -270,7 +275,9 @@ def _can_bootstrap(info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts]
 def _inverse_anti_affinity_counts(
     pod: Pod, view: View, nodes: Iterable[SchedulingNode]
 ) -> Iterable[tuple[str, DomainCounts]]:
-    """Required anti-affinity is symmetric; preferred is not (T357)."""
+    """Count the pods whose required anti-affinity selects this pod; preferred terms do not
+    (T357).
+    """
     counts: dict[str, DomainCounts] = {}
     for node in nodes:
         for other in node.pods:

@@ -52,8 +52,9 @@ def build_cluster_state(
 ) -> ClusterState:
     """Build the state for a simulation. ``types`` are the cloud's current instance types.
 
-    Omitted with their pods are the nodes and machines named in ``without``, and deleting nodes that
-    are not externally drained. Pods in ``rescheduling`` count on no node.
+    The state omits the nodes and machines named in ``without``, with their pods. It also omits
+    deleting nodes, unless something other than unmoor drains them. Pods in ``rescheduling`` count
+    on no node.
     """
     return ClusterStateBuilder().build(
         view, types, without=without, rescheduling=rescheduling, exclusions=exclusions
@@ -76,7 +77,10 @@ class ClusterStateBuilder:
         return len(self._nodes.entries)
 
     def release_view(self) -> None:
-        """Drop the cached view before an idle period, since an old view keeps growing."""
+        """Drop the cached view before an idle period.
+
+        A view uses more memory the further the cluster moves on from it.
+        """
         self._last = None
 
     def build(
@@ -89,7 +93,8 @@ class ClusterStateBuilder:
         exclusions: Exclusions = Exclusions(),
     ) -> ClusterState:
         """Build the state (see :func:`build_cluster_state`)."""
-        last, self._last = self._last, None  # Taken out, so that an exception discards them.
+        # Detach the caches while building, so that an exception discards them.
+        last, self._last = self._last, None
         node_cache, self._nodes = self._nodes, StateNodeCache()
         builder, self._templates = self._templates, TemplateBuilder()
         removed = frozenset(without)

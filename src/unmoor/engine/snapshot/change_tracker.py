@@ -27,7 +27,7 @@ from unmoor.model.state.snapshot import View
 
 T = TypeVar("T", bound=Object)
 StateNodeKey: TypeAlias = tuple[bool, str]
-"""Whether it is a node, and the name of the node or machine."""
+"""A flag that is true for a node and false for a machine, and the object's name."""
 
 _KEY: Callable[[Pod], Key] = attrgetter("key")
 _UNCLAIMED = Taint(key=names.UNINITIALIZED, effect=taint.NO_SCHEDULE)
@@ -156,9 +156,11 @@ class ChangeTracker:
 
 
 class _ViewReader:
-    """Reads node and machine sources from one view.
+    """Reads the objects that each StateNode is built from, out of one view.
 
-    ``overridden`` names the nodes whose sources depend on more than their own objects.
+    ``overridden`` names the nodes that are affected by ``rescheduling``, ``exclusions`` or an
+    undecodable pod. These can change while the node does not, so such nodes are read again on every
+    update.
     """
 
     def __init__(
@@ -214,7 +216,10 @@ class _ViewReader:
         )
 
     def machine_sources(self, machine: Machine | None) -> NodeSources | None:
-        """Return the sources of a launched machine without a node; only the first per instance."""
+        """Return the sources of a launched machine that has no node, otherwise None.
+
+        If several Machines refer to one instance, only the first counts.
+        """
         if machine is None or not machine.provider_id or machine.node_name:
             return None
         if self._has_joined(machine):
@@ -238,7 +243,7 @@ class _ViewReader:
 
 
 def _is_unclaimed(node: Node) -> bool:
-    """The node has no provider ID yet, so its machine represents it."""
+    """Check for a managed node that has no provider ID yet; its Machine stands in for it."""
     if node.provider_id:
         return False
     return bool(node.provisioner_name) or taint.has(node.spec.taints, _UNCLAIMED)

@@ -81,7 +81,7 @@ class DaemonSetTracker:
 
     def __init__(self, view: View) -> None:
         self.all: tuple[DaemonSetInfo, ...]
-        """Sorted by namespace and name, without deleting ones."""
+        """The DaemonSets that are not being deleted, sorted by namespace and name."""
         self._read_all(view)
 
     def _read_all(self, view: View) -> None:
@@ -194,7 +194,7 @@ def missing_daemon_requests(
     """Return the DaemonSet requests that the node's ``pods`` do not cover yet.
 
     Each DaemonSet is counted separately, so an oversized pod of one does not offset another. A pod
-    with unparsable quantities counts as complete.
+    with unparsable quantities is assumed to cover its DaemonSet's requests.
     """
     by_owner: dict[str, list[Pod]] = {}
     for pod in pods:

@@ -33,7 +33,7 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 
 MAX_LABEL_COMBINATIONS = 64
-"""With more, every DaemonSet that matches any combination is counted."""
+"""Above this many combinations of label values, every DaemonSet that matches any is counted."""
 _ANY_HOSTNAME = "new-node"
 _LabelValues: TypeAlias = dict[str, frozenset[str]]
 _Choices: TypeAlias = tuple[tuple[str, frozenset[str]], ...]
@@ -47,10 +47,11 @@ def agent_label_keys(daemons: Iterable[DaemonSetInfo]) -> frozenset[str]:
 
 
 class AgentLabels(msgspec.Struct, frozen=True):
-    """The labels that a pool's new nodes are expected to get: those on half of its nodes or more.
+    """The labels that agents such as Node Feature Discovery are expected to add to new nodes.
 
-    Nodes of the same type decide; failing that, those that are alike in having devices or not;
-    failing that, all.
+    A label is expected if at least half of the pool's comparable nodes have it. Those are the nodes
+    of the same instance type or, if there are none, the nodes that likewise have or lack
+    accelerators, or else all nodes.
     """
 
     by_type: Mapping[str, _LabelValues] = {}
@@ -60,7 +61,7 @@ class AgentLabels(msgspec.Struct, frozen=True):
     def from_nodes(
         cls, keys: Collection[str], nodes: Iterable[tuple[Mapping[str, str], Resources]]
     ) -> AgentLabels:
-        """``nodes``: the labels and capacity of each initialized node of the pool."""
+        """Learn from ``nodes``, the labels and capacity of each initialized node of the pool."""
         by_type: dict[str, list[Mapping[str, str]]] = {}
         by_devices: dict[bool, list[Mapping[str, str]]] = {}
         for labels, capacity in nodes:
@@ -70,7 +71,8 @@ class AgentLabels(msgspec.Struct, frozen=True):
         typed = {name: _usual_labels(keys, group) for name, group in by_type.items()}
         if not any((*usual.values(), *typed.values())):
             return cls()
-        # Without what the fallback gives, the result changes less often as nodes come and go.
+        # If all types agree, omit the labels by type, so that the result changes less often as
+        # nodes come and go.
         is_uniform = all(
             labels == usual[min(usual)] for labels in (*usual.values(), *typed.values())
         )
@@ -111,9 +113,10 @@ def _usual_labels(keys: Collection[str], nodes: Sequence[Mapping[str, str]]) -> 
 
 
 class NewNodeOverhead(msgspec.Struct, frozen=True):
-    """``common`` applies to every type, and ``extra`` to some, by name.
+    """The DaemonSet overhead of a pool's new nodes.
 
-    ``exclusive_resources`` are those used on any type.
+    ``common`` applies to every instance type, and ``extra`` is what some need in addition, by type
+    name. ``exclusive_resources`` are those used on any type.
     """
 
     common: Resources
@@ -137,7 +140,11 @@ class OverheadCalculator:
         types: Sequence[InstanceType],
         others: Sequence[InstanceType] = (),
     ) -> NewNodeOverhead:
-        """``others`` are types that get an ``extra`` overhead, but do not affect the rest."""
+        """Compute the overhead on nodes of these ``types``.
+
+        The types in ``others`` also get an ``extra`` entry, but affect neither ``common`` nor the
+        exclusive resources.
+        """
         if not (types and self._keys):
             common, exclusive = compute_overhead(self._daemons, requirements, taints)
             return NewNodeOverhead(common, {}, exclusive)
@@ -163,7 +170,7 @@ class OverheadCalculator:
     ) -> tuple[InstanceType, ...]:
         """Return the types with their ``extra`` overhead subtracted from allocatable.
 
-        Equal results are the same object, since the bin packer has a row for each.
+        Equal results share one object, since the bin packer adds a table row per object.
         """
 
         def reduce_one(it: InstanceType) -> InstanceType:
@@ -179,7 +186,10 @@ class OverheadCalculator:
         return tuple(map(reduce_one, types)) if overhead.extra else types
 
     def _list_choices(self, instance_type: InstanceType, requirements: Requirements) -> _Choices:
-        """A label that is left out is up to the requirements."""
+        """Return the possible values of the labels that DaemonSets select by, on this type.
+
+        A label whose values cannot be listed is omitted, and ``requirements`` decide for it.
+        """
         agent_labels, choices = self.agent_labels.for_type(instance_type), []
         for key in self._keys:
             requirement, values = requirements.by_key.get(key), None
@@ -228,7 +238,10 @@ def _fixed_label(instance_type: InstanceType, key: str) -> str | None:
 
 
 def _is_certainly_absent(instance_type: InstanceType, key: str) -> bool:
-    """A type without an instance label lacks that feature; its OS or region may be unknown."""
+    """Check whether nodes of this type will not have a label that the type lacks.
+
+    That holds for instance labels such as the GPU name, but the OS or region may just be unknown.
+    """
     if key == names.WINDOWS_BUILD:
         return instance_type.labels.get(names.OS, names.WINDOWS) != names.WINDOWS
     return names.is_instance_type_label(key)

@@ -89,7 +89,7 @@ class StateNodeCache:
             self._agent_labels = None
 
     def agent_labels(self) -> Mapping[str, AgentLabels]:
-        """Return, by provisioner, what its nodes show of the labels that DaemonSets select by."""
+        """Return, by provisioner, the labels that agents are expected to add to its new nodes."""
         if self._agent_labels is None:
             keys = agent_label_keys(self._daemons)
             by_pool: dict[str, list[tuple[Mapping[str, str], Resources]]] = {}

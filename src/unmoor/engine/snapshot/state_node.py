@@ -2,7 +2,7 @@
 
 Until a node is registered, its machine's labels and taints apply. Until it is initialized, the
 machine fills in resources that the kubelet has not reported, and startup taints are ignored.
-Ephemeral taints are ignored unless they are overdue.
+Ephemeral taints such as not-ready are ignored unless they have stayed too long.
 
 A node with unparsable quantities, or with an undecodable pod, has no allocatable capacity.
 """
@@ -132,7 +132,8 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
     if machine is not None and not is_initialized:
         ignored_taints = (*ignored_taints, *machine.spec.startup_taints)
         labels = {**names.with_aliases(labels), **labels}  # A CSI driver sets its own labels late.
-    # The soft taint of likely candidates is ignored, so that no machine is launched to avoid it.
+    # Ignore unmoor's PreferNoSchedule taint on likely disruption candidates, so that no machine is
+    # launched to avoid it.
     taints = tuple(t for t in taint.without(taints, ignored_taints) if not taint.is_soft_taint(t))
     if sources.has_overdue_taints:
         taints += tuple(t for t in node.spec.taints if taint.has(ephemeral, t))

@@ -131,7 +131,11 @@ class TemplateBuilder:
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
     def complete_starting(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
-        """Give starting nodes, which sort last, their final DaemonSets and volume limits."""
+        """Update uninitialized nodes with the DaemonSet reservations and volume limits they will
+        have.
+
+        Such nodes are at the end of ``nodes``.
+        """
         before, self._starting = self._starting, {}
         starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
         for index, node in enumerate(starting):
@@ -247,10 +251,11 @@ class TemplateBuilder:
 
 
 def _build_launch_options(machine: Machine, pool: _Pool) -> _LaunchOptions | None:
-    """Return None for invalid requirements. Unavailable types count toward the capacity.
+    """Return what an unlaunched machine can become, or None if its requirements are invalid.
 
-    The machine's labels override its requirements, since they record what the cloud launched. An
-    instance type label that names an unknown type is ignored.
+    Unavailable types count toward the capacity. The machine's labels override its requirements,
+    since they record what the cloud launched. An instance type label that names an unknown type is
+    ignored.
     """
     try:
         declared = Requirements.from_api(machine.spec.requirements)

@@ -94,7 +94,7 @@ class _StaticSource:
 
 
 class _TokenFileSource:
-    """A bearer token from a file. The last good token is used while it is unreadable."""
+    """A bearer token from a file. The last good token is used while the file is unreadable."""
 
     def __init__(self, auth: TokenFileAuth, clock: Clock) -> None:
         self._path = auth.path

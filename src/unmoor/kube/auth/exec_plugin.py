@@ -150,7 +150,8 @@ async def _start_process(
             stdin=None if is_interactive else asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             env=env,
-            # A process group lets its children be killed too, but loses the terminal.
+            # In its own session the plugin can be killed with its children, but it cannot use the
+            # terminal.
             start_new_session=not is_interactive,
         )
     )

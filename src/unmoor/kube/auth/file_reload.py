@@ -31,7 +31,9 @@ def read_small_file(path: Path, encoding: str = "utf-8") -> str:
 
 
 class ReloadingFiles:
-    """Contents of files that are reloaded together. Without files they never change."""
+    """The contents of files that are reloaded together. If ``files`` is empty, the initial contents
+    are kept.
+    """
 
     def __init__(
         self,

@@ -32,7 +32,9 @@ class RequestCredentials(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class IssuedCredentials(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a fetch. Without ``expires_at`` it is used until a 401."""
+    """The result of a fetch. If ``expires_at`` is None, the credentials are used until the server
+    responds with 401.
+    """
 
     credentials: RequestCredentials
     expires_at: datetime | None = None

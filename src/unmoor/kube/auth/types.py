@@ -39,7 +39,7 @@ class AuthError(Exception):
 
 
 class AnonymousAuth(msgspec.Struct, frozen=True):
-    """No Authorization header: a client certificate, or anonymous access."""
+    """Sends no Authorization header. The client uses a certificate or is anonymous."""
 
 
 class TokenAuth(msgspec.Struct, frozen=True):
@@ -55,7 +55,9 @@ class TokenFileAuth(msgspec.Struct, frozen=True):
 
 
 class BasicAuth(msgspec.Struct, frozen=True):
-    """Basic auth for a proxy in front of kube-apiserver, which does not support it."""
+    """Basic authentication, for a proxy in front of the API server. kube-apiserver itself does not
+    support it.
+    """
 
     username: str
     password: Secret

@@ -124,7 +124,10 @@ class _RawAuthInfo(msgspec.Struct, frozen=True, rename="kebab"):
 def parse_auth_info(
     reader: EntryReader, name: str, cluster_info: Mapping[str, Any], environ: Mapping[str, str]
 ) -> AuthInfo:
-    """Exec plugins that set ``provideClusterInfo`` get ``cluster_info``. Raises ConfigError."""
+    """Parse a kubeconfig user. Raises ConfigError.
+
+    ``cluster_info`` is passed to an exec plugin that sets ``provideClusterInfo``.
+    """
     user = reader.decode(_RawAuthInfo)
     certificate, key = reader.read_pem("client-certificate"), reader.read_pem("client-key")
     if bool(certificate.text) != bool(key.text):

@@ -17,7 +17,9 @@ EXEC_EXTENSION = "client.authentication.k8s.io/exec"
 
 
 class KubeconfigCluster(msgspec.Struct, frozen=True, kw_only=True):
-    """One kubeconfig cluster. ``exec_info`` is the form that exec plugins receive."""
+    """One kubeconfig cluster. ``exec_info`` describes it in the format that exec plugins
+    receive.
+    """
 
     server: str
     ca: PemData

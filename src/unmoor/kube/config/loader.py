@@ -30,7 +30,10 @@ def load(
     environ: Mapping[str, str] = os.environ,
     service_account: Path = SERVICE_ACCOUNT_DIR,
 ) -> RestConfig:
-    """``path`` names a kubeconfig and ``context`` one of its contexts. Raises ConfigError."""
+    """Load the first configuration in the search order. Raises ConfigError.
+
+    ``path`` names a kubeconfig file, and ``context`` one of its contexts.
+    """
     home = Path(environ.get("HOME", "/nonexistent")) / ".kube" / "config"
     if path:
         return kubeconfig.load([Path(path)], context, environ=environ)

@@ -83,7 +83,7 @@ def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[
 def find_prunable(view: View, moment: Moment) -> list[Disruption]:
     """Return a batch of finished commands beyond the history limit, oldest first.
 
-    Observed commands have a limit of their own. Commands that a cooldown, a backoff or the circuit
+    Observe-mode commands are counted separately. Commands that a cooldown, a backoff or the circuit
     breaker still depends on are kept regardless of the limit.
     """
     finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]

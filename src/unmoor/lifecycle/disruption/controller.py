@@ -1,7 +1,8 @@
 """The disruption controller: continues the running command, or searches for the next.
 
-One command runs at a time, and creating its ``Disruption`` commits it. Observed commands never run
-and block nothing. Gauges are emitted in every pass, so that an ended state reads 0.
+One command runs at a time, and it starts when its ``Disruption`` is created. Observe-mode commands
+never run and block nothing. Every reconcile emits the gauges, so that they return to 0 when a pause
+or a command ends.
 """
 
 from __future__ import annotations
@@ -106,7 +107,8 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
     verdict_events, page = _next_events(proposal, memory.event_offset)
     queries = live_reads.cloud_queries_due(view, moment) if result.is_simulated else ()
     effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
-    # A later method must not overtake one that awaits the cloud's first response.
+    # Start no command before the cloud's first response: a higher-priority method may need it to
+    # find a command of its own.
     awaits_cloud = bool(queries) and (
         offerings.get_observed_types(view) is None or live_reads.is_discovery_pending(view)
     )
@@ -129,12 +131,17 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
 
 
 def _next_pass_at(view: View, moment: Moment) -> float:
-    """Align passes with the wall clock, so that a plan can predict which timers have expired."""
+    """Align searches with the wall clock, so that ``unmoor plan`` can predict which timers have
+    expired.
+    """
     return moment.after(moment.until_tick_s(view.settings.timing.disruption_interval_s))
 
 
 def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
-    """After startup, wait for Machine conditions so that methods keep their order."""
+    """Check whether, just after startup, Machine conditions are still being updated.
+
+    Searching before then could let a lower-priority method run first.
+    """
     is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
     writes_conditions = not view.identity.is_observing
     if not (is_starting and writes_conditions):
@@ -176,7 +183,7 @@ def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
 
 
 def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
-    """The first wins where both have a verdict for a node and method."""
+    """Merge two proposals. If both have a verdict for a node and method, keep that of ``first``."""
     verdicts = [verdict for verdict in first.verdicts if verdict.reason is not Reason.OBSERVED]
     covered = {(verdict.subject, verdict.method) for verdict in verdicts}
     extra = [v for v in second.verdicts if (v.subject, v.method) not in covered]

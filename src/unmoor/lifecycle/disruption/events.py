@@ -77,7 +77,9 @@ def cancelled_verdict(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
 def partial_cancel_verdicts(
     command: Disruption, remaining: Sequence[Node], uncordoned: tuple[Node, ...]
 ) -> tuple[Verdict, ...]:
-    """Report the undeleted nodes that are kept because a user uncordoned some (R65)."""
+    """Report the nodes that a partly finished command keeps after a user uncordoned some of them
+    (R65).
+    """
     cause = f"{describe_uncordon(uncordoned)} while {command.name} was deleting its other nodes"
     return tuple(
         Verdict(
@@ -134,7 +136,7 @@ _EXCLUSION_REASONS = {
     Reason.NODE_UPDATE_REJECTED: ExclusionReason.WRITE_REFUSED,
     Reason.REPLACEMENT_FAILED: ExclusionReason.REPLACEMENT_FAILED,
 }
-"""Exclusions that start a cooldown for the node."""
+"""Maps a verdict's reason to an exclusion reason. Each of these starts a cooldown for the node."""
 
 
 def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) -> Verdict:
@@ -189,7 +191,7 @@ def _command_verdict(
 
 
 def phase_status(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
-    """``phaseSince`` changes only with the phase."""
+    """Return the status fields for ``phase``. ``phaseSince`` is set only if the phase changes."""
     status: dict[str, Any] = {"phase": phase}
     if phase is not command.phase:
         status["phaseSince"] = moment.wall

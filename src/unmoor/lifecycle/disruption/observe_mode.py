@@ -1,8 +1,8 @@
 """Observe mode: commands that are recorded but never run.
 
-Each is a ``Disruption`` with ``observed: true``. It stays in phase Observed while the same decision
-holds, given the commands before it, and is then Cancelled with a message. So each decision is
-recorded once, not in every pass.
+Each is a ``Disruption`` with ``observed: true``. It stays in phase Observed as long as it would
+still be proposed, assuming that the earlier ones had run, and is then Cancelled with a message. So
+each decision is recorded only once.
 
 No node, pod or Machine is written; :func:`drop_writes` enforces that for a whole process.
 """

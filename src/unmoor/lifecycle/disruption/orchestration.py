@@ -75,7 +75,7 @@ from unmoor.policy.disruption.savings import NodePricer
 from unmoor.policy.verdict import Verdict
 
 MAX_NODE_EVENTS = 20
-"""Per step. The status lists all nodes."""
+"""The limit on node events per step. The Disruption itself lists all nodes."""
 MAX_NODE_WRITES_PER_STEP = 1_000
 """unmoor's own commands never have more nodes, but a hand-written one may."""
 
@@ -220,7 +220,9 @@ def _transition(
 
 
 def _late_workloads(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
-    """Add the owners of pods that were bound after the command was created."""
+    """Return ``status.moved`` plus the owners of pods that were bound after the command was
+    created.
+    """
     return (*command.status.moved, *workload_recovery.find_new_owners(view, command, moment))[
         :MAX_LATE_WORKLOADS
     ]
@@ -242,7 +244,8 @@ def _finish_or_exclude(
                 effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
             )
         case ValidationFailed(verdict):
-            # If replacements were launched, start a cooldown before the same is tried again.
+            # If replacements were launched, exclude the nodes, which starts a cooldown before the
+            # same command is tried again.
             has_launched = command.phase is DisruptionPhase.LAUNCHING
             patch = _patch_status(
                 command,

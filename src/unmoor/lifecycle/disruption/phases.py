@@ -1,13 +1,15 @@
-"""Derives the phase of a command from its object, nodes and replacements.
+"""Works out what a command must do next, from its Disruption, nodes and replacements.
+
+That depends on ``status.phase``:
 
 * Pending: cordon the nodes, wait, then validate on fresh state.
 * Launching: create the replacements, wait for them, then validate again.
 * Deleting: delete the nodes and wait until they are gone.
 * Settling: wait for the evicted workloads to recover (R3).
 
-In every phase, uncordoning a node cancels as much of the command as still can be, and a user's
-deletion of a node is honoured. A node that fails validation is excluded; if that invalidates the
-command, it is cancelled.
+In every phase, uncordoning a node cancels whatever part of the command can still be stopped, and a
+user's deletion of a node is honoured. A node that fails validation is excluded; if that invalidates
+the command, it is cancelled.
 """
 
 from __future__ import annotations
@@ -54,10 +56,11 @@ from unmoor.policy.verdict import Reason, Verdict
 class Memory(msgspec.Struct, frozen=True):
     """In-memory state of the disruption controller. Times are monotonic.
 
-    ``phase_started_at``: when command ``name`` entered ``phase``. ``ready_at``: when it was first
-    ready for validation. ``event_offset``, ``observed_offset``: where the next pass continues
-    publishing verdicts and revalidating observed commands. ``writing_uids``: the nodes being
-    written since ``writing_since``. ``simulator``: results cached between passes.
+    Command ``name`` entered ``phase`` at ``phase_started_at``, and was first ready for validation
+    at ``ready_at``. The controller has been trying to cordon or delete the nodes ``writing_uids``
+    since ``writing_since``. The next search resumes publishing events at ``event_offset``, and
+    revalidating observe-mode commands at ``observed_offset``. ``simulator`` caches results between
+    searches.
     """
 
     name: str = ""
@@ -121,7 +124,9 @@ class NoCandidatesLeft(msgspec.Struct, frozen=True):
 
 
 class DeletingNodes(msgspec.Struct, frozen=True):
-    """``pending``: nodes not yet deleted. ``remaining``: all nodes that still exist."""
+    """The nodes are being deleted. ``remaining`` still exist; ``pending`` have no deletion
+    timestamp yet.
+    """
 
     pending: tuple[Node, ...]
     remaining: tuple[Node, ...]
@@ -140,8 +145,8 @@ class AwaitingRecovery(msgspec.Struct, frozen=True):
 class Completing(msgspec.Struct, frozen=True):
     """The command is done.
 
-    ``message``: what it stopped waiting for, if anything. ``unschedulable``: by owner UID, the pods
-    that could not be scheduled.
+    ``message`` says why it gave up waiting for workloads to recover, if it did. ``unschedulable``
+    maps an owner's UID to one of its pods that could not be scheduled.
     """
 
     message: str = ""
@@ -408,7 +413,8 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     if not unrecovered:
         return Completing()
     waited_s = moment.mono - memory.phase_started_at
-    # Terminating pods may have been in the way, and kube-scheduler backs off for up to 10 s.
+    # Allow unschedulable pods some time: terminating pods may have held the capacity, and
+    # kube-scheduler backs off for up to 10 s.
     stuck = [workload for workload in unrecovered if workload.unschedulable_pod]
     if stuck and waited_s >= view.settings.timing.unschedulable_timeout_s:
         unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
@@ -425,6 +431,8 @@ def _existing_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
 
 
 def _was_uncordoned(node: Node, command: Disruption) -> bool:
-    """The annotation is set with the cordon, so on its own it means a user uncordoned."""
+    """Check for the disruption annotation without a cordon. One patch sets both, so a user
+    uncordoned.
+    """
     is_marked = node.disruption == command.name
     return is_marked and not node.is_cordoned and not node.is_deleting

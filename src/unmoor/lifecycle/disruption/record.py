@@ -1,4 +1,4 @@
-"""Records a command as a ``Disruption``; creating the object commits it.
+"""Stores a command as a ``Disruption`` object, whose creation starts the command.
 
 The name is derived from the nodes, so retrying after a lost response creates no duplicate.
 Replacement names are derived from that name, and the spec holds enough to create their Machines

@@ -36,7 +36,10 @@ MAX_EVENTS_PER_STEP = 20
 
 
 class ReplacementsFailed(msgspec.Struct, frozen=True):
-    """Some replacements failed. ``errors`` is by name; ``reason`` is recorded in the status."""
+    """Some replacements failed.
+
+    ``errors`` maps each one's name to its error. ``reason`` is recorded in the Disruption's status.
+    """
 
     errors: dict[str, str]
     reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED
@@ -113,7 +116,7 @@ def _failure_cause(
         return "the Machine is not annotated as this command's replacement"
     drifted = machine.condition(MACHINE_DRIFTED)
     if drifted is not None and drifted.status == "True":
-        # Otherwise it would be replaced next, in an endless loop.
+        # Otherwise the drifted replacement would itself be replaced, in an endless loop.
         return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
     return ""
 
@@ -201,7 +204,10 @@ def create(view: View, command: Disruption, pending: tuple[ReplacementSpec, ...]
 
 
 def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
-    """Return the types replaced for their price. A drifted node may get the same type again."""
+    """Return the instance types that the command replaces to save money.
+
+    Empty for other methods, such as drift, which may launch the same type again.
+    """
     method_spec = get_method_spec(command)
     if method_spec is None or not method_spec.is_cost_driven:
         return ()

@@ -31,12 +31,13 @@ PRE_EVICTION_PHASES = frozenset({DisruptionPhase.PENDING, DisruptionPhase.LAUNCH
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """In-memory state.
+    """In-memory state. Times are monotonic.
 
-    ``desired``: node UIDs by name, selected for ``command``, which ended at ``finished_at``.
-    ``tainted``: nodes that had the taint in the last pass. ``untainting``: those it is being
-    removed from. ``cooldowns``: until when a node stays untainted. ``expected``: the planned
-    placements of the running command.
+    ``desired`` maps the name of each node selected for ``command`` to its UID. ``finished_at`` is
+    when the last command ended. ``tainted`` holds the UIDs of the nodes that had the taint in the
+    last reconcile, and ``untainting`` those that unmoor is removing it from. ``cooldowns`` says
+    until when a node stays untainted. ``expected`` holds the running command's planned pod
+    placements.
     """
 
     command: str = ""
@@ -66,7 +67,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     untainting = {patch.ref.uid for patch in effects[: len(stale)]}
     state = msgspec.structs.replace(
         state,
-        # A dropped node stays out until the next command, so that the taint does not flap.
+        # A node that no longer qualifies is not tainted again before the next command, so that the
+        # taint does not flap.
         desired={node.name: uid for uid, node in desired.items()} if state.command else {},
         tainted=tuple(sorted(tainted_uids)),
         untainting=tuple(sorted(untainting | tainted_uids.intersection(state.untainting))),

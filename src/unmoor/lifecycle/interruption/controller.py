@@ -35,7 +35,9 @@ from unmoor.policy.provisioning import offerings
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0
-"""How long a notice for an unknown instance is kept while a launch may yet turn out to be it."""
+"""How long a notice for an unknown instance is kept, in case a launching Machine turns out to own
+it.
+"""
 UNMATCHED_POLL_S = 1.0
 STATE_LAG_S = 60.0
 """How long the cloud may still describe a stopping instance as running."""
@@ -101,11 +103,11 @@ def _awaits_launch(view: View, notice: Interruption, age_s: float) -> bool:
 def _interrupt(
     view: View, notice: Interruption, machine: Machine, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
-    """Return the next step for one Machine, or None when nothing is left to store."""
+    """Return the next step for one Machine, or None once the notice needs no more changes to it."""
     if notice.kind is InterruptionKind.SPOT_WARNING and machine.reclaim_at is None:
         return _record_spot_warning(view, notice, machine, moment)
     if notice.kind is InterruptionKind.REBALANCE or machine.is_deleting:
-        return None  # Includes our own terminations, which come back as state changes.
+        return None  # unmoor's own terminations also come back as notices, and are ignored here.
     if notice.kind is InterruptionKind.STOPPING:
         return _delete_if_stopped(view, notice, machine, memory, moment)
     return _delete(view, notice, machine, moment)
@@ -131,7 +133,7 @@ def _record_spot_warning(
         count=offerings.count_capacity_errors(view, offering, moment),
         cause="spot interruption warning",
     )
-    # The offering comes first: the patch wakes provisioning.
+    # Mark the offering unavailable before the patch, which triggers provisioning.
     return join(Step(effects=(avoid,)), step)
 
 
@@ -177,7 +179,7 @@ def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) 
     )
     step = Step[Memory](effects=(delete, *publish(terminating)), wake_at=moment.mono)
     if notice.kind is InterruptionKind.SPOT_WARNING:
-        return step  # Announced when its deadline was written.
+        return step  # The warning's event was published when the deadline was written.
     return join(_announce(view, notice, machine), step)
 
 
@@ -213,7 +215,7 @@ def _verdict(view: View, notice: Interruption, machine: Machine) -> Verdict:
 
 
 def _malformed(view: View, notice: Interruption) -> Verdict:
-    """The message is constant, so that a flood of them makes one log line."""
+    """Report malformed notices with constant text, so that a flood of them makes one log line."""
     return Verdict(
         subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
         method=Method.INTERRUPTION,

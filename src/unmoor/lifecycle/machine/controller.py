@@ -163,7 +163,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 
 
 def _check_duplicate_claim(view: View, key: str) -> Verdict | None:
-    """Warn if several Machines claim one instance. Only a user can tell which is right."""
+    """Warn if several Machines refer to the same instance. Only a user can tell which is right."""
     machine = view.machine(key)
     if machine is None or machine.is_deleting or not is_managed_machine(machine, view.identity):
         return None
@@ -252,7 +252,7 @@ def _add_termination_finalizer(machine: Machine) -> Step[Memory]:
 
 
 def _add_owner(machine: Machine, provisioner: Provisioner) -> Step[Memory]:
-    """Deleting the provisioner then cascades to its Machines and their nodes (R4)."""
+    """Make the Provisioner an owner, so that deleting it deletes the Machine and its node (R4)."""
     owners = (*machine.metadata.owner_references, owner_reference(provisioner))
     patch = set_owners(machine, owners, cause=f"provisioner {provisioner.name} launched it")
     return Step(effects=(patch,))

@@ -1,11 +1,11 @@
 """Finalizes a deleted Machine: nodes first, then the instance, then the finalizer.
 
 The nodes are drained by their own finalizer. An instance is never terminated while it has a node or
-another Machine claims it. In the latter case only this Machine is removed, after its node gets new
-owners so that it is not garbage collected.
+another Machine refers to it. In the latter case only this Machine is removed, after its node gets
+new owners so that it is not garbage collected.
 
-If the outcome of its launch is unknown, the Machine is kept until its token shows up in the
-instance list that garbage collection refreshes, or until a list proves that there is no instance.
+If the outcome of its launch is unknown, the Machine is kept until its launch token shows up in the
+instance list that garbage collection refreshes, or until a list shows that there is no instance.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class InstanceShared(msgspec.Struct, frozen=True):
-    """Other Machines claim the deleted Machine's instance."""
+    """Other Machines refer to the deleted Machine's instance too."""
 
     machine: Machine
     provider_id: str
@@ -122,11 +122,13 @@ def _describe_ambiguous_node(view: View, machine: Machine) -> str:
 
 
 def find_provider_id(view: View, machine: Machine) -> str:
-    """Return the instance to terminate: from the status, the link (T083), or the token."""
+    """Return the instance to terminate, from the status, the link annotation (T083) or the launch
+    token.
+    """
     if machine.provider_id:
         return machine.provider_id
     if machine.linked_to:
-        # The link is unverified, and may name an instance of another cloud.
+        # Nothing has verified the link annotation, so it may name an instance of another cloud.
         return machine.linked_to if is_managed_scheme(machine.linked_to, view.identity) else ""
     token, cluster = machine.launch_token, view.identity.cluster
     if not token:
@@ -142,7 +144,11 @@ def find_provider_id(view: View, machine: Machine) -> str:
 
 
 def _is_launch_unknown(view: View, machine: Machine) -> bool:
-    """True until the cloud has rejected the launch, or a late enough list lacks its token."""
+    """Check whether the launch may have created an instance that has not been found yet.
+
+    It did not if the cloud rejected it, or if a list taken after
+    ``timing.instanceVisibilityTimeout`` has no instance with its launch token.
+    """
     if not machine.launch_token or machine.linked_to or not view.identity.scheme:
         return False
     launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
@@ -157,7 +163,7 @@ def _is_launch_unknown(view: View, machine: Machine) -> bool:
 def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
     return tuple(
         other
-        for other in view.machines_claiming(provider_id)
+        for other in view.machines_for_instance(provider_id)
         if other.uid != machine.uid and not other.is_deleting
     )
 
@@ -165,7 +171,7 @@ def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Mac
 def _is_instance_finished(view: View, machine: Machine, provider_id: str) -> bool:
     if instance_status.is_terminating_or_gone(view, provider_id, machine):
         return True
-    # A link that the cloud rejects as malformed has no instance behind it.
+    # If the cloud rejects the link annotation's providerID as malformed, there is no such instance.
     obs = view.observation(QueryKind.TERMINATION, provider_id)
     is_malformed = (
         obs is not None and obs.problem is not None and obs.problem.kind is ProblemKind.INVALID

@@ -50,7 +50,7 @@ ANNOTATION_VALUES = {
     MACHINE_EXPIRED: names.DISRUPTION_EXPIRED,
     MACHINE_DRIFTED: names.DISRUPTION_DRIFTED,
 }
-"""The node annotation's value for each condition, in method order."""
+"""The node annotation's value for each condition, in the order in which disruption methods run."""
 STUCK_SLACK_S = 0.1
 """A pod counts as stuck just after its timeout, not at it."""
 ROUNDING_SLACK_S = 1e-6
@@ -95,7 +95,8 @@ def check_drift(
     if not is_drift_enabled(view.settings, machine):
         return ConditionResult(MACHINE_DRIFTED, wake_at=wake_at)
     if provisioner.converted_from and machine.has(MACHINE_DRIFTED):
-        # Karpenter detected it, from hashes and cloud responses that we cannot reproduce.
+        # The Provisioner was converted from Karpenter, which set this condition from hashes and
+        # cloud responses that unmoor cannot reproduce.
         return ConditionResult(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
     result = detect_drift(view, machine, provisioner)
     queries: tuple[Observe, ...] = ()

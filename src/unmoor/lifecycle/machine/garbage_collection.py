@@ -1,9 +1,9 @@
 """Garbage collects Machines without an instance, and instances without a Machine.
 
-The cloud's list is eventually consistent, so each suspect is read individually after the list. For
-an instance, its Machine and the nodes are also read from the API server. An instance is skipped if
-it belongs to another cluster, is young, is still being launched, or has an unknown provisioner
-(T03), unless it is left over from our own launch and never became a managed node.
+The cloud's list is eventually consistent, so each suspected orphan is confirmed by reading its
+instance. For an orphaned instance, its Machine and the nodes are also read from the API server. An
+instance is skipped if it belongs to another cluster, is young, or is still being launched. So is
+one with an unknown provisioner (T03), unless unmoor launched it and it never became a managed node.
 
 An instance with a node is not terminated directly: the node is deleted, which drains it first.
 Unmanaged Machines and nodes are never touched.
@@ -54,7 +54,7 @@ SKIP_REASONS = frozenset(
     }
 )
 MAX_EVENTS_PER_STEP = 20
-"""With wrong credentials, every Machine would get an event."""
+"""Without this limit, wrong cloud credentials would cause an event for every Machine."""
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -98,7 +98,9 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 
 
 def _next_list_at(view: View, memory: Memory) -> float:
-    """List often after startup, to find what a crash leaked."""
+    """Return when to list instances next: more often after startup, to find any that a crash
+    leaked.
+    """
     if memory.listed_at is None:
         return 0.0
     timing = view.settings.timing
@@ -208,13 +210,13 @@ def _instances_without_machine(
     view: View, listed: InstanceList, moment: Moment
 ) -> list[Step[Memory]]:
     if undecodable := sorted(view.decode_errors(MACHINES)):
-        # An undecodable Machine may claim any instance.
+        # An undecodable Machine could own any instance, so none is collected.
         return [Step(verdicts=(_undecodable_verdict(view, undecodable[0][1]),))]
     tokens = _in_flight_tokens(view)
     unclaimed = [
         instance
         for instance in listed.result or ()
-        if not view.is_claimed(instance.provider_id) and instance.token not in tokens
+        if not view.has_machine_for(instance.provider_id) and instance.token not in tokens
     ]
     return [
         _check_instance(view, instance, listed, moment)
@@ -292,9 +294,10 @@ def _observed_since_list(
 
 
 def _is_abandoned_launch(view: View, instance: CloudInstance) -> bool:
-    """Check that unmoor launched the instance and no node of it was ever claimed.
+    """Check that unmoor launched the instance and that no node of it was ever registered or
+    adopted.
 
-    If all unmoor objects were deleted at once, every node would be claimed and so be kept.
+    So deleting all Machines and Provisioners at once does not make working nodes look abandoned.
     """
     nodes = view.nodes_by_provider_id(instance.provider_id)
     return bool(instance.token) and all(_is_unclaimed(view, node) for node in nodes)
@@ -391,7 +394,9 @@ def _skipped_verdict(view: View, instance: CloudInstance, reason: Reason, messag
 
 
 def _attach_to_objects(view: View, instance: CloudInstance, verdict: Verdict) -> Verdict:
-    """Move the event to the instance's nodes, Machine or provisioner: it is no API object."""
+    """Move the event to the instance's nodes, Machine or provisioner, as an instance is not an API
+    object.
+    """
     nodes = tuple(object_ref(node) for node in view.nodes_by_provider_id(instance.provider_id))
     provisioner = instance.labels.get(names.PROVISIONER_NAME, "")
     owners = ((MACHINES, instance.machine), (PROVISIONERS, provisioner))

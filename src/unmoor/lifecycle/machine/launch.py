@@ -157,7 +157,7 @@ def _attempt_number(machine: Machine) -> int:
 
 
 def _backoff_s(view: View, attempts: int) -> float:
-    """1 s, doubling to one minute, by default."""
+    """Return the launch backoff, which by default starts at 1 s and doubles up to one minute."""
     timing = view.settings.timing
     return exponential_delay_s(timing.launch_backoff_s, attempts - 1, timing.max_launch_backoff_s)
 
@@ -190,7 +190,9 @@ def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment)
 
 
 def _record_attempt(machine: Machine, number: int) -> Patch:
-    """Patch with a resourceVersion: reverting to an earlier number would relaunch it."""
+    """Store the attempt number with a resourceVersion, so that a stale write cannot repeat an
+    attempt.
+    """
     cause = f"recording launch attempt {number}"
     return patch_metadata(machine, annotations={names.LAUNCH_ATTEMPT: str(number)}, cause=cause)
 

@@ -122,7 +122,8 @@ def registration_patch(machine: Machine, node: Node) -> Patch:
         taints = taint.merge(taints, machine.spec.startup_taints)
         body["spec"] = {"taints": msgspec.to_builtins(taints)}
     else:
-        # A linked node keeps its own annotations, but needs managed-by.
+        # The node of a linked Machine keeps its own annotations, and only gets the managed-by
+        # annotation.
         metadata["annotations"] = {names.MANAGED_BY: machine.managed_by}
     labels = {"provisioner": machine.provisioner_name}
     metrics = () if machine.linked_to else (MetricSample("nodes_created", labels),)
@@ -138,7 +139,10 @@ def _with_finalizer(node: Node) -> list[str]:
 
 
 def _owners(machine: Machine, node: Node) -> tuple[OwnerReference, ...]:
-    """Make the Machine an owner, and drop the Provisioner, which would bypass it (R4)."""
+    """Make the Machine an owner of the node in place of the Provisioner (R4).
+
+    Deleting the Provisioner then reaches the node through the Machine.
+    """
     machine_ref = owner_reference(machine)
     kept = tuple(
         ref

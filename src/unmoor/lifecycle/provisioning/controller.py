@@ -1,8 +1,8 @@
 """The provisioning controller: batches pods that need capacity and creates Machines.
 
-Each pass considers pending pods and the pods of deleting nodes. In-flight Machines count as
-capacity and Machine names are deterministic, so nothing is launched twice for the same pods and a
-crash costs only one pass.
+Each pass (one scheduling run over the whole cluster) considers pending pods and the pods of
+deleting nodes. In-flight Machines count as capacity and Machine names are deterministic, so nothing
+is launched twice for the same pods and a crash costs only one pass.
 """
 
 from __future__ import annotations
@@ -49,10 +49,11 @@ DIAGNOSIS_INTERVAL_S = 60.0
 class Memory(msgspec.Struct, frozen=True):
     """In-memory state. Times are monotonic.
 
-    ``seen_uids``: pods that are in the batch or were planned. ``batch_started_at``: None without an
-    open batch. ``retry_at``: when planned pods that are still pending are retried. ``backoffs``:
-    create errors by provisioner. ``blocked_at``: by UID, when other pods last made a pod
-    unschedulable. ``state_builder`` and ``solver`` cache results between passes.
+    ``seen_uids`` are the pods that are in the batch or were already planned. ``batch_started_at``
+    is None without an open batch. Planned pods that are still pending are retried at ``retry_at``.
+    ``backoffs`` holds Machine create errors by provisioner. ``blocked_at`` maps a pod's UID to when
+    it was last unschedulable because of other pods. ``state_builder`` and ``solver`` cache results
+    between passes.
     """
 
     seen_uids: frozenset[str] = frozenset()
@@ -94,7 +95,9 @@ def _idle_memory(memory: Memory | None) -> Memory | None:
 
 
 def _update_batch(view: View, demand: PendingPods, memory: Memory, moment: Moment) -> Memory:
-    """Add new pods to the batch. The first opens it, and a spot warning closes it."""
+    """Add new pods to the batch. The first pod opens the batch, and a spot warning ends it at
+    once.
+    """
     uids = frozenset(pod.uid for pod in demand.pods)
     displaced = reclaim.find_displaced(view, demand.pods)
     if not displaced.keys() <= memory.displaced.keys():
@@ -210,7 +213,7 @@ def schedule_pods(
 def build_cluster_state(
     view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
 ) -> ClusterState:
-    """Reservations are not included."""
+    """Build the solver's input, without the capacity that running commands have reserved."""
     displaced = [pod.key for pod in demand.displaced]
     excluded = exclusions.find_exclusions(view, batch.backoffs, moment)
     types = offerings.mark_unavailable(types, excluded.unavailable)

@@ -20,9 +20,9 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class CreateBackoff(msgspec.Struct, frozen=True):
-    """The last create error, the ``count``-th in a row. Times are monotonic.
+    """A provisioner's last Machine create error, the ``count``-th in a row. Times are monotonic.
 
-    Nothing is retried before ``until``. ``is_new``: the error came after the previous pass.
+    Nothing is retried before ``until``. ``is_new`` means that no earlier reconcile saw this error.
     """
 
     problem: Problem
@@ -66,7 +66,7 @@ def describe_rejection(backoff: CreateBackoff, subject: str = "its Machines") ->
 
 
 def _backoff_s(view: View, count: int) -> float:
-    """10 s, doubling to five minutes, by default."""
+    """Return the create backoff, which by default starts at 10 s and doubles up to five minutes."""
     timing = view.settings.timing
     return exponential_delay_s(
         timing.pending_pod_retry_interval_s, count - 1, timing.max_machine_create_backoff_s

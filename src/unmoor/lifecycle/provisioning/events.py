@@ -42,7 +42,7 @@ MAX_FAILURE_EVENTS_PER_PASS = 100
 MAX_CAUSES_PER_WINDOW = 3
 """Events per pod within ``timing.failedSchedulingDedupeTTL``, since causes may flap."""
 MAX_LISTED_FAILURES = 3
-"""Per node or provisioner in a message."""
+"""The most failures that a message lists for one node or provisioner."""
 MAX_LISTED_TARGETS = 4
 """Nodes and provisioners whose failures a message lists; the others are counted."""
 
@@ -113,7 +113,7 @@ def build_events(
     causes, overdue = _Causes(result.plan), _OverdueTaints(view, moment)
     new_events: list[Publish] = []
     failure_count = 0
-    # Diagnosis is limited per pass, so pods without an event yet go first.
+    # Each pass publishes a limited number of failures, so pods without an event yet go first.
     for pod in sorted(demand.unschedulable, key=published.failure_published_at):
         target, previous = result.placements.get(pod.key), published.failed.get(pod.uid)
         if previous is not None and moment.mono >= previous.at + dedupe_s:
@@ -144,7 +144,8 @@ def build_events(
 
 
 class _Causes:
-    """Failure messages without pod names and numbers, which change constantly.
+    """Formats each pod's failures without names and numbers, so that a changed cause can be
+    detected.
 
     Equivalent pods share one tuple of failures, so each is formatted once.
     """
@@ -282,7 +283,7 @@ def _pending_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verd
 
 
 def _evicted_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verdict]:
-    """The pod is still running, so no event is published."""
+    """Report a pod that has no place to move to. It is still running, so no event is published."""
     for verdict in _unschedulable_verdicts(pod, result):
         yield msgspec.structs.replace(verdict, event="", is_warning=False)
 

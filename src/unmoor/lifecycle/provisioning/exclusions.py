@@ -1,7 +1,7 @@
-"""Finds the nodes, offerings and provisioners that a solve must not rely on.
+"""Finds the nodes, offerings and provisioners that the scheduling simulation must not rely on.
 
-These are nodes that have long been NotReady or are drained by others, offerings with insufficient
-capacity or registration failures, and provisioners that cannot launch for now.
+These are nodes that have long been NotReady or are drained by another controller, offerings with
+insufficient capacity or registration failures, and provisioners that cannot launch for now.
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_pro
 def find_exclusions(
     view: View, backoffs: Mapping[str, CreateBackoff], moment: Moment
 ) -> Exclusions:
-    """``backoffs``: create errors by provisioner."""
+    """Return what the simulation must avoid. ``backoffs`` holds Machine create errors by
+    provisioner.
+    """
     unready_nodes = find_overdue_nodes(view, moment)
     unavailable = offerings.get_unavailable_offerings(view, moment)
     holds = _provisioner_holds(view, backoffs, unready_nodes, moment)
@@ -68,7 +70,9 @@ def _provisioner_holds(
 
 
 def _describe_exceeded_limits(provisioner: Provisioner) -> str:
-    """Check the limits against the status, which may count machines that the solve does not."""
+    """Describe the limits that ``status.resources`` exceeds. It may count machines that the solver
+    omits.
+    """
     if not provisioner.limits:
         return ""
     try:

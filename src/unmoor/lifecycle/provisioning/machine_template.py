@@ -1,4 +1,4 @@
-"""Builds and names the Machine for a planned machine.
+"""Builds and names the Machine object for a machine that the solver planned.
 
 The name is derived from the provisioner and the first pod, so repeating a plan after a crash, or in
 another replica, finds the existing Machine. If that one has no room for the pod, the new name gets
@@ -134,9 +134,11 @@ def _describe_price(planned: NewMachine) -> str:
 def _labels(
     provisioner: Provisioner, planned: NewMachine, types_by_name: Mapping[str, InstanceType]
 ) -> dict[str, str]:
-    """Choose a value for each custom label that the requirements leave open.
+    """Return the Machine's labels, choosing a value for each custom label that the requirements
+    leave open.
 
-    Labels that instance types define are skipped: another value would match none of them.
+    Labels that instance types define are skipped, since a chosen value might match none of the
+    types.
     """
     types = [types_by_name[name] for name in planned.instance_types if name in types_by_name]
     chosen = {

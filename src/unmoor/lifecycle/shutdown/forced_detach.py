@@ -1,8 +1,8 @@
 """Warns about volumes that Kubernetes force-detaches after its timeout (R26).
 
-kube-controller-manager only counts these. They show in the API as a VolumeAttachment that is
-deleted while ``status.volumesInUse`` still lists it, on a NotReady node without the out-of-service
-taint.
+kube-controller-manager only counts these in a metric. They show in the API as a VolumeAttachment
+that is deleted while ``status.volumesInUse`` still lists it, on a NotReady node without the
+out-of-service taint.
 """
 
 from __future__ import annotations
@@ -30,7 +30,11 @@ within 10 s, and the Node watch may lag behind the VolumeAttachment watch.
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """``mounted``: by (volume, attachment), since when it has had no pod (monotonic)."""
+    """The volumes that are still mounted on the node with UID ``uid``.
+
+    ``mounted`` maps (volume, attachment) to the monotonic time since when no pod has used it, or to
+    None while one does.
+    """
 
     uid: str
     mounted: dict[tuple[str, str], float | None] = {}

@@ -1,8 +1,9 @@
 """The state machine of the node shutdown manager.
 
 ``reconcile(state, event, moment)`` returns the new state, effects and a wake time. Three parts
-advance independently, so that none blocks on another's port: the logind connection (``inhibitor``),
-the shutdown in progress (``phases``) and the Node's status (``NodeMarks``).
+advance independently, so that a slow call in one does not block the others: the logind connection
+(``inhibitor``), the shutdown in progress (``phases``) and the *marks* that show on the Node that it
+is shutting down (``NodeMarks``).
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.policy.shutdown.config import Config
 
 WITHDRAW_S = phases.FLUSH_S
-"""How long an exit waits for the marks of an ended shutdown to be removed."""
+"""How long an exiting process waits for the Node to be unmarked as shutting down."""
 DETECTED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown event")
 CANCELLED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown cancellation")
 EXCEEDED = Notice(
@@ -89,10 +90,11 @@ class NodeMarks(FrozenValue):
 
 
 class ShutdownState(FrozenValue):
-    """``run``: the shutdown in progress. ``stored``: the record of an earlier process.
+    """The state of the shutdown manager.
 
-    ``is_killer_remote``: a kill is an API request that may not have arrived yet. ``exit_at``: until
-    when a stopping process waits for its marks to be removed.
+    ``run`` is the shutdown in progress, and ``stored`` holds the shutdown times that an earlier
+    process saved. ``is_killer_remote`` means that pods are killed through API requests, which may
+    arrive late. A stopping process waits until ``exit_at`` for the Node to be unmarked.
     """
 
     config: Config
@@ -117,7 +119,7 @@ class ShutdownState(FrozenValue):
 
     @property
     def is_starting(self) -> bool:
-        """True until the first start has succeeded or run out of attempts."""
+        """True until the first connection to logind has succeeded or run out of attempts."""
         is_over = self.logind.has_started or isinstance(self.logind.stage, LogindStartFailed)
         return self.config.is_active and not is_over
 
@@ -131,7 +133,9 @@ class Transition(FrozenValue):
 
 
 def start(config: Config, *, is_killer_remote: bool = False) -> Transition:
-    """Return the first transition. An inactive manager only removes leftover marks (R22)."""
+    """Return the first transition. An inactive manager only clears an old shutdown from the Node
+    (R22).
+    """
     state = ShutdownState(
         config, LogindConnection(config.requested_s), is_killer_remote=is_killer_remote
     )
@@ -168,8 +172,8 @@ def reconcile(state: ShutdownState, event: Input, moment: Moment) -> Transition:
 def call_limit_s(state: ShutdownState, call: Call, moment: Moment) -> float:
     """Return the timeout of a call that starts now.
 
-    A remote kill does not time out before its phase ends: higher priorities would otherwise
-    overtake a pod that was never signalled (R73).
+    A kill through the API keeps trying for as long as its priority group is waited for. Otherwise
+    higher-priority pods would stop before a pod that was never signalled (R73).
     """
     if state.is_killer_remote and isinstance(call, KillPod) and state.run is not None:
         return max(protocol.limit_s(call), state.run.phase_left_s(moment))
@@ -177,7 +181,9 @@ def call_limit_s(state: ShutdownState, call: Call, moment: Moment) -> float:
 
 
 def _update_exit(state: ShutdownState, moment: Moment) -> ShutdownState:
-    """A stopping process first finishes the phases, or removes its marks."""
+    """Decide whether a stopping process may exit: it must first finish the shutdown or unmark the
+    Node.
+    """
     if not state.is_stopping:
         return state
     if state.is_shutting_down:
@@ -227,7 +233,7 @@ def _handle_signal(
             logind = inhibitor.acquire(logind, out)
     elif state.run is None or state.is_finished:
         state = _begin(replace(state, stored=Record()), moment, out)
-    # A signal proves that the connection works. From now on it is retried forever, so that no
+    # A signal shows that the connection works. From now on, reconnects are unlimited, so that no
     # cancellation is missed.
     return replace(state, logind=replace(logind, has_started=True))
 
@@ -241,7 +247,9 @@ def _begin(state: ShutdownState, moment: Moment, out: list[Effect]) -> ShutdownS
 
 
 def _cancel(state: ShutdownState, moment: Moment, out: list[Effect]) -> ShutdownState:
-    """Drop the phases that have not begun; pods already signalled keep terminating (R22)."""
+    """Cancel the shutdown. Pods that were already signalled keep terminating; the rest are spared
+    (R22).
+    """
     if state.run is not None:
         out += [CANCELLED, Log("info", CANCELLED.message)]
         if state.is_killer_remote:
@@ -296,7 +304,7 @@ def _handle_logind_result(
         return state
     if outcome.call != LogindCall("is_preparing") or not isinstance(result, bool):
         return replace(state, logind=inhibitor.handle_result(logind, stage, outcome, moment, out))
-    # The property covers signals that were sent while there was no subscription.
+    # logind's PreparingForShutdown property reveals signals that were sent before we subscribed.
     if not (state.is_shutting_down if stage.saw_signal else result):
         return replace(_cancel(state, moment, out), logind=inhibitor.acquire(logind, out))
     if state.run is None:

@@ -1,8 +1,8 @@
 """Subscribes to logind and takes a delay inhibitor lock.
 
-The sequence: connect, subscribe, read the delay limit, read PreparingForShutdown, lock, watch. If
-the limit is too short, a drop-in is written and logind reloaded before locking, and the limit is
-read up to 5 times.
+The sequence: connect, subscribe, read the delay limit (InhibitDelayMaxSec), read
+PreparingForShutdown, lock, watch. If the limit is too short, a drop-in configuration file is
+written and logind reloaded before locking, and the limit is read up to 5 times.
 
 Subscribing comes first, so that no signal is lost. Any failure restarts the sequence. Functions
 append their effects to ``out``.
@@ -30,10 +30,12 @@ from unmoor.model.duration import format_go
 from unmoor.model.moment import Moment, exponential_delay_s
 
 START_ATTEMPTS = 7
-"""Attempts of the first start, 1, 2, 4, ... 32 s apart (R71). Reconnects are unlimited."""
+"""Attempts at the first connection to logind, 1, 2, 4, ... 32 s apart (R71). Reconnects are
+unlimited.
+"""
 MAX_START_BACKOFF_S = 32.0
 POLL_WAITS_S = (0.1, 0.2, 0.4, 0.8)
-"""Between the reads of the limit after a reload, which logind does asynchronously."""
+"""The waits between reads of the delay limit after a reload, which logind does asynchronously."""
 START_FAILED = "Failed to start node shutdown manager"
 
 
@@ -42,9 +44,11 @@ class LogindInactive(FrozenValue):
 
 
 class CallingLogind(FrozenValue):
-    """A call is in flight. ``poll_attempt`` numbers the reads after a reload, and is else 0.
+    """A call to logind is in flight.
 
-    ``saw_signal``: a signal arrived meanwhile, and may be newer than the result.
+    ``poll_attempt`` counts the reads of the delay limit after a reload, and is otherwise 0.
+    ``saw_signal`` means that a shutdown signal arrived during the call, and may be newer than its
+    result.
     """
 
     call: LogindCall | WriteDropIn
@@ -60,11 +64,11 @@ class LogindBackoff(FrozenValue):
 
 
 class WatchingLogind(FrozenValue):
-    """Subscribed; and holding the lock, unless the node is shutting down."""
+    """The manager is subscribed, and holds the inhibitor lock unless the node is shutting down."""
 
 
 class LogindStartFailed(FrozenValue):
-    """Every attempt of the first start has failed."""
+    """Every attempt at the first connection to logind has failed."""
 
 
 LogindStage: TypeAlias = (
@@ -135,7 +139,9 @@ def handle_result(
     moment: Moment,
     out: list[Effect],
 ) -> LogindConnection:
-    """Continue after the call of ``stage``. The caller handles a valid ``is_preparing``."""
+    """Continue after the call in ``stage`` ends. The caller handles a valid ``is_preparing``
+    result.
+    """
     match outcome:
         case CallFailed():
             return fail(conn, _describe_failure(outcome), moment, out)

@@ -22,7 +22,9 @@ from unmoor.policy.shutdown import status
 
 CONDITION = "ShuttingDown"
 TAINT = taint.Taint(key=names.SHUTTING_DOWN, effect=taint.NO_SCHEDULE)
-"""Keeps out the DaemonSet pods that tolerate a cordon. NoExecute would ignore the phases."""
+"""Keeps out the DaemonSet pods that tolerate a cordon. NoExecute would evict regardless of
+priority.
+"""
 MIN_BACKOFF_S, MAX_BACKOFF_S = 0.2, 60.0
 
 
@@ -52,10 +54,11 @@ def is_repelled_by_taint(pod: Pod) -> bool:
 
 
 def withdraw(node: Node, managers: Sequence[JSON] = ()) -> Patch | None:
-    """Remove the marks. A command or a deletion that began meanwhile inherits the cordon.
+    """Remove the shutdown taint, cordon and condition.
 
-    ``managers``: the Node's ``managedFields``. Only they show that a user replaced our cordon while
-    the agent was down.
+    If a command or a deletion began meanwhile, it takes over the cordon. ``managers`` are the
+    Node's ``managedFields``, the only way to tell that a user replaced our cordon while the agent
+    was down.
     """
     if node.has_shutdown_claim or taint.has(node.spec.taints, TAINT):
         remaining = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
@@ -74,29 +77,34 @@ def withdraw(node: Node, managers: Sequence[JSON] = ()) -> Patch | None:
 
 
 def maintain(node: Node, published: str | None) -> Patch | None:
-    """Keep the config annotation current (None removes it), and drop a stale cordon claim.
+    """Keep the shutdown config annotation equal to ``published``; None removes it.
 
-    After that, any new cordon counts as a user's.
+    If the agent's cordon was removed, also remove the annotation that names the agent as its owner,
+    so that any later cordon counts as a user's.
     """
     changes: dict[str, str | None] = {}
     if node.metadata.annotations.get(names.SHUTDOWN_CONFIG) != published:
         changes[names.SHUTDOWN_CONFIG] = published
-    if is_cordon_lifted(node):
+    if has_stale_cordon_annotation(node):
         changes[names.CORDONED] = None
     return patch_metadata(node, annotations=changes) if changes else None
 
 
 def maintenance_backoff_s(writes: int) -> float:
-    """Return the wait after consecutive writes, failed or not: another writer may compete."""
+    """Return the backoff after consecutive writes. Successes count too: another writer may undo
+    them.
+    """
     return exponential_delay_s(MIN_BACKOFF_S, writes, MAX_BACKOFF_S)
 
 
-def is_cordon_lifted(node: Node) -> bool:
+def has_stale_cordon_annotation(node: Node) -> bool:
     return node.has_shutdown_claim and not node.is_cordoned
 
 
 def _is_cordoned_by_another(managers: Sequence[JSON]) -> bool:
-    """Our cordon and its claim are one patch, so they have the same field manager."""
+    """Check for a field manager that set the cordon without our owner annotation, as we set both at
+    once.
+    """
     return any(
         "f:unschedulable" in fields.get("f:spec", {})
         and f"f:{names.CORDONED}" not in fields.get("f:metadata", {}).get("f:annotations", {})

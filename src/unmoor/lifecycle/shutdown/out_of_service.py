@@ -1,16 +1,17 @@
 """Sets and removes the out-of-service taint.
 
 With ``unmoor.outOfService``, a NotReady node is tainted once its Lease is stale and its instance is
-proven to be powered off. Our taint is removed when:
+confirmed to be powered off. Our taint is removed when:
 
 * the node is Ready and its old pods and volumes are gone, or ``timing.volumeDetachTimeout`` has
-  passed;
+passed;
 * the kubelet is back while the node is NotReady, since the taint may keep CNI pods off;
 * the instance is powered on again while old pods or volumes are left.
 
-Removal ignores the setting and pauses. A taint set by a user or another installation is never
-changed, but causes a warning while the node is Ready. A stale cordon claim of the agent is removed,
-since the agent may be down (R27).
+The taint is removed even if ``unmoor.outOfService`` is off or unmoor is paused. A taint set by a
+user or another installation is never changed, but causes a warning while the node is Ready. If a
+user removes the node agent's cordon, this controller removes the annotation that names the agent as
+its owner, since the agent may be down (R27).
 
 All state is on the Node. kube-controller-manager deletes the pods and detaches the volumes. The
 power state of a Ready node is never queried.
@@ -49,9 +50,10 @@ _REMOVAL_MESSAGES = {
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """``ready_at``: since when the node has been seen Ready (monotonic).
+    """In-memory state of one node. ``ready_at`` is since when it has been seen Ready (monotonic).
 
-    ``removal_reason``: of the last removal attempt; it is published once the taint is gone.
+    ``removal_reason`` is why the taint's removal was last attempted. It is published in an event
+    once the taint is gone.
     """
 
     uid: str
@@ -67,7 +69,7 @@ def is_relevant(view: View, node: Node) -> bool:
         or out_of_service_taint.get_out_of_service_taints(node)
     ):
         return True
-    return node_patches.is_cordon_lifted(node) or (
+    return node_patches.has_stale_cordon_annotation(node) or (
         view.settings.out_of_service and not node.is_ready
     )
 
@@ -94,7 +96,11 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 
 def _decide(view: View, node: Node, state: Memory, moment: Moment) -> Step[Memory]:
     is_managed = out_of_service_taint.is_taint_managed(view, node)
-    if is_managed and node_patches.is_cordon_lifted(node) and not view.identity.is_observing:
+    if (
+        is_managed
+        and node_patches.has_stale_cordon_annotation(node)
+        and not view.identity.is_observing
+    ):
         # After its next boot the agent would mistake a user's later cordon for its own.
         body = {"metadata": {"annotations": {names.CORDONED: None}}}
         return Step(
@@ -125,7 +131,8 @@ def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Mome
         return poll if poll.effects else join(poll, report_step(_unproven_verdict(node, reading)))
     if blocker := out_of_service_taint.check_taint_blocked(view, node, moment):
         return join(poll, report_step(_blocked_verdict(node, reading, blocker)))
-    # Taint even if the next query is due: behind a long work queue, it always would be.
+    # Do not wait for a newer power reading: with a long work queue another is always due, so the
+    # node would never be tainted.
     return Step(effects=(tainting.add(view, node, reading, moment, by="controller"),))
 
 

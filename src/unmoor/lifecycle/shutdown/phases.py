@@ -1,10 +1,11 @@
-"""The stages of one shutdown, from the signal to the release of the lock.
+"""The stages of one shutdown, from logind's signal to the release of the inhibitor lock.
 
-In order: list pods, mark the Node, kill and unmount for each priority bucket with pods, wait for
-outstanding kills, flush statuses, save the record. A pod that is bound late leads back to killing,
-from any stage before saving.
+In order: list pods, mark the Node, run the phases, wait for outstanding kills, flush statuses, save
+the end time. A *phase* kills the pods of one ``shutdownGracePeriodByPodPriority`` entry and waits
+for their volumes to unmount. A pod that is bound late is still killed, unless the end time is
+already being saved.
 
-Every stage ends at a monotonic time ``until`` whatever the ports do, and never after the run's
+Every stage ends by a monotonic time ``until`` even if a call hangs, and never after the shutdown's
 deadline. Functions append their effects to ``out``.
 """
 
@@ -46,14 +47,16 @@ UNMOUNT_POLL_S = 0.3
 MAX_UNMOUNT_S = 123.0
 """The kubelet's bound on waiting for the volumes of a pod."""
 KILL_WAIT_S = 2.0
-"""How long kills that outlast the last phase may take to write their status."""
+"""How long to wait after the last phase for outstanding kills to write their pod's status."""
 FLUSH_S = 2 * CALL_LIMIT_S
-"""Leaves time for a second attempt after one that hangs."""
+"""The time limit for flushing pod statuses. It allows a second attempt after one that hangs."""
 SAVE_S = 1.0
 HALT_S = 90.0
-"""How long a machine may run on after logind's delay: systemd's default stop timeout."""
+"""How long a machine may keep running after logind's delay ends: systemd's default stop timeout."""
 MAX_LATE_PODS = 250
-"""About one full node. While the Node cannot be marked, replacement pods may keep landing on it."""
+"""The limit on pods that are bound during a shutdown and killed, about one full node. If the Node
+cannot be cordoned, replacement pods may keep landing on it.
+"""
 KILLING_TIMED_OUT = "Shutdown manager pod killing time out"
 
 
@@ -76,7 +79,7 @@ class AnnouncingShutdown(FrozenValue):
 
 
 class KillingPods(FrozenValue):
-    """The pods of one bucket are terminating."""
+    """The pods of one ``shutdownGracePeriodByPodPriority`` entry are terminating."""
 
     until: float
     pods: tuple[Pod, ...]
@@ -121,9 +124,10 @@ ShutdownStage: TypeAlias = (
 class ShutdownRun(FrozenValue):
     """One shutdown. ``started`` and ``deadline`` are monotonic times.
 
-    ``pending_groups``: the phases not yet begun. ``killing``: UIDs of pods whose kill has not
-    returned. ``priority``, ``ends_by_s``: of the current phase. ``owners``: UIDs of the controllers
-    of killed pods. ``finished_record``: of an earlier process that already finished this shutdown.
+    ``pending_groups`` are the priority groups whose phase has not begun. ``priority`` and
+    ``ends_by_s`` describe the current phase. ``killing`` holds the UIDs of pods whose kill has not
+    returned, and ``owners`` the UIDs of the controllers of killed pods. ``finished_record`` holds
+    the saved times if an earlier process already finished this shutdown.
     """
 
     number: int
@@ -160,9 +164,10 @@ def begin(
     moment: Moment,
     out: list[Effect],
 ) -> ShutdownRun:
-    """Begin a shutdown that may last ``limit_s``; resume it if ``stored`` is its record.
+    """Begin a shutdown that may last ``limit_s``, or resume the one whose start time is in
+    ``stored``.
 
-    A record with an end may also be that of a cancelled shutdown, so the phases run in full.
+    If ``stored`` has an end time, that shutdown may have been cancelled, so all phases run in full.
     """
     finished_record = stored if moment.is_recent(stored.end_time, limit_s + HALT_S) else None
     start_time = None if stored.end_time else stored.start_time
@@ -226,7 +231,9 @@ def handle_result(
 
 
 def add_late(run: ShutdownRun, pod: Pod, moment: Moment, out: list[Effect]) -> ShutdownRun:
-    """Put a pod that was bound after the list into its phase; if that is over, kill it now."""
+    """Add a pod that was bound after the pods were listed to its phase, or kill it now if that has
+    begun.
+    """
     stage, owner = run.stage, pod.metadata.controller
     if (
         isinstance(stage, ListingPods | SavingRecord | ShutdownFinished)
@@ -234,7 +241,9 @@ def add_late(run: ShutdownRun, pod: Pod, moment: Moment, out: list[Effect]) -> S
     ):
         return run
     if owner is not None and owner.uid in run.owners and not node_patches.is_repelled_by_taint(pod):
-        return run  # A replacement pod, whose own replacement would be bound here too.
+        # This pod replaces a killed one. If it were killed, its own replacement would be bound here
+        # too.
+        return run
     run = replace(run, late_pods=run.late_pods + 1)
     (phase,) = (group for group in schedule.group_by_priority(run.buckets, [pod]) if group.pods)
     if isinstance(stage, AwaitingKills | FlushingStatuses):
@@ -303,7 +312,8 @@ def _next_stage(run: ShutdownRun, moment: Moment, out: list[Effect]) -> Shutdown
         case ListingPods() | AnnouncingShutdown() | KillingPods() | AwaitingUnmount():
             if run.pending_groups:
                 return _kill_next(run, moment, out)
-            # Half at most, so that a kill that hangs leaves time for the flush.
+            # Use at most half the remaining time, so that a kill that hangs leaves time for the
+            # flush.
             stage = AwaitingKills(moment.after(min(KILL_WAIT_S, left_s / 2)))
         case AwaitingKills():
             stage = FlushingStatuses(
@@ -322,7 +332,11 @@ def _next_stage(run: ShutdownRun, moment: Moment, out: list[Effect]) -> Shutdown
 
 
 def _kill_next(run: ShutdownRun, moment: Moment, out: list[Effect]) -> ShutdownRun:
-    """A phase that begins late, as after a restart, takes no time from higher priorities (R71)."""
+    """Kill the next priority group.
+
+    If it starts late, as after a restart, its period is shortened so that higher priorities keep
+    their full time (R71).
+    """
     group = run.pending_groups[0]
     left_s = math.ceil(round(run.started + group.ends_by_s - moment.mono, 3))
     period_s = max(min(group.bucket.period_s, left_s), 0)

@@ -60,7 +60,7 @@ def _filter_replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]
     ready = [pod for pod in others if pod.is_ready]
     owner, namespace = ended[0].metadata.controller, ended[0].namespace
     if owner is None or owner.kind == STATEFUL_SETS.kind:
-        return []  # its replacement needs its name, so the StatefulSet deletes it
+        return []  # A StatefulSet deletes such a pod itself, since the replacement needs its name.
     if owner.kind == DAEMON_SETS.kind:
         covered_nodes = {pod.node_name for pod in ready}
         return [pod for pod in ended if pod.node_name in covered_nodes]
@@ -76,7 +76,9 @@ def _filter_replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]
 
 
 def _is_job_satisfied(job: Job, ready: int) -> bool:
-    """Check that the Job is complete or fully running. A failed Job's pods are evidence."""
+    """Check that the Job is complete or fully running. A failed Job's pods are kept for
+    debugging.
+    """
     if job.is_finished:
         return any(c.type == "Complete" and c.is_true for c in job.status.conditions)
     desired = job.spec.parallelism or 1

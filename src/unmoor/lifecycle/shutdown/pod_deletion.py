@@ -16,13 +16,19 @@ from unmoor.model.moment import Moment, add_seconds, exponential_delay_s
 from unmoor.policy.shutdown import schedule
 
 MAX_CONCURRENT_PODS = 16
-"""Each needs a connection; a TLS handshake for every pod would delay the first deletion."""
+"""Each pod in progress needs a connection, and a TLS handshake per pod would delay the first
+deletion.
+"""
 SLOT_TIMEOUT_S = 0.5
-"""After this a pod frees its slot, so that a failing webhook does not hold up other pods."""
+"""After this long, a pod stops counting towards MAX_CONCURRENT_PODS, so that a failing webhook does
+not hold up other pods.
+"""
 MIN_REASON_WAIT_S = 2.0
 MIN_BACKOFF_S = 0.2
 SLOW_REQUEST_TIMEOUT_S = 15.0
-"""For a request that has timed out before: a webhook that is down takes 10 s by default."""
+"""The timeout for a request that has timed out before. By default, a webhook that is down takes 10
+s.
+"""
 _TRANSIENT = (408, 409, 429)
 """Request Timeout, Conflict, Too Many Requests."""
 _SERVER_ERROR = 500
@@ -36,13 +42,16 @@ class PodGracePeriod(FrozenValue):
 
     @property
     def reason_until(self) -> float:
-        """Until when the deletion waits for the reason to be recorded."""
+        """Until when the deletion waits for the shutdown reason to be written to the pod's
+        status.
+        """
         return self.started_at + max(MIN_REASON_WAIT_S, self.grace_s / 4)
 
     def requested_s(self, pod: Pod, moment: Moment) -> int:
-        """The grace period of a request that is sent now.
+        """Return the grace period to put in a delete request that is sent now.
 
-        The API server counts it from the pod's first deletion, and makes it 1 s if it is over.
+        The API server counts it from the pod's first deletion, and makes it 1 s if it has already
+        run out.
         """
         left_s = max(self.grace_s - int(moment.mono - self.started_at), 1)
         if pod.gone_by is None:
@@ -66,8 +75,9 @@ def backoff_s(retries: int, retry_after_s: float | None) -> float:
 def count_remaining_volumes(node: Node, terminated: Iterable[Pod], spared: Iterable[Pod]) -> int:
     """Count the ``status.volumesInUse`` entries that belong to pods that keep running.
 
-    The agent may not read PVCs, so it can only count. An unattached claim has no entry. The count
-    errs low, which costs seconds; too high would cost six minutes.
+    The agent may not read PVCs, so it cannot match entries to pods by name, and an unattached PVC
+    has no entry. The count errs low, which only makes the shutdown wait a few seconds longer. Too
+    high a count would leave a volume mounted, and Kubernetes takes six minutes to force-detach it.
     """
     kept = _attachable_volumes(spared)
     freed = _attachable_volumes(terminated) - kept

@@ -27,30 +27,32 @@ class FrozenValue(msgspec.Struct, frozen=True):
 
 
 class Record(FrozenValue):
-    """The last shutdown's times, as in the state file and the two gauges. None: not yet."""
+    """The last shutdown's start and end, as in the state file and the gauges. None until they
+    happen.
+    """
 
     start_time: datetime | None = None
     end_time: datetime | None = None
 
 
 class LoadRecord(FrozenValue):
-    """Read the stored record."""
+    """Read the last shutdown's times from the state file."""
 
 
 class SaveRecord(FrozenValue):
-    """Store the record."""
+    """Write the shutdown's times to the state file."""
 
     record: Record
 
 
 class LogindCall(FrozenValue):
-    """Call a method of logind's port that takes no argument."""
+    """Call a method of the logind adapter that takes no argument."""
 
     method: Literal["connect", "subscribe", "delay_limit_s", "is_preparing", "reload", "inhibit"]
 
 
 class WriteDropIn(FrozenValue):
-    """Write logind's drop-in."""
+    """Write the drop-in file that raises logind's InhibitDelayMaxSec to ``limit_s``."""
 
     limit_s: int
 
@@ -105,7 +107,7 @@ class ReleaseLock(FrozenValue):
 
 
 class Disconnect(FrozenValue):
-    """Close the bus connection and abandon the calls on it. Locks stay."""
+    """Close the bus connection and abandon the calls on it. Inhibitor locks stay held."""
 
 
 class AbandonKills(FrozenValue):
@@ -150,7 +152,9 @@ class BusLost(FrozenValue):
 
 
 class PodBound(FrozenValue):
-    """A pod to terminate has appeared on a node that cannot reject it at admission."""
+    """A pod that must be terminated was bound to the node, and could not be rejected at
+    admission.
+    """
 
     pod: Pod
 
@@ -184,7 +188,9 @@ Input: TypeAlias = (
 
 
 def discard(event: Input) -> tuple[ReleaseLock, ...]:
-    """Return the cleanup for an input that is no longer awaited: closing a lock in it."""
+    """Return the effect that releases an inhibitor lock whose call is no longer awaited, if there
+    is one.
+    """
     match event:
         case CallDone(LogindCall("inhibit"), int(lock)):
             return (ReleaseLock(lock),)

@@ -178,7 +178,7 @@ def _check_still_off(
     heartbeat: power_state.LeaseHeartbeat,
     moment: Moment,
 ) -> RescueProgress:
-    """Continue unless the instance is running. That counts even before the Lease is stale."""
+    """Refuse to continue if the instance is running, without waiting for the Lease to go stale."""
     evidence = _LEASE_RENEWING
     if not heartbeat.is_renewing(moment):
         since = heartbeat.silent_at - power_state.LEASE_DURATION_S

@@ -1,7 +1,8 @@
 """Out-of-service effects shared by the controller and ``unmoor rescue``.
 
-The taint and its record are written in one patch with a resourceVersion precondition, so it fails
-if the kubelet has reported since. The patch expires with its power-off proof.
+The taint and the annotation that records who set it are written in one patch. It has a
+resourceVersion precondition, so it fails if the kubelet has reported since. It is not sent once the
+reading that showed the instance powered off has expired.
 """
 
 from __future__ import annotations
@@ -25,15 +26,16 @@ from unmoor.policy.shutdown.out_of_service_taint import TAINT, TaintRecord
 
 WORKLOAD_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind)
 BACKOFF_RATIO = 0.02
-MAX_BACKOFF_POLLS = 6
-"""The query interval is BACKOFF_RATIO of the outage, from 1 to 6 times
-``timing.powerPollInterval``."""
+MAX_INTERVAL_FACTOR = 6
+"""The power state is queried every BACKOFF_RATIO times the length of the outage so far, but every 1
+to 6 ``timing.powerPollInterval``.
+"""
 
 
 def query_power_state(view: View, node: Node, since: float, moment: Moment) -> Step[Any]:
     """Query each power state source that is due. Results before ``since`` are stale."""
     poll_s = view.settings.timing.power_poll_interval_s
-    every_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_BACKOFF_POLLS * poll_s)
+    every_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_INTERVAL_FACTOR * poll_s)
     effects, wake_at = [], moment.after(every_s)
     for kind, subject in power_state.list_power_queries(view, node):
         obs = view.observation(kind, subject)
@@ -72,7 +74,10 @@ def add(
 
 
 def remove(node: Node, taints: Collection[Taint], reason: str) -> Patch:
-    """Also removes the record. ``reason`` is the metric's label."""
+    """Return a patch that removes ``taints`` and the annotation that records who set them.
+
+    ``reason`` labels the removal metric.
+    """
     kept = tuple(node_taint for node_taint in node.spec.taints if node_taint not in taints)
     metrics = (
         (MetricSample("out_of_service_taints_removed_total", {"reason": reason}),) if taints else ()

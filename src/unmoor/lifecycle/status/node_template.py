@@ -36,9 +36,11 @@ class Memory(msgspec.Struct, frozen=True):
     """What this process has seen of one template."""
 
     first_selectors: str
-    """The selectors when it first saw the template: any others are the result of an edit."""
+    """The selectors when this process first saw the template. Different ones mean that it was
+    edited.
+    """
     patched_subnets: frozenset[Subnet] = frozenset()
-    """The subnets of the last status patch. An older CRD prunes their ``zoneID``."""
+    """The subnets in the last status patch, kept because an older CRD drops their ``zoneID``."""
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:

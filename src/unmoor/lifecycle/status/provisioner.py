@@ -1,9 +1,9 @@
 """Maintains a Provisioner's status, hash annotation and gauges.
 
 Validation errors, and requirements that no instance type meets, are reported in the ``Active``
-condition and in events. Cloud responses enqueue nothing, so the controller polls until the instance
-types are known. ``karpenter.sh/provisioner-hash`` is updated only while the spec is valid, so that
-a typo causes no drift.
+condition and in events. A cloud response does not trigger a reconcile, so the controller polls
+until the instance types are known. ``karpenter.sh/provisioner-hash`` is updated only while the spec
+is valid, so that a typo causes no drift.
 
 The spec is never written, nor is a provisioner whose instances all belong to another controller. If
 another writer overwrites the status, it is restored only after
@@ -82,8 +82,9 @@ class InstanceTypeCheck(msgspec.Struct, frozen=True):
 class Memory(msgspec.Struct, frozen=True):
     """The state of the last reconcile. Times are monotonic.
 
-    ``synced``: the desired status that the object last matched, and since when. ``gauge_keys``: the
-    series that are set. ``type_check``: cached, since explaining a mismatch is slow.
+    ``synced`` is the desired status that the Provisioner last matched, and since when.
+    ``gauge_keys`` are the metric series that are set. ``type_check`` is cached because explaining
+    why no instance type matches is slow.
     """
 
     resource_version: str

@@ -66,7 +66,10 @@ class InstanceGone(msgspec.Struct, frozen=True):
 
 
 class AwaitingOutOfService(msgspec.Struct, frozen=True):
-    """The instance is terminating or gone; the Node stays so its taint can free volumes (R20)."""
+    """The instance is terminating or gone, but the Node is kept for the out-of-service taint (R20).
+
+    The taint makes Kubernetes detach ``volumes`` at once.
+    """
 
     node: Node
     volumes: tuple[str, ...]
@@ -104,7 +107,7 @@ class TerminatingNode(msgspec.Struct, frozen=True):
 
 
 class RemovingNodeFinalizer(msgspec.Struct, frozen=True):
-    """The instance is terminating, has another node, or never existed."""
+    """The instance is terminating, is still used by another Node, or never existed."""
 
     node: Node
     cause: str
@@ -218,7 +221,7 @@ def _delete_machines(view: View, node: Node) -> Step[Memory]:
     return Step(
         effects=tuple(
             Delete(ref=object_ref(machine), cause=f"its node {node.name} is being deleted")
-            for machine in view.machines_claiming(node.provider_id)
+            for machine in view.machines_for_instance(node.provider_id)
             if not machine.is_deleting and is_managed_machine(machine, view.identity)
         )
     )
@@ -302,7 +305,11 @@ def _wait_for_detach(view: View, phase: AwaitingDetach, moment: Moment) -> Step[
 def _wait_for_out_of_service(
     view: View, phase: AwaitingOutOfService, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
-    """The out-of-service controller sets the taint, on the same proof as for any node."""
+    """Keep the Node until the out-of-service controller confirms that the instance is off and
+    taints it.
+
+    The wait ends when the volumes have detached, or after ``timing.volumeDetachTimeout``.
+    """
     node, timing = phase.node, view.settings.timing
     volumes = format_items(phase.volumes, "volume")
     verdict = Verdict(
@@ -311,8 +318,8 @@ def _wait_for_out_of_service(
         reason=Reason.VOLUMES_ATTACHED,
         message=(
             f"keeping node {node.name} for up to {timing.volume_detach_timeout_s:g}s "
-            "(timing.volumeDetachTimeout) after its instance, until the out-of-service taint has "
-            f"freed {volumes}"
+            "(timing.volumeDetachTimeout) after its instance was terminated, until the "
+            f"out-of-service taint has freed {volumes}"
         ),
         evidence={"volumes": len(phase.volumes)},
         event="AwaitingVolumeDetachment",

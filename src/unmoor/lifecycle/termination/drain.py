@@ -1,8 +1,8 @@
 """Drains a node: cordon, exclude from load balancers, evict by priority group.
 
 Shared by node termination and ``unmoor drain``, which accepts any node and neither labels nor
-terminates it. The phase is derived from the node and its pods. Memory holds only eviction backoffs
-and counts of returning pods (R1).
+terminates it. The phase is derived from the node and its pods. Memory holds only timers, eviction
+backoffs and counts of *returning* pods, which are scheduled back onto the cordoned node (R1).
 
 An eviction counts only once its result is in the view. An undecodable pod blocks the drain. Callers
 use :func:`confirm` before acting on a finished drain, since the view may have missed a pod.
@@ -68,9 +68,10 @@ class AwaitingScheduler(msgspec.Struct, frozen=True):
 
 
 class Drained(msgspec.Struct, frozen=True):
-    """No pod is waited for, though some may remain.
+    """The drain waits for no more pods, though some may remain.
 
-    ``cut_off``: pods left at the deadline. ``skipped``: stuck or returning pods (T078, R1).
+    ``cut_off`` are those left at the deadline. ``skipped`` are stuck terminating, or keep being
+    scheduled back onto the node (T078, R1).
     """
 
     cut_off: tuple[str, ...] = ()
@@ -147,7 +148,11 @@ def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
 
 
 def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
-    """Pods are deleted before the cutoff even if the controller missed the deadline (E12)."""
+    """Check that ``timing.forcedDrainTimeout`` has passed since this process noticed the deadline.
+
+    So even if the controller was down at the deadline, pods are deleted before the drain gives up
+    (E12).
+    """
     ttl_s = view.settings.timing.forced_drain_timeout_s
     return (
         memory.deadline_passed_at is not None and moment.mono >= memory.deadline_passed_at + ttl_s
@@ -181,7 +186,8 @@ def reconcile(
 def confirm(
     view: View, node: Node, method: Method, progress: DrainProgress, moment: Moment
 ) -> DrainProgress:
-    """Return the progress, as drained only once a live read has listed the node's pods.
+    """Return ``progress``, but report the node as drained only after a live read has listed its
+    pods.
 
     If the read finds more pods, the next reconcile sees them in the view.
     """
@@ -293,7 +299,9 @@ def _evict(
 def _select_evictions(
     view: View, node: Node, plan: DrainPlan, memory: Memory, left_s: float | None, moment: Moment
 ) -> DrainPlan:
-    """A spot warning replaces the eviction order of a command: there is no time for it."""
+    """Select the pods to evict now. After a spot warning there is no time for a command's eviction
+    order.
+    """
     reclaim_s = reclaim.get_remaining_s(view, node, moment)
     if reclaim_s is None:
         return eviction_order.apply_eviction_order(view, node, plan, moment, left_s)

@@ -26,7 +26,9 @@ STALLED_S = 600.0
 """A drain without progress for this long is logged as a warning. A replacement pod that needs a new
 node is normally ready sooner."""
 STRICT_PDB_STALLED_S = 30.0
-"""The same for a PDB that needs all its pods. Any PDB may do so while a pod is recreated."""
+"""Like STALLED_S, for a PDB that needs all its pods. Any PDB may briefly do so while a pod is
+recreated.
+"""
 
 
 def drain_warning(
@@ -88,7 +90,7 @@ def describe_eviction_priority(owner: EvictionPriority) -> str:
 def undecodable_pod_verdicts(
     node: Node, method: Method, pods: tuple[tuple[Key, str], ...]
 ) -> list[Verdict]:
-    """``pods``: (key, decode error)."""
+    """Report pods that cannot be decoded. ``pods`` holds each one's key and decode error."""
     return [
         drain_warning(
             node,
@@ -140,7 +142,11 @@ def recent_cordon_verdict(node: Node, method: Method, quiet_s: float) -> Verdict
 def drained_verdict(
     node: Node, method: Method, cut_off: tuple[str, ...], skipped: tuple[str, ...]
 ) -> Verdict:
-    """``cut_off``: pods left at the deadline. ``skipped``: pods no longer waited for before it."""
+    """Report that the drain has ended.
+
+    ``cut_off`` are the pods left at the deadline, and ``skipped`` those that it had stopped waiting
+    for.
+    """
     if not cut_off:
         suffix = (
             f", except for {pluralize(len(skipped), 'skipped pod')}: {format_names(skipped)}"

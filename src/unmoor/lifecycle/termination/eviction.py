@@ -3,10 +3,10 @@
 The backoff is keyed by UID, so a replacement pod of the same name starts afresh. It doubles from
 100 ms to 10 s, honours Retry-After, and resets when the pod's PDBs allow disruptions again (E15).
 
-A workload that tolerates the cordon may be scheduled back onto the node (R1). After a few rounds
-this is reported, and its pods are *skipped* once each has been evicted one more time. If a PDB does
-not allow evicting them all at once, they are retried only rarely, in case another node fits by
-then.
+A workload that tolerates the cordon may be scheduled back onto the node (R1). Evicting all its pods
+once is a *round*. After a few rounds its pods count as *returning*: they are reported, and
+*skipped* once each has been evicted one more time. If a PDB does not allow evicting them all at
+once, they are retried only rarely, in case another node fits by then.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ PdbsByPod: TypeAlias = Mapping[str, tuple[PodDisruptionBudget, ...]]
 
 
 class EvictionAttempt(msgspec.Struct, frozen=True):
-    """The eviction state of one pod. ``pdbs``: their state at the last attempt."""
+    """The eviction state of one pod. ``pdbs`` holds the disruptions each PDB allowed at the last
+    attempt.
+    """
 
     ref: Ref
     owner: str = ""
@@ -49,7 +51,9 @@ class EvictionAttempt(msgspec.Struct, frozen=True):
     pdbs: tuple[tuple[str, int], ...] = ()
     is_accepted: bool = False
     round: int = 0
-    """The rounds that its owner had completed before this pod's first attempt."""
+    """How many times all its owner's pods had been evicted from the node before this pod's first
+    attempt.
+    """
 
 
 class EvictionRounds(msgspec.Struct, frozen=True):
@@ -159,7 +163,10 @@ def record_results(
 def _update_round_sizes(
     live: tuple[Pod, ...], rounds: dict[str, EvictionRounds]
 ) -> dict[str, EvictionRounds]:
-    """A round is the most pods an owner has had here: some bind just before the cordon."""
+    """Set each owner's round size to the most pods that it has had on the node at once.
+
+    The size can grow, since some pods bind just before the cordon.
+    """
     counts = Counter(_owner_uid(pod) for pod in live if not pod.is_deleting)
     begun = {
         owner: msgspec.structs.replace(rounds.get(owner, EvictionRounds()), pods_per_round=count)
@@ -302,7 +309,9 @@ def _returning_due_at(
 def _find_restrictive_pdbs(
     view: View, plan: DrainPlan, pdbs_by_pod: PdbsByPod, memory: Memory
 ) -> dict[Key, int]:
-    """Return the PDBs that forbid evicting all returning pods, and what each must allow."""
+    """Return the PDBs that forbid evicting all returning pods at once, with the disruptions
+    needed.
+    """
     pods = [pod for pod in plan.to_evict if is_returning(view, memory, pod)]
     return (
         pdb_deadlock.find_too_strict_pdbs(pods, lambda pod: pdbs_by_pod[pod.uid])

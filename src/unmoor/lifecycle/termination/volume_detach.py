@@ -41,8 +41,9 @@ def pending_volumes(view: View, node: Node) -> tuple[str, ...]:
 def volumes_awaiting_taint(view: View, node: Node, moment: Moment) -> tuple[str, ...]:
     """Return the volumes of a dead instance that the out-of-service taint will free (R20).
 
-    Without the Node, Kubernetes sees no taint and waits six minutes. Nothing is returned if there
-    is no taint and none will be set: the automation is disabled, paused, or has no proof.
+    If the Node were removed first, Kubernetes would see no taint and wait six minutes. Nothing is
+    returned if there is no taint and none will be set, because tainting is disabled or blocked, or
+    the instance cannot be confirmed to be off.
     """
     if not view.attachments_on(node.name):
         return ()
@@ -61,7 +62,8 @@ def volumes_awaiting_taint(view: View, node: Node, moment: Moment) -> tuple[str,
 def is_wait_futile(view: View, node: Node, moment: Moment) -> bool:
     """Check that the instance is off with all volumes mounted, and no taint will free them.
 
-    Kubernetes' six minutes begin only when the pods are gone, which happens after the Node is.
+    Waiting is then useless: Kubernetes force-detaches six minutes after the pods are deleted, and
+    they are deleted only after the Node is.
     """
     obs = view.instance(node.provider_id)
     if obs is None or obs.result is None or not obs.result.state.is_powered_off:

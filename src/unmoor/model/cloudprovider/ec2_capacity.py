@@ -33,7 +33,7 @@ PODS_ON_HOST_NETWORK = 2
 """Pods that need no IP address of their own: the CNI and kube-proxy DaemonSets."""
 
 CPU_RESERVED_MICRO = (60_000, 10_000, 5_000, 5_000)
-"""Reserved of the first, second, third and fourth core, in millionths of a core."""
+"""The CPU reserved from each of the first four cores, in millionths of a core."""
 CPU_RESERVED_BEYOND_MICRO = 2_500
 MEMORY_RESERVED_MIB = 255
 MEMORY_RESERVED_PER_POD_MIB = 11
@@ -68,9 +68,9 @@ class DataSheet(msgspec.Struct, frozen=True, kw_only=True):
     instance_store_bytes: int = 0
     """Local NVMe storage, all disks together."""
     max_volumes: int | None = None
-    """EBS volumes that pods can attach, beside the root volume. None: unknown."""
+    """How many EBS volumes pods can attach in addition to the root volume, or None if unknown."""
     branch_interfaces: int = 0
-    """Pod ENIs that its trunk interface supports."""
+    """How many pod ENIs the type's trunk interface supports."""
 
 
 class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):
@@ -78,14 +78,14 @@ class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):
 
     limits_pods_by_addresses: bool = True
     reserves_memory_by_addresses: bool = True
-    """kubeReserved counts the pods that have addresses, not those that maxPods allows."""
+    """Whether kubeReserved memory is based on the ENI-limited pod count instead of on maxPods."""
     has_pods_per_core: bool = True
     has_eviction_soft: bool = True
     ephemeral_device: str = "/dev/xvda"
     """The block device that backs ephemeral storage."""
     disk_bytes: int = DISK_BYTES
     other_volumes: tuple[tuple[str, int], ...] = ()
-    """Device and bytes of each further volume of a node without block device mappings."""
+    """The (device, size in bytes) of the other volumes that a node gets by default."""
 
 
 _AL2_LIKE = AmiFamily()
@@ -135,7 +135,7 @@ def compute_resources(
 
 
 class CapacityModel:
-    """One configuration, parsed once and applied to many instance types."""
+    """Computes the resources of many instance types from one configuration, parsed only once."""
 
     def __init__(
         self, kubelet: KubeletConfiguration, settings: AWSSettings, ami_family: str
@@ -177,7 +177,7 @@ class CapacityModel:
         return min(pods, resources.MAX_AMOUNT)
 
     def _memory_mib(self, sheet: DataSheet) -> int:
-        """The memory that the OS sees. The overhead is exact: 7.5 % of 8000 is 600."""
+        """Return the memory that the OS sees. Fractions avoid rounding errors in the overhead."""
         total = sheet.memory_mib - (ARM64_RESERVED_MIB if sheet.arch == "arm64" else 0)
         numerator, denominator = self._overhead.as_integer_ratio()
         return max(total * (denominator - numerator) // denominator, 0) if total > 0 else 0

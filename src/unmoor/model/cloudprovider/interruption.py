@@ -8,7 +8,7 @@ from enum import StrEnum
 import msgspec
 
 SPOT_NOTICE_S = 120.0
-"""From a spot warning until the cloud reclaims the instance."""
+"""The time from a spot warning until the cloud reclaims the instance."""
 
 
 class InterruptionKind(StrEnum):
@@ -20,10 +20,10 @@ class InterruptionKind(StrEnum):
     SCHEDULED_CHANGE = "scheduled-change"
     """Maintenance or retirement, possibly days away."""
     STOPPING = "stopping"
-    """Stopping or stopped. The instance may have been started again since."""
+    """The instance is stopping or has stopped. It may have been started again since."""
     TERMINATING = "terminating"
     IGNORED = "ignored"
-    """A well-formed message about something else."""
+    """The message is well-formed, but does not announce an interruption."""
     MALFORMED = "malformed"
 
 
@@ -31,16 +31,19 @@ class Interruption(msgspec.Struct, frozen=True, kw_only=True):
     """One notice. A message may be delivered late, repeatedly and in any order."""
 
     id: str
-    """The same for each delivery of a message."""
+    """The message's ID, which stays the same when it is delivered again."""
     kind: InterruptionKind
     instance_ids: tuple[str, ...] = ()
-    """As ``instance_id`` returns them. Most belong to other clusters, or to none."""
+    """IDs in the format of ``instance_id``. Most are of instances outside this cluster."""
     sent_at: datetime | None = None
     detail: str = ""
     """The cloud's name for the event, or what is wrong with a malformed message."""
     queue: str = ""
     receipt: str = ""
-    """Acknowledges this delivery. Empty, like ``queue``, for an event found by polling."""
+    """The handle that acknowledges this delivery.
+
+    It is empty, like ``queue``, for a scheduled event that was found by polling.
+    """
 
 
 def instance_id(provider_id: str) -> str:

@@ -1,4 +1,4 @@
-"""Applies a node class to an instance type: the node that launching it would produce."""
+"""Computes the node that an instance type becomes when it is launched with a node class."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _SIZED_BY_CLASS = frozenset({CPU, MEMORY, PODS, EPHEMERAL_STORAGE})
 
 
 class _Inputs(msgspec.Struct, frozen=True, kw_only=True):
-    """The inputs that change an instance type. Classes with equal inputs share their types."""
+    """The node class settings that affect an instance type. Equal inputs share cached results."""
 
     ami_family: str
     kubelet: KubeletConfiguration
@@ -40,7 +40,7 @@ class _Inputs(msgspec.Struct, frozen=True, kw_only=True):
     windows_build: str
     is_auto_mode: bool
     zone_ids: dict[str, str] | None
-    """Zones that have a subnet, each with its id or "". None: any zone."""
+    """The ID of each zone that has a subnet, or "" if unknown. None allows every zone."""
     images: tuple[tuple[NodeSelectorRequirement, ...], ...]
 
 
@@ -50,10 +50,10 @@ def resolve_types(
     selection: Selection | None,
     settings: AWSSettings,
 ) -> tuple[InstanceType, ...]:
-    """Return the types as nodes of this class, without those that it cannot launch.
+    """Return the types adjusted to this node class, without those that it cannot launch.
 
-    ``selection``: its subnets and images. Where it lists none, they restrict nothing: the caller
-    decides whether an empty discovery result stops the launch.
+    ``selection`` holds the class's discovered subnets and images. If it lists no subnets or no
+    images, no type is ruled out for that: the caller decides whether to launch at all.
     """
     inputs = _build_inputs(
         node_class, node_class.imported.selection or selection or Selection(), settings
@@ -86,7 +86,7 @@ def count_extra_volumes(node_class: NodeClass) -> int:
 
 
 def _volume_bytes(mapping: BlockDeviceMapping) -> int | None:
-    """EBS volumes come in whole GiB."""
+    """Return the volume's size, rounded up to whole GiB as EBS does, or None if it has none."""
     size = mapping.ebs.volume_size if mapping.ebs is not None else None
     if size is None or not quantity.is_quantity(size):
         return None
@@ -128,9 +128,10 @@ def _get_resolver(encoded_inputs: bytes) -> _Resolver:
 
 
 class _Resolver:
-    """Resolves and memoizes types for one ``_Inputs``, so equal input gives identical objects.
+    """Adjusts types to one ``_Inputs`` and caches them, so a repeat returns the same objects.
 
-    Thread-safe: a cache entry is one immutable pair, checked against the input on use.
+    It is thread-safe: each cache entry is an immutable (input, result) pair, and the input is
+    checked on every use.
     """
 
     def __init__(self, inputs: _Inputs) -> None:
@@ -212,7 +213,7 @@ class _Resolver:
 
 
 def _parse_requirements(requirements: Iterable[NodeSelectorRequirement]) -> Requirements | None:
-    """An image with a malformed requirement matches no type."""
+    """Parse an image's requirements. Malformed ones give None, which matches no instance type."""
     try:
         return Requirements.from_api(requirements)
     except RequirementError:
@@ -251,7 +252,11 @@ def _in_zones(offerings: Iterable[Offering], zone_ids: Mapping[str, str]) -> tup
 def _with_measured(
     base: InstanceType, measured: Mapping[str, int], *, is_current: bool
 ) -> InstanceType:
-    """If the class was edited since the measurement, keep only the extended resources."""
+    """Return the type with the allocatable resources that the pool's existing nodes report.
+
+    If the node class has changed since (``is_current`` is False), cpu, memory, pods and ephemeral
+    storage keep their computed values.
+    """
     allocatable = dict(measured)
     if not is_current:
         sized = _SIZED_BY_CLASS & base.allocatable.keys()

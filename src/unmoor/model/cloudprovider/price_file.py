@@ -49,13 +49,14 @@ class _Object(list[tuple[str, object]]):
 
 
 _Entry = tuple[str, tuple[str, str, str], object]
-"""(location in the file, offering, raw price)."""
+"""One price as read: (location in the file, offering, raw price)."""
 
 
 def read(file: str, text: str, *, fallback_factor: float | None = None) -> PriceBook:
-    """Parse a price file into a book named after it.
+    """Parse a price file into a PriceBook that is named after the file.
 
-    ``fallback_factor``: see PriceBook. Raises PriceError naming file, location, value and remedy.
+    ``fallback_factor`` is explained in PriceBook. Raises PriceError naming file, location, value
+    and remedy.
     """
     text = _END_MARKER.sub("", text)
     is_json = file.lower().endswith(".json") or text.lstrip().startswith(("{", "["))
@@ -226,7 +227,7 @@ def _find_header(file: str, lines: Iterator[str]) -> tuple[int, str, list[str]]:
                 closest = found, number, line.strip()
             has_price |= len(cells) >= len(COLUMNS) and not set(cells).isdisjoint(CAPACITY_TYPES)
         if has_price:
-            break  # it must not be skipped as a title
+            break  # a row with a price must not be skipped as a title
     remedy = "start with the line type,zone,capacity type,USD per hour"
     raise _error(file, f"row {closest[1] or 1}", closest[2], "invalid header", remedy)
 

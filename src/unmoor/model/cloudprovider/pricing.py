@@ -24,16 +24,19 @@ MIN_PERCENT = -99.0
 MAX_PERCENT = 1000.0
 
 PriceList: TypeAlias = Mapping[tuple[str, str, str], float]
-"""USD per hour by instance type, zone, region or ANY_ZONE, and capacity type; in lower case."""
+"""USD per hour, keyed by (instance type, location, capacity type) in lower case.
+
+The location is a zone, a region or ANY_ZONE.
+"""
 
 _PERCENTAGE = re.compile(r"([+-][0-9]{1,6}(?:\.[0-9]{1,6})?) ?%")
 _ZONE_SUFFIX = re.compile(r"(?<=[0-9])-?[a-z]$|(?<=[a-z])-[0-9]$")
-"""As in us-east-1a, europe-west1-b and eastus-1."""
+"""Matches what a zone adds to its region's name, as in us-east-1a, europe-west1-b and eastus-1."""
 
 
 @lru_cache(maxsize=1024)
 def _scopes(zone: str) -> tuple[str, ...]:
-    """The entries that apply to a zone, most specific first."""
+    """Return the locations to look up for a zone, in order: the zone, its region and ANY_ZONE."""
     return zone.lower(), _ZONE_SUFFIX.sub("", zone.lower()), ANY_ZONE
 
 

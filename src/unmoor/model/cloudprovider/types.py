@@ -29,7 +29,7 @@ class InstanceState(StrEnum):
     PENDING = "pending"
     RUNNING = "running"
     STOPPING = "stopping"
-    """It may still write to its volumes."""
+    """The instance may still write to its volumes."""
     STOPPED = "stopped"
     """Powered off, but not gone: it may be started again (PENDING), or terminated."""
     SHUTTING_DOWN = "shutting-down"
@@ -70,7 +70,7 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     price_usd_per_h: float | None = None
     price_book: str = ""
     unavailable_offerings: tuple[OfferingName, ...] = ()
-    """From a launch: the offerings that had no capacity before this one succeeded."""
+    """In a launch result: the offerings that had no capacity before the launch succeeded."""
 
     def __post_init__(self) -> None:
         _drop_invalid_price(self)
@@ -127,7 +127,10 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
     price_book: str = ""
     spot_price_book: str = ""
     data_sheet: DataSheet | None = None
-    """The hardware, from which a node class derives capacity. None: the amounts above are fixed."""
+    """The hardware specification, from which capacity is computed for each node class.
+
+    If it is None, ``capacity`` and ``allocatable`` are fixed.
+    """
 
     def __post_init__(self) -> None:
         for field in ("capacity", "allocatable"):
@@ -140,8 +143,9 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
         return (capacity_type == SPOT and self.spot_price_book) or self.price_book
 
     def without(self, names: Container[str]) -> InstanceType:
-        """Mark these ``str(OfferingName)`` offerings as unavailable; return ``self`` if none
-        matches.
+        """Return this type with the named offerings marked as unavailable.
+
+        ``names`` holds ``str(OfferingName)`` values. If none matches, ``self`` is returned.
         """
         matches = [
             str(OfferingName(self.name, o.zone, o.capacity_type)) in names for o in self.offerings

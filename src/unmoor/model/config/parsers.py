@@ -1,6 +1,6 @@
 """Parsers for setting values.
 
-Each takes the text and returns the value, or raises a ValueError whose message is the remedy.
+Each takes the text and returns the value, or raises a ValueError that says what to use instead.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def parse_decimal(raw: str) -> float:
 
 
 def parse_ratio(raw: str) -> float:
-    """Parse a ratio from 0 to 1; a larger value is probably a percentage."""
+    """Parse a ratio from 0 to 1. A larger value is rejected, as it is probably a percentage."""
     if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > 1:
         raise ValueError("use a ratio from 0 to 1, e.g. 0.3 for 30%")
     return float(raw)

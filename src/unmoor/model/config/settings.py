@@ -1,8 +1,8 @@
 """Cluster-wide settings from the ``karpenter-global-settings`` ConfigMap.
 
-Karpenter's keys and defaults, plus the groups ``unmoor.*`` and ``timing.*``. Changes apply without
-a restart, except for ``STARTUP_KEYS``. An invalid value must not stop a running controller: it is
-reported, and the key keeps its last valid value. A removed key returns to its default.
+unmoor keeps Karpenter's keys and defaults, and adds ``unmoor.*`` and ``timing.*``. Changes apply
+without a restart, except for ``STARTUP_KEYS``. An invalid value must not stop a running controller:
+it is reported, and the key keeps its last valid value. A removed key returns to its default.
 """
 
 from __future__ import annotations
@@ -291,7 +291,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 class Setting(msgspec.Struct, frozen=True):
     """One ConfigMap key, with its attribute and parser.
 
-    ``parse`` raises a ValueError whose message is the remedy.
+    ``parse`` raises a ValueError that says what to use instead.
     """
 
     key: str
@@ -343,9 +343,10 @@ def read(
 ) -> tuple[Settings, tuple[FieldError, ...]]:
     """Parse a ConfigMap's ``data`` into settings and errors, sorted by key.
 
-    A missing key has its default. An invalid value keeps that of ``last_good``, or the default.
-    A current key wins over its alias. Unknown keys are ignored unless they have one of unmoor's
-    prefixes. ``name`` is the ConfigMap's name, for messages.
+    A missing key has its default. A key with an invalid value keeps its value from ``last_good``,
+    or else the default. If a setting appears under both its old and its current name, the current
+    one wins. Unknown keys are errors only if they have one of unmoor's prefixes. ``name`` is the
+    ConfigMap's name, for messages.
     """
     fallback = DEFAULTS if last_good is None else last_good
     written = {current_key(key): key for key in data if current_key(key) not in data}
@@ -372,7 +373,7 @@ def read(
 
 
 def format_flag_error(error: FieldError, prefix: str = "") -> str:
-    """Format an error of ``read`` for a key from the command line, where no value is kept."""
+    """Format an error of ``read`` for the command line, without the note on which value is kept."""
     key = error.field.removeprefix("data[").removesuffix("]")
     problem = error.problem.partition(_KEEPING)[0]
     return f"{prefix}{key} is {error.value!r}: {problem}; {error.remedy}"
@@ -406,7 +407,7 @@ def _check_alias_conflicts(data: Mapping[str, str]) -> Iterator[FieldError]:
 def _enforce_ordering(
     settings: Settings, fallback: Settings, written: Mapping[str, str]
 ) -> tuple[Settings, list[FieldError]]:
-    """Reset each group of timings that is out of order to its last valid values."""
+    """Reset each ``_ASCENDING`` group of timings that is out of order to its last valid values."""
     errors = []
     for attributes in _ASCENDING:
         values = [getattr(settings.timing, attribute) for attribute in attributes]

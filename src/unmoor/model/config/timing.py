@@ -1,8 +1,8 @@
 """The intervals and timeouts of all controllers.
 
-Each field is the ConfigMap key ``timing.<name in camel case, without the unit>`` and takes a Go
-duration, so that a real-time demo can be shortened. Deadlines, batch windows and counts are in
-``settings``.
+Each field is set by the ConfigMap key ``timing.<name in camel case, without the unit>``, as a Go
+duration. They can be shortened, for example to speed up a real-time demo. The drain deadline, batch
+windows and counts are in ``settings``.
 """
 
 from __future__ import annotations

@@ -80,7 +80,7 @@ class LabelSelector(Struct):
 
 
 def matches(selector: LabelSelector | None, labels: Mapping[str, str]) -> bool:
-    """None matches nothing. Raises SelectorError for an invalid selector."""
+    """Match ``labels``. A selector of None matches nothing; an invalid one raises SelectorError."""
     return selector is not None and selector.matches(labels)
 
 
@@ -170,7 +170,7 @@ def _parse_key(tokens: list[str], text: str) -> str:
 
 
 def _parse_value(tokens: list[str]) -> str:
-    """An empty value is legal, as in ``a=`` and ``a in (,b)``."""
+    """Consume and return a value, which may be empty, as in ``a=`` and ``a in (,b)``."""
     return tokens.pop() if _is_word(tokens[-1]) else ""
 
 

@@ -84,7 +84,7 @@ class ObjectMeta(Struct):
 
 
 class ConditionState(Struct):
-    """A condition without its timestamp, so that most pods can share equal instances."""
+    """A condition without its timestamp, so that pods in the same state can share one object."""
 
     type: str
     status: str = "Unknown"
@@ -154,7 +154,7 @@ def with_annotations(obj: T, annotations: Mapping[str, str]) -> T:
 
 
 Key: TypeAlias = tuple[str, str]
-"""(namespace, name)."""
+"""An object's (namespace, name)."""
 
 
 def parse_key(text: str) -> Key:
@@ -163,7 +163,7 @@ def parse_key(text: str) -> Key:
 
 
 class Ref(msgspec.Struct, frozen=True, order=True, gc=False):
-    """A reference to an object; ``uid`` pins it to one incarnation.
+    """A reference to an object. ``uid`` distinguishes it from a re-created one of the same name.
 
     ``kind`` is a key of ``KINDS``. An empty ``uid`` matches any object of that name, so effects on
     existing objects must always set it.

@@ -25,7 +25,7 @@ class AttachedVolume(Struct):
 
 
 class NodeStatus(Struct):
-    """API reference: v1.NodeStatus; quantities as written."""
+    """API reference: v1.NodeStatus. Quantities are not parsed."""
 
     capacity: dict[str, str | int | float] = {}
     allocatable: dict[str, str | int | float] = {}
@@ -71,20 +71,24 @@ class Node(Object):
 
     @property
     def has_shutdown_taint(self) -> bool:
-        """Its agent has announced a shutdown, and has not seen a cancel or a boot since."""
+        """Whether the shutdown agent has announced a shutdown and seen no cancel or reboot
+        since.
+        """
         return any(taint.key == names.SHUTTING_DOWN for taint in self.spec.taints)
 
     @property
     def has_shutdown_claim(self) -> bool:
-        """Its agent claims the cordon, and will remove it after a cancel or a boot."""
+        """Whether the cordon is marked as the shutdown agent's, to undo after a cancel or
+        reboot.
+        """
         return self.metadata.annotations.get(names.CORDONED) == names.SHUTDOWN_CLAIM
 
     @property
     def has_managed_cordon(self) -> bool:
-        """Cordoned by unmoor, for its deletion or for the command that it is annotated with (R27).
+        """Whether unmoor cordoned the node, to delete it or for its current Disruption (R27).
 
-        The annotation alone is not enough: ``kubectl uncordon`` leaves it in place, and a later
-        cordon is a user's.
+        The ``unmoor.dev/cordoned`` annotation alone is not enough: ``kubectl uncordon`` leaves it
+        in place, so it may still be there when a user cordons the node later.
         """
         claim = self.metadata.annotations.get(names.CORDONED, "")
         is_in_progress = self.is_deleting or claim == self.disruption

@@ -18,13 +18,13 @@ FIELD_NAME = "metadata.name"
 
 
 class NodeSelectorTerm(Struct):
-    """All of ``match_expressions`` and ``match_fields``; an empty term matches no node."""
+    """A term matches if all its expressions and fields do. An empty term matches no node."""
 
     match_expressions: tuple[NodeSelectorRequirement, ...] = ()
     match_fields: tuple[NodeSelectorRequirement, ...] = ()
 
     def matches(self, labels: Mapping[str, str], name: str) -> bool:
-        """Raises SelectorError for an invalid requirement."""
+        """Return whether a node matches. Raises SelectorError for an invalid requirement."""
         if not self.match_expressions and not self.match_fields:
             return False
         results = [_matches_label(req, labels.get(req.key)) for req in self.match_expressions]
@@ -38,7 +38,7 @@ class NodeSelector(Struct):
     node_selector_terms: tuple[NodeSelectorTerm, ...] = ()
 
     def matches(self, labels: Mapping[str, str], name: str) -> bool:
-        """Raises SelectorError only if no term matches and one is invalid."""
+        """Return whether any term matches. If none does and one is invalid, raise SelectorError."""
         first_error: SelectorError | None = None
         for term in self.node_selector_terms:
             try:
@@ -52,7 +52,9 @@ class NodeSelector(Struct):
 
 
 def matches(selector: NodeSelector | None, labels: Mapping[str, str], name: str) -> bool:
-    """None selects every node. Raises SelectorError."""
+    """Return whether a node matches. A selector of None matches every node. Raises
+    SelectorError.
+    """
     return selector is None or selector.matches(labels, name)
 
 

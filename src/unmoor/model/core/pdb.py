@@ -15,7 +15,7 @@ from unmoor.model.core.pod import Pod
 DISRUPTION_ALLOWED = "DisruptionAllowed"
 SYNC_FAILED = "SyncFailed"
 MAX_DISRUPTED_PODS = 2000
-"""Limit on evictions that the disruption controller has not yet observed."""
+"""The API server refuses evictions while ``status.disruptedPods`` has more entries than this."""
 _RESOURCES_WITHOUT_SCALE = {
     ("batch/v1", "Job"): "jobs.batch",
     ("apps/v1", "DaemonSet"): "daemonsets.apps",
@@ -33,7 +33,9 @@ class PodDisruptionBudgetSpec(Struct):
 
     @property
     def needs_scale(self) -> bool:
-        """Whether it counts from the owners' replicas, as all but an integer minAvailable do."""
+        """Whether the budget needs the owners' replica counts. Only an integer minAvailable
+        doesn't.
+        """
         return self.max_unavailable is not None or isinstance(self.min_available, str)
 
 
@@ -66,7 +68,7 @@ class PodDisruptionBudget(Object):
 
     @property
     def sync_error(self) -> str:
-        """Why the disruption controller cannot compute the status, or ""."""
+        """Why Kubernetes' disruption controller cannot compute the status, or ""."""
         condition = find_condition(self.status.conditions, DISRUPTION_ALLOWED)
         is_failed = condition is not None and condition.reason == SYNC_FAILED
         return (condition.message or SYNC_FAILED) if condition and is_failed else ""
@@ -92,12 +94,12 @@ def ignores_pdbs(pod: Pod) -> bool:
 
 
 def _lacks_status(pod: Pod) -> bool:
-    """A bound pod without conditions, as in a trimmed dump, may well be ready."""
+    """Whether a bound pod has no conditions, as in a trimmed dump. Such a pod may be ready."""
     return bool(pod.node_name) and not pod.status.conditions
 
 
 def find_scale_error(pods: Iterable[Pod]) -> str:
-    """Return the disruption controller's error for a built-in owner without scale, or ""."""
+    """Return the PDB error for a pod whose built-in owner has no scale subresource, or ""."""
     for owner in filter(None, (pod.metadata.controller for pod in pods)):
         if resource := _RESOURCES_WITHOUT_SCALE.get((owner.api_version, owner.kind)):
             return f"{resource} does not implement the scale subresource"
@@ -107,7 +109,7 @@ def find_scale_error(pods: Iterable[Pod]) -> str:
 def compute_pdb_counts(
     spec: PodDisruptionBudgetSpec, expected: int, healthy: int
 ) -> tuple[int, int]:
-    """Return desiredHealthy and disruptionsAllowed, as the disruption controller counts them."""
+    """Return desiredHealthy and disruptionsAllowed, as Kubernetes computes them."""
     if spec.max_unavailable is not None:
         desired = max(expected - scale_int_or_percent(spec.max_unavailable, expected), 0)
     else:

@@ -87,7 +87,7 @@ class Pod(Object):
 
     @property
     def is_daemon(self) -> bool:
-        """Owned by a DaemonSet, so it is never rescheduled (R1)."""
+        """Whether a DaemonSet owns the pod, which therefore never moves to another node (R1)."""
         owner = self.metadata.controller
         return owner is not None and owner.kind == "DaemonSet"
 

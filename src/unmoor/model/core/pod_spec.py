@@ -1,7 +1,7 @@
 """The parts of a PodSpec that affect scheduling (API reference: core/v1).
 
-Requests, ports, volumes, affinity and topology spread. Any value decodes; the engine validates and
-evaluates them.
+These are requests, ports, volumes, affinity and topology spread. Decoding does not check their
+values; the engine validates and evaluates them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ IGNORE = "Ignore"
 
 
 class ResourceRequirements(Struct):
-    """Requests and limits as written: resource name to quantity."""
+    """Requests and limits, as unparsed quantities by resource name."""
 
     requests: dict[str, str | int | float] = {}
     limits: dict[str, str | int | float] = {}
@@ -44,7 +44,7 @@ class Container(Struct):
 
 
 class ContainerStateDetails(Struct):
-    """Of a container's state, only which one is set is read."""
+    """A container's waiting or terminated state. Only its presence is read."""
 
 
 class ContainerState(Struct):
@@ -160,7 +160,7 @@ class EmptyDirSource(Struct):
 
 
 class ClaimSpec(Struct):
-    """API reference: v1.PersistentVolumeClaimSpec, as far as it decides where a pod may run."""
+    """The fields of v1.PersistentVolumeClaimSpec that decide where a pod may run."""
 
     volume_name: str = ""
     storage_class_name: str | None = None
@@ -174,13 +174,13 @@ class ClaimTemplate(Struct):
 
 
 class EphemeralSource(Struct):
-    """A volume with a claim of its own, called ``<pod>-<volume>``."""
+    """A generic ephemeral volume, which gets its own PVC named ``<pod>-<volume>``."""
 
     volume_claim_template: ClaimTemplate | None = None
 
 
 class CSIVolumeSource(Struct):
-    """An inline CSI volume, without a claim."""
+    """An inline CSI volume, which has no PVC."""
 
     driver: str = ""
 
@@ -236,13 +236,13 @@ class HostPathSource(Struct):
 
     @property
     def csi_driver(self) -> str:
-        """The driver whose socket is kept in this directory by convention; "" for other paths."""
+        """The CSI driver whose kubelet plug-in directory this path is, or "" for any other path."""
         name = self.path.partition(KUBELET_PLUGINS)[2].rstrip("/")
         return "" if "/" in name else name
 
 
 class Volume(Struct):
-    """API reference: v1.Volume. Only claim-backed volumes are awaited for detachment."""
+    """API reference: v1.Volume. A drain waits only for volumes with a PVC to detach."""
 
     name: str = ""
     persistent_volume_claim: ClaimSource | None = None

@@ -1,4 +1,4 @@
-"""Storage types: claims, volumes, StorageClasses, CSINodes and VolumeAttachments."""
+"""Storage types: PVCs, PersistentVolumes, StorageClasses, CSINodes and VolumeAttachments."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class TopologyLabelRequirement(Struct):
 
 
 class TopologyTerm(Struct):
-    """All of the labels; a StorageClass has several such terms, of which one must hold."""
+    """A term matches if all its labels do. One of a StorageClass's terms must match."""
 
     match_label_expressions: tuple[TopologyLabelRequirement, ...] = ()
 
@@ -77,7 +77,7 @@ class StorageClass(Object):
 
     @property
     def is_default(self) -> bool:
-        """If several classes are the default, the newest applies."""
+        """Whether the class is marked as the default. If several are, the newest applies."""
         return self.metadata.annotations.get(names.DEFAULT_STORAGE_CLASS) == names.TRUE
 
     @property

@@ -1,7 +1,8 @@
 """Taints and tolerations.
 
-A taint is identified by key and effect, since the API server rejects two such taints on one node
-whatever their values. Any text decodes; a toleration with an unknown operator tolerates nothing.
+A taint is identified by key and effect, since the API server rejects two taints that share both,
+whatever their values. Decoding accepts any strings. A toleration with an unknown operator tolerates
+nothing.
 """
 
 from __future__ import annotations
@@ -62,7 +63,10 @@ class Toleration(Struct):
 CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
 """A pod that tolerates this may be bound to a cordoned node."""
 SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
-"""unmoor's taint on likely next candidates. With another value, the taint is a user's."""
+"""unmoor's taint on the nodes that it is likely to disrupt next.
+
+A taint with the same key but another value belongs to a user.
+"""
 
 
 def is_soft_taint(taint: Taint) -> bool:
@@ -73,9 +77,9 @@ def tolerates(toleration: Toleration, taint: Taint) -> bool:
     """True when the toleration matches the taint, ignoring ``toleration_seconds``.
 
     An empty key or effect matches all. Gt and Lt compare the taint's value with the toleration's as
-    64-bit integers; a non-integer is not tolerated. They need the feature gate
-    TaintTolerationComparisonOperators (Kubernetes 1.35); without it the server rejects such pods,
-    so no switch is needed here.
+    64-bit integers; a non-integer is not tolerated. These operators need the feature gate
+    TaintTolerationComparisonOperators (Kubernetes 1.35). The API server rejects such pods if it is
+    off, so this code need not check it.
     """
     if toleration.effect and toleration.effect != taint.effect:
         return False

@@ -1,6 +1,7 @@
 """Workload controllers: ReplicaSet, Deployment, StatefulSet, DaemonSet and Job.
 
-Only the fields needed for workload recovery (R3), reports and the simulated controllers.
+The structs hold only the fields needed for reports, for the simulated controllers and to tell when
+evicted workloads are ready again (R3).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ DAEMON_TOLERATIONS = tuple(
 
 
 class WorkloadSpec(Struct):
-    """Desired count and selector; ``replicas`` None where the kind has none (DaemonSet, Job)."""
+    """A workload's desired replica count and its pod selector."""
 
     replicas: int | None = None
     selector: LabelSelector | None = None
@@ -135,6 +136,6 @@ class Job(Object):
 
 
 class ControllerRevision(Object):
-    """API reference: apps/v1 ControllerRevision: a template, numbered in the order of use."""
+    """API reference: apps/v1 ControllerRevision. A higher ``revision`` was used more recently."""
 
     revision: int = 0

@@ -29,7 +29,7 @@ CODE_ONLY_CHECKS = (
     ),
     ("Machine", "everything", "users do not write Machines; errors are reported on the Machine"),
 )
-"""(kind, what only the controller validates, why)."""
+"""The checks that only the controller makes, as (kind, what is checked, why the CRD does not)."""
 
 _NUMBER = r"([0-9]+(\.[0-9]*)?|\.[0-9]+)"
 _ZERO = r"(0+(\.0*)?|\.0+)"
@@ -282,7 +282,10 @@ _LAUNCH_TEMPLATE_CONFLICTS = {
     "userData": "",
     "amiSelector": "self.amiSelector.size() == 0",
 }
-"""Fields that conflict with launchTemplate, each with a CEL condition that exempts it."""
+"""The fields that conflict with launchTemplate.
+
+Each value is a CEL condition under which the field is allowed anyway, or "" if it never is.
+"""
 _TEMPLATE_RULES = (
     _rule(
         "has(self.launchTemplate)"

@@ -1,1 +1,1 @@
-"""Karpenter objects: Provisioner, Machine, node template and static hashes."""
+"""Karpenter's Provisioner, Machine and node template, and the hashes that detect drift."""

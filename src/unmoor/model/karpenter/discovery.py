@@ -10,7 +10,7 @@ from unmoor.model.karpenter.node_template import AMI, AWSNodeTemplate, SecurityG
 class SelectorTerms(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A template's selectors, and the AMI family that applies without an image selector.
 
-    ``is_launch_template``: a user-managed launch template determines the rest.
+    ``is_launch_template`` means that a user's launch template sets the image and security groups.
     """
 
     family: str = ""
@@ -21,12 +21,12 @@ class SelectorTerms(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
     @property
     def subject(self) -> str:
-        """The key of the cached observation; equal selectors have equal keys."""
+        """The key under which the discovery result is cached. Equal selectors have equal keys."""
         return msgspec.json.encode(self, order="sorted").decode()
 
 
 class Selection(msgspec.Struct, frozen=True, kw_only=True):
-    """The resolved resources, () where nothing matched. Images are sorted newest first."""
+    """What the selectors matched in the cloud account. Images are sorted newest first."""
 
     subnets: tuple[Subnet, ...] = ()
     security_groups: tuple[SecurityGroup, ...] = ()
@@ -46,7 +46,7 @@ def template_selectors(template: AWSNodeTemplate) -> SelectorTerms:
 
 
 def selection_from_status(template: AWSNodeTemplate) -> Selection | None:
-    """Return the discovery result stored in a template's status, None before the first."""
+    """Return the discovery result stored in a template's status, or None if there is none yet."""
     status = template.status
     if status.subnets is None:
         return None

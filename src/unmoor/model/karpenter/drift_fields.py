@@ -1,7 +1,7 @@
-"""The drift class of each Provisioner and AWSNodeTemplate field (R12, R13).
+"""How each Provisioner and AWSNodeTemplate field causes drift (R12, R13).
 
-Static: Machines drift when the field changes, never because a node or instance was edited. Dynamic:
-the field allows several values, so a Machine's actual value is compared with those allowed now.
+Static: Machines drift when the field changes, never because a node or instance was edited.
+Dynamic: the field allows several values, and a Machine drifts when its own is no longer one.
 Behavioural: the field configures the controller and never causes drift.
 """
 

@@ -27,11 +27,11 @@ from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.resources import Quantities
 
 VERSION = "unmoor-3-"
-"""Increment whenever the hash of an unchanged spec changes."""
+"""The prefix of every hash. Increment it whenever the hash of an unchanged spec changes."""
 DIGITS = 16
-"""64 bits, which is enough against accidental collisions."""
+"""A hash has this many hex digits. 64 bits are enough against accidental collisions."""
 MAX_SHOWN_CHARS = 120
-"""Longer fields are recorded as their digest."""
+"""``serialize_fields`` stores a digest in place of a longer value."""
 REDACTED_FIELDS = frozenset({"userData"})
 METADATA_DEFAULTS = {
     "httpEndpoint": "enabled",
@@ -155,7 +155,10 @@ def _normalize_kubelet(kubelet: KubeletConfiguration | None) -> dict[str, Any]:
 
 
 def _normalize_amounts(quantities: Quantities) -> dict[str, str]:
-    """Keep invalid quantities as written. Use strings, as an amount may be too large for JSON."""
+    """Return each quantity in nano units, or unchanged if it is invalid.
+
+    The results are strings, because an amount may be too large for a JSON number.
+    """
     return {
         name: str(quantity.parse(value) if quantity.is_quantity(value) else value)
         for name, value in quantities.items()

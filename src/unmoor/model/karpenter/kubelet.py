@@ -24,7 +24,7 @@ MAX_PERCENT = 100
 
 
 class KubeletConfiguration(Struct):
-    """Kubelet arguments. Quantities, percentages and durations are kept as written."""
+    """Kubelet arguments. Quantities, percentages and durations are not parsed."""
 
     cluster_dns: tuple[str, ...] = field(default=(), name="clusterDNS")
     container_runtime: str | None = None

@@ -20,10 +20,13 @@ MACHINE_LAUNCHED = "MachineLaunched"
 MACHINE_REGISTERED = "MachineRegistered"
 MACHINE_INITIALIZED = "MachineInitialized"
 READY = "Ready"
-"""True only when all LIFECYCLE_CONDITIONS are."""
+"""This condition is True only when all LIFECYCLE_CONDITIONS are."""
 MACHINE_DRIFTED = "MachineDrifted"
 MACHINE_EMPTY = "MachineEmpty"
-"""Its lastTransitionTime starts the emptiness TTL and changes only with its status (R5)."""
+"""The emptiness TTL counts from this condition's lastTransitionTime.
+
+That time changes only when the condition's status does (R5).
+"""
 MACHINE_EXPIRED = "MachineExpired"
 
 LIFECYCLE_CONDITIONS = (MACHINE_LAUNCHED, MACHINE_REGISTERED, MACHINE_INITIALIZED)
@@ -31,7 +34,7 @@ LIFECYCLE_CONDITIONS = (MACHINE_LAUNCHED, MACHINE_REGISTERED, MACHINE_INITIALIZE
 
 
 class MachineResources(Struct):
-    """The total requests of the pods that a Machine is launched for; quantities as written."""
+    """The total requests of the pods that a Machine is launched for, as unparsed quantities."""
 
     requests: dict[str, str | int | float] = field(default_factory=dict)
 
@@ -56,7 +59,7 @@ class MachineSpec(Struct):
 
 
 class MachineStatus(Struct):
-    """The observed state of a Machine; quantities as written."""
+    """The observed state of a Machine. Quantities are not parsed."""
 
     node_name: str = ""
     provider_id: str = field(default="", name="providerID")
@@ -102,7 +105,7 @@ class Machine(Object):
 
     @property
     def provider_id(self) -> str:
-        """The instance, ``scheme://...``; "" before the launch, which matches nothing (N15)."""
+        """The instance's provider ID. Before the launch it is "", which matches no node (N15)."""
         return self.status.provider_id
 
     @property
@@ -111,7 +114,7 @@ class Machine(Object):
 
     @property
     def launch_token(self) -> str:
-        """The token of the current launch attempt, "" before the first."""
+        """The idempotency token of the current launch attempt, or "" before the first attempt."""
         number = self.metadata.annotations.get(names.LAUNCH_ATTEMPT, "")
         return f"{self.uid}-{number}" if number else ""
 
@@ -141,14 +144,15 @@ class Machine(Object):
 
     @property
     def replacement_for(self) -> str:
-        """The name of the running command that created it, otherwise ""."""
+        """The name of the unfinished Disruption that created this Machine, or ""."""
         return self.metadata.annotations.get(names.REPLACEMENT_FOR, "")
 
     @property
     def replacement_since(self) -> float:
-        """Its creation time (Unix seconds) if it is a replacement, otherwise 0.
+        """The creation time in Unix seconds if this Machine is a replacement, otherwise 0.
 
-        Used as a tie-breaker before the name, since a plan cannot predict a replacement's name.
+        Sorting breaks ties by this before the name, since a plan cannot predict a replacement's
+        name.
         """
         created = self.metadata.creation_timestamp
         is_replacement = names.REPLACEMENT in self.metadata.annotations
@@ -161,7 +165,7 @@ class Machine(Object):
 
     @property
     def converted_from(self) -> str:
-        """What its node belongs to in a plan: "NodePool" or "NodeGroup"; "" for a real Machine."""
+        """The source of a Machine converted for a plan: "NodePool" or "NodeGroup". Otherwise ""."""
         return self.metadata.annotations.get(names.CONVERTED_FROM, "")
 
     @property

@@ -36,17 +36,21 @@ WINDOWS_BUILDS = {
 class ImportedNodeClass(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"
 ):
-    """Properties of a pool's new nodes that a plan's input adds to its node template.
+    """What a plan's input says about a pool's new nodes, beyond what a node template can hold.
 
-    Stored as JSON in an annotation of the in-memory Provisioner, so that replays see it too.
+    It is stored as JSON in an annotation of the in-memory Provisioner, so that the controllers also
+    see it when the input is replayed in the simulator.
     """
 
     problem: str = ""
-    """Why the node class launches nothing."""
+    """Why the node class cannot launch nodes, or "" if it can."""
     is_trusted: bool = False
-    """The node template is converted or was not read, so it is neither required nor validated."""
+    """Whether to skip checking that the node template exists and is valid.
+
+    It is set when the template was converted from another kind, or was not read.
+    """
     selection: Selection | None = None
-    """Subnets and images as of the input; they take the place of discovery."""
+    """The subnets and images listed in the input. They are used instead of querying the cloud."""
     instance_store_policy: str = ""
     root_device: str = ""
     disk_bytes: int = 0
@@ -55,11 +59,16 @@ class ImportedNodeClass(
     is_auto_mode: bool = False
     has_pod_eni: bool = False
     allocatable: dict[str, dict[str, int]] = {}
-    """By instance type, as the pool's own nodes report it."""
+    """The allocatable resources that the pool's existing nodes report, by instance type."""
     volume_limits: dict[str, dict[str, int]] = {}
-    """By instance type and driver, from the pool's CSINodes; a replay's new nodes report them."""
+    """The attach limits in the pool's CSINodes, by instance type and driver.
+
+    Nodes launched during a simulated replay report the same limits.
+    """
     sizing: str = ""
-    """``NodeClass.sizing`` when ``allocatable`` was measured."""
+    """The value of ``NodeClass.sizing`` at the time that ``allocatable`` was read from the
+    nodes.
+    """
 
 
 class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
@@ -127,9 +136,10 @@ def from_template(
 
 
 def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None) -> NodeClass:
-    """Convert a Provisioner with its referenced or inline node template.
+    """Return the NodeClass of a Provisioner and its referenced or inline node template.
 
-    When the AMI family does not name the operating system, the pool's requirements do.
+    If the AMI family does not imply an operating system, it is taken from the Provisioner's labels
+    and requirements.
     """
     node_class = from_template(template, provisioner.spec.kubelet_configuration)
     imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))

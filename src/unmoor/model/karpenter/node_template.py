@@ -44,7 +44,7 @@ class MetadataOptions(Struct):
 
 
 class BlockDevice(Struct):
-    """An EBS volume; the size as written."""
+    """An EBS volume. Its size is not parsed."""
 
     delete_on_termination: bool | None = None
     encrypted: bool | None = None
@@ -104,7 +104,7 @@ class AMI(Struct):
 
 
 class AWSNodeTemplateStatus(Struct):
-    """What the selectors resolved to; None means "not resolved yet", () means "to nothing"."""
+    """What the selectors matched. None means not resolved yet, and () that nothing matched."""
 
     subnets: tuple[Subnet, ...] | None = None
     security_groups: tuple[SecurityGroup, ...] | None = None

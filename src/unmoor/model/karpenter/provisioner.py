@@ -20,7 +20,7 @@ from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.model.validation import ErrorList, FieldError
 
 ACTIVE = "Active"
-"""The condition that it is valid and usable. While False, nothing is launched for it."""
+"""The condition that says a Provisioner is valid and usable. While False, it launches nothing."""
 MIN_WEIGHT = 1
 MAX_WEIGHT = 100
 MAX_TTL_S = 2**63 // 10**9
@@ -36,13 +36,13 @@ class DeprovisioningPolicy(StrEnum):
 
 
 class Limits(Struct):
-    """How much capacity a provisioner may have in total; quantities as written."""
+    """The total capacity that a Provisioner's nodes may have, as unparsed quantities."""
 
     resources: dict[str, str | int | float] = field(default_factory=dict)
 
 
 class Consolidation(Struct):
-    """Whether its nodes may be consolidated; unset is off (R6)."""
+    """Whether a Provisioner's nodes may be consolidated. Unset means no (R6)."""
 
     enabled: bool | None = None
 
@@ -110,7 +110,7 @@ class Provisioner(Object):
 
     @property
     def converted_from(self) -> str:
-        """In a plan, its source: "NodePool" or "NodeGroup"; "" for a real Provisioner."""
+        """The source of a pool converted for a plan: "NodePool" or "NodeGroup". Otherwise ""."""
         return self.metadata.annotations.get(names.CONVERTED_FROM, "")
 
     @property
@@ -127,7 +127,7 @@ class Provisioner(Object):
 
     @property
     def node_labels(self) -> dict[str, str]:
-        """The labels of every node that it launches, its own name included."""
+        """The labels that every node of this Provisioner gets, including the provisioner name."""
         pairs = self.metadata.annotations.get(names.NODE_LABELS, "").split(",")
         converted = dict(pair.split("=", 1) for pair in pairs if "=" in pair)
         return {**converted, **self.spec.labels, names.PROVISIONER_NAME: self.name}

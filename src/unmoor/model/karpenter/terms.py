@@ -11,7 +11,11 @@ from unmoor.model import names
 
 
 class PoolTerms(NamedTuple):
-    """``noun`` is the kind within a sentence. The ``no_*`` phrases say that a method is off."""
+    """The words that messages use for a pool's kind and fields.
+
+    ``noun`` is the kind as written within a sentence. Each ``no_*`` phrase explains why a
+    disruption method is off for the pool.
+    """
 
     kind: str = "Provisioner"
     noun: str = "provisioner"

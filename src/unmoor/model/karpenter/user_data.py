@@ -16,8 +16,11 @@ _ERROR_POSITION = re.compile(r" \(at (line \d+, column \d+|end of document)\)$")
 
 @lru_cache(maxsize=256)
 def find_problem(ami_family: str, user_data: str) -> tuple[str, str] | None:
-    """Return problem and remedy. The launch checks the size again, with the generated parts."""
-    if ami_family == "Bottlerocket":  # Its size is unknown here: comments are not sent.
+    """Return (problem, remedy) for invalid user data, or None.
+
+    The launch checks the size again, after it has added the generated bootstrap parts.
+    """
+    if ami_family == "Bottlerocket":  # Comments are stripped later, so the size is unknown.
         try:
             tomllib.loads(user_data)
         except (ValueError, RecursionError) as error:
@@ -28,6 +31,6 @@ def find_problem(ami_family: str, user_data: str) -> tuple[str, str] | None:
 
 
 def describe_toml_error(error: Exception) -> str:
-    """Keep only the position of the parser's message, which can quote the document."""
+    """Describe a TOML error by its position only, as the parser's message may quote secrets."""
     position = match[0] if (match := _ERROR_POSITION.search(str(error))) else ""
     return f"spec.userData is not valid TOML{position}, which Bottlerocket requires"

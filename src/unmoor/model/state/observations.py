@@ -17,11 +17,11 @@ from unmoor.model.moment import Moment
 T = TypeVar("T")
 
 MAX_RETRY_AFTER_S = 60.0
-"""Caps a server's Retry-After."""
+"""A longer Retry-After from a server is shortened to this."""
 
 
 class QueryKind(StrEnum):
-    """The kinds of query. Each is documented as subject -> result."""
+    """The kinds of query. Each docstring reads "what is asked about -> the stored result"."""
 
     INSTANCE = "instance"
     """Provider ID -> CloudInstance, or a NOT_FOUND problem."""
@@ -36,39 +36,44 @@ class QueryKind(StrEnum):
     EVICTION = "eviction"
     """Pod UID -> True if the eviction was accepted."""
     WRITE = "write"
-    """Object UID -> the problem if the last write was rejected, otherwise True. Absent for pods,
-    and until the first rejection.
+    """Object UID -> the problem if its last write was rejected, otherwise True.
+
+    Nothing is stored for pods, or until a write is first rejected.
     """
     CREATION = "creation"
-    """Owner UID -> the problem if the last create for it was rejected, otherwise True. Absent until
-    the first rejection.
+    """Owner UID -> the problem if creating an object for it was last rejected, otherwise True.
+
+    Nothing is stored until the first rejection.
     """
     PODS = "pods"
-    """Node name -> monotonic start time of the live list; the pods are in the View."""
+    """Node name -> when the uncached list of its pods began (monotonic). The View has the pods."""
     NODES = "nodes"
-    """"all" -> monotonic start time of the live list; the nodes are in the View."""
+    """The word "all" -> when the uncached list of nodes began (monotonic). The View has them."""
     INSTANCE_TYPES = "instance-types"
     """Provider scheme -> tuple of InstanceType."""
     SELECTION = "selection"
     """``SelectorTerms.subject`` -> Selection."""
     UNAVAILABLE_OFFERING = "stock-out"
-    """``str(OfferingName)`` -> its consecutive insufficient-capacity errors. Absent until the
-    first.
+    """``str(OfferingName)`` -> the number of insufficient-capacity errors in a row.
+
+    Nothing is stored until the first such error.
     """
     CAPACITY = "capacity"
-    """Owner UID -> an INSUFFICIENT_CAPACITY problem if its last launch had one, otherwise True.
-    Absent until the first such error.
+    """Owner UID -> the problem if its last launch failed for lack of capacity, otherwise True.
+
+    Nothing is stored until the first such error.
     """
     REGISTRATION_FAILURES = "no-show"
-    """Provisioner version and ``str(OfferingName)`` -> consecutive Machines that did not come up.
-    Recorded locally.
+    """Provisioner version and ``str(OfferingName)`` -> how many Machines in a row did not come up.
+
+    The controller records this itself, without a query.
     """
     NOMINATION = "nomination"
-    """``str(Ref)`` of a node or Machine -> keys of the pods nominated to it. Recorded locally."""
+    """``str(Ref)`` of a node or Machine -> the keys of the pods that unmoor nominated to it."""
     DESTINATION = "destination"
-    """UID of a pod on a node with a spot warning -> Ref of its planned node or Machine."""
+    """UID of a pod whose node has a spot warning -> Ref of the node or Machine planned for it."""
     ASSUMED_CONDITIONS = "supposed"
-    """Machine UID -> the conditions that it would have. Recorded locally, in observe mode."""
+    """Machine UID -> the conditions that observe mode would have written to the Machine."""
     MESSAGES = "messages"
     """Queue name -> number of messages received; each is stored under INTERRUPTION."""
     SCHEDULED_EVENTS = "scheduled-events"
@@ -84,7 +89,7 @@ API_SERVER_QUERIES = frozenset((QueryKind.OBJECT, QueryKind.PODS, QueryKind.NODE
 
 
 class ProblemKind(StrEnum):
-    """Why a request failed. The interpreter maps every port error to one of these."""
+    """Why a request failed. The interpreter maps every API or cloud error to one of these."""
 
     NOT_FOUND = "not-found"
     CONFLICT = "conflict"
@@ -104,7 +109,7 @@ class ProblemKind(StrEnum):
 class Problem(msgspec.Struct, frozen=True):
     """A failed request, with the server's message and Retry-After.
 
-    ``unavailable_offerings``: those that the cloud reported as out of capacity.
+    ``unavailable_offerings`` are the offerings that the cloud reported as out of capacity.
     """
 
     kind: ProblemKind
@@ -113,7 +118,10 @@ class Problem(msgspec.Struct, frozen=True):
     retry_after_s: float | None = None
     unavailable_offerings: tuple[OfferingName, ...] = ()
     keeps_token: bool = False
-    """A launch failed before the cloud checked its token."""
+    """Whether a launch must be retried with the same idempotency token.
+
+    It failed before the cloud checked the token, so an earlier call may have succeeded.
+    """
 
 
 class Observation(msgspec.Struct, Generic[T], frozen=True):
@@ -124,7 +132,7 @@ class Observation(msgspec.Struct, Generic[T], frozen=True):
     problem: Problem | None = None
     started_at: float | None = None
     previous: T | None = None
-    """For a SELECTION: the last result before this observation, if there was one."""
+    """The last successful result before this one, if any. It is set only for SELECTION queries."""
 
     def with_previous(self, earlier: Observation[T] | None) -> Observation[T]:
         if earlier is None:

@@ -1,7 +1,8 @@
 """The View: all objects, their indexes, the settings and the observations at one instant.
 
-Every decision reads a View. The Store is the live one and hands out frozen snapshots; index entries
-are tuples that are replaced, never mutated. ``View.from_objects`` builds one for tests and plans.
+Every decision reads a View. The Store is the live View, and hands out frozen snapshots of itself.
+Snapshots can share index entries, because those are tuples that are replaced, never mutated.
+``View.from_objects`` builds a View for tests and plans.
 
 Readers must not modify a View. The underscored write methods are for the Store only.
 """
@@ -40,10 +41,12 @@ AnyTable: TypeAlias = VersionedTable[K, V] | TableSnapshot[K, V]
 
 
 class OperatorIdentity(msgspec.Struct, frozen=True):
-    """The cluster name and provider ``scheme`` ("" if none), which determine ownership.
+    """Which cluster and cloud this unmoor process manages, and how it was started.
 
-    ``is_observing``: observe mode, which changes nothing. ``namespace`` and ``settings_name``
-    locate the settings ConfigMap.
+    ``cluster`` and ``scheme`` decide which Machines and nodes it manages. ``scheme`` is the prefix
+    of the cloud's provider IDs, such as "aws", or "" without a cloud provider. ``is_observing``
+    means that decisions are only reported, not executed. ``namespace`` and ``settings_name`` locate
+    the settings ConfigMap.
     """
 
     cluster: str = ""
@@ -105,7 +108,7 @@ INDEXES: tuple[Index, ...] = (
     Index("nodes_by_provider_id", "Node", lambda node: _non_empty(node.spec.provider_id)),
     Index("nodes_by_disruption", "Node", lambda node: _non_empty(node.disruption)),
     Index("machines_by_provider_id", "Machine", lambda machine: _non_empty(machine.provider_id)),
-    Index("machines_by_claim", "Machine", lambda machine: machine.provider_ids),
+    Index("machines_by_instance", "Machine", lambda machine: machine.provider_ids),
     Index("machines_by_instance_id", "Machine", _index_instance_ids),
     Index("machines_without_instance", "Machine", _index_unlaunched),
     Index("machines_by_provisioner", "Machine", lambda m: _non_empty(m.provisioner_name)),
@@ -221,7 +224,10 @@ class View:
         return self._lookup("nodes_by_disruption", "Node", disruption)
 
     def disruptions_excluding(self, node_uid: str) -> tuple[Disruption, ...]:
-        """The Disruptions that excluded this node for a reason that starts a cooldown."""
+        """The Disruptions that dropped this node for a reason that delays disrupting it again.
+
+        Examples are a user's uncordon and a failed replacement; see ``ExclusionReason``.
+        """
         return self._lookup("disruptions_by_cooldown_uid", "Disruption", node_uid)
 
     def machines_by_provider_id(self, provider_id: str) -> tuple[Machine, ...]:
@@ -229,9 +235,13 @@ class View:
             self._lookup("machines_by_provider_id", "Machine", provider_id) if provider_id else ()
         )
 
-    def machines_claiming(self, provider_id: str) -> tuple[Machine, ...]:
-        """The Machines that have or are linked to this provider ID: normally one."""
-        return self._lookup("machines_by_claim", "Machine", provider_id) if provider_id else ()
+    def machines_for_instance(self, provider_id: str) -> tuple[Machine, ...]:
+        """The Machines that refer to the instance with this provider ID. Normally there is one.
+
+        A Machine refers to it in ``status.providerID``, or in the ``karpenter.sh/linked``
+        annotation, which names an existing instance to adopt.
+        """
+        return self._lookup("machines_by_instance", "Machine", provider_id) if provider_id else ()
 
     def machines_with_instance_id(self, instance: str) -> tuple[Machine, ...]:
         return self._lookup("machines_by_instance_id", "Machine", instance) if instance else ()
@@ -239,11 +249,11 @@ class View:
     def machines_without_instance(self) -> tuple[Machine, ...]:
         return self._lookup("machines_without_instance", "Machine", "")
 
-    def is_claimed(self, provider_id: str) -> bool:
-        return self._indexes["machines_by_claim"].get(provider_id) is not None
+    def has_machine_for(self, provider_id: str) -> bool:
+        return self._indexes["machines_by_instance"].get(provider_id) is not None
 
     def machine_for_node(self, node: Node) -> Machine | None:
-        """The machine behind a node, None when there is none or more than one."""
+        """The Machine with this node's provider ID, or None if there is none or more than one."""
         machines = self.machines_by_provider_id(node.provider_id)
         return machines[0] if len(machines) == 1 else None
 
@@ -254,7 +264,7 @@ class View:
         return self._lookup("pdbs_by_namespace", "PodDisruptionBudget", namespace)
 
     def candidate_pdbs(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
-        """A superset of the PDBs that select a pod, sorted by name."""
+        """The PDBs that may select a pod, sorted by name. The caller must check their selectors."""
         index, namespace = self._indexes["pdbs_by_label"], pod.namespace
         entries = [(namespace, "", "")]
         entries += [(namespace, key, value) for key, value in pod.metadata.labels.items()]
@@ -266,7 +276,7 @@ class View:
         return self._lookup("attachments_by_node", "VolumeAttachment", node_name)
 
     def claims_by_volume(self, volume: str) -> tuple[PersistentVolumeClaim, ...]:
-        """The claims that name a volume; at most one of them is bound to it."""
+        """The PVCs whose ``spec.volumeName`` is this volume. At most one of them is bound to it."""
         return self._lookup("claims_by_volume", "PersistentVolumeClaim", volume)
 
     def observation(self, query_kind: QueryKind, subject: str) -> Observation[Any] | None:
@@ -287,10 +297,10 @@ class View:
         return {key: failure.problem for key, failure in self._undecodable[resource.kind].items()}
 
     def unreadable_pods_on(self, node_name: str) -> tuple[tuple[Key, str], ...]:
-        """The undecodable pods on a node that ``pods_on`` omits, with their decode errors.
+        """The pods on a node that failed to decode and that ``pods_on`` omits, as (key, error).
 
-        Nothing else is known about them. A pod that was decodable on this node before is in
-        ``pods_on``.
+        Nothing else is known about them. If an earlier version of a pod on this node did decode,
+        ``pods_on`` returns that version instead.
         """
         pods = self._objects["Pod"]
         errors = (
@@ -391,7 +401,7 @@ def _as_snapshot(table: AnyTable[K, V]) -> TableSnapshot[K, V]:
 
 
 def _insert_sorted(keys: tuple[Key, ...], key: Key) -> tuple[Key, ...]:
-    """Bisect, since an owner may have thousands of pods."""
+    """Insert a key by binary search, since an index entry may hold thousands of pods."""
     position = bisect_left(keys, key)
     return (*keys[:position], key, *keys[position:])
 

@@ -4,8 +4,9 @@ Copying 150,000 entries would block the event loop for tens of milliseconds. A `
 instead reads the live table and overlays the old values of the keys that have changed since. The
 table records those values in every snapshot that is still referenced.
 
-A snapshot may be read on another thread. Each dict operation is atomic, and ordering does the rest:
-readers check the table and then the overlay; the writer updates the overlay and then the table.
+A snapshot may be read on another thread without a lock. That is safe because each dict operation is
+atomic, and because readers check the table before the overlay, while the writer updates the overlay
+before the table.
 
 Only one thread may write, and only through ``put`` and ``remove``.
 """

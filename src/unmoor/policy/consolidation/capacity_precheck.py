@@ -32,7 +32,9 @@ class NodeCapacity(NamedTuple):
 
     @property
     def capacity_lost(self) -> ResourceVector:
-        """Free capacity that the cluster loses with this node: its pods plus its headroom."""
+        """The spare capacity that removing this node costs: the requests of its pods plus its own
+        free capacity.
+        """
         return add_vectors(self.used, self.free)
 
 
@@ -44,7 +46,9 @@ class ReplacementOption(NamedTuple):
 
 
 class CapacityPrecheck:
-    """Capacity totals, computed once per search."""
+    """Checks node sets against the cluster's total free capacity, which it computes once per
+    search.
+    """
 
     def __init__(self, simulation: SchedulingSimulation, candidates: Iterable[Candidate]) -> None:
         free = simulation.get_total_free(TRACKED_RESOURCES)

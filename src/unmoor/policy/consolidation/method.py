@@ -58,7 +58,7 @@ UNCONSOLIDATABLE = "Unconsolidatable"
 CAPACITY_REASONS = frozenset(
     {Reason.PODS_UNSCHEDULABLE, Reason.TOO_MANY_REPLACEMENTS, Reason.NOT_CHEAPER}
 )
-"""Reasons that may clear once a starting node is initialized (T022)."""
+"""Rejection reasons that may no longer apply once a starting node is initialized (T022)."""
 UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
 
@@ -92,7 +92,7 @@ def propose(ctx: DisruptionContext) -> Proposal:
     if isinstance(empty_removal, Removal) and not empty_removal.is_replacement:
         saving = empty_removal.saving_usd_per_h
         return build_proposal(scan, empty_removal.nodes, "empty", empty_removal.plan, saving)
-    # Otherwise, some of the empty nodes are needed for pending pods.
+    # If the empty nodes cannot all be deleted, some of them are needed for pending pods.
     others = [candidate for candidate in ordered if candidate.pods]
     scan, non_empty = budget_accounting.select_within_budgets(
         ctx, scan, others, budgets.UNDERUTILIZED, empty
@@ -273,7 +273,7 @@ def _relabel_verdict(verdict: Verdict) -> Verdict:
 def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
     verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
     if rejection.reason is Reason.TYPES_UNKNOWN:
-        return verdict  # happens briefly after startup and is not specific to this node
+        return verdict  # No event: this is brief after startup, and not specific to this node.
     return msgspec.structs.replace(
         verdict,
         event=UNCONSOLIDATABLE,

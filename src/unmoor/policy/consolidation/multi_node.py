@@ -25,9 +25,13 @@ from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate
 
 MIN_NODES = 2
 PRICE_DIGITS = 6
-"""Smaller differences in USD are rounding errors."""
+"""Savings in USD are compared to this many decimal places. Smaller differences are rounding
+errors.
+"""
 MAX_PLACEMENTS = 60_000
-"""Pod placements per pass for the subset searches, and again for the binary search."""
+"""The subset searches together may simulate this many pod placements per pass, and so may the
+binary search.
+"""
 
 
 def _allow_all(_: Removal) -> bool:

@@ -1,12 +1,12 @@
 """Greedy search for the node set that saves the most, with at most one replacement.
 
-Free capacity is the scarce resource, so nodes are ranked by price per unit of capacity lost,
-emptier ones first. The search starts with as many as the capacity precheck allows. It then drops
-the lowest-ranked nodes with unschedulable pods until all pods fit, and finally retries the nodes
-that were left out.
+Free capacity is the scarce resource, so nodes are ranked by their price per unit of capacity that
+their removal costs, emptier ones first. The search starts with as many nodes as the capacity
+precheck allows. It then drops the lowest-ranked nodes with unschedulable pods until all pods fit,
+and finally retries the nodes that were left out.
 
 A replacement is in one zone, and pods with zonal spread or volumes cannot change zones, so the
-search with a replacement runs per zone. It stops when the work budget is spent.
+search with a replacement runs per zone. Every search stops when its ``WorkBudget`` is used up.
 """
 
 from __future__ import annotations
@@ -31,15 +31,19 @@ from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSim
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate
 
 FILL_WEIGHT = 0.5
-"""A full node ranks this much lower than an empty one, because its pods must move."""
+"""A full node's score is lower than an empty one's by this fraction, because its pods must move."""
 INITIAL_GROW_BATCH = 8
-"""Number of nodes first tried in addition to a feasible set."""
+"""The number of nodes that the search first tries to add to a set that can already be removed."""
 MAX_GROW_PLACEMENTS = 30_000
-"""Pod placements for growing a set. With hundreds of nodes, the next command adds the rest."""
+"""The most pod placements simulated while adding nodes to a set. Nodes that are missed go into the
+next command.
+"""
 MAX_MOVED_PODS = 3_000
-"""Pods that one set may move. Smaller sets also fail faster in simulation."""
+"""The most pods that a search's initial node set may move. Smaller sets also fail faster in
+simulation.
+"""
 SCORING_COST_FACTOR = 2
-"""Cost of placing a pod with default scoring, relative to bin packing."""
+"""Placing a pod with kube-scheduler's scoring costs this many times as much as bin packing it."""
 SHRINK_GROWTH = 1.5
 """After each failed attempt, this many times more capacity is dropped from the set."""
 
@@ -51,7 +55,9 @@ class WorkBudget:
         self.remaining = placements
 
     def spend(self, nodes: Iterable[Candidate], factor: int = 1) -> bool:
-        """Charge one simulation, weighted by ``factor``. Return False if the budget is spent."""
+        """Deduct the pods of these nodes, times ``factor``. Return False if that exceeds the
+        budget.
+        """
         self.remaining -= factor * sum(len(candidate.pods) for candidate in nodes)
         return self.remaining >= 0
 
@@ -175,7 +181,8 @@ class _SubsetSearch:
             for pod in pods:
                 missing = add_vectors(missing, to_vector(self._simulation.get_requests(pod)))
         missing = tuple(int(amount * shrink_factor) for amount in missing)
-        # Pods that fit not even on a new machine lack more than capacity: drop half their nodes.
+        # If a pod does not even fit on a new machine, capacity is not the problem. Drop half of the
+        # nodes that have such pods.
         stuck = sum(any(pod.key in unschedulable for pod in pods) for _, pods in unplaced_by_node)
         dropped: list[Candidate] = []
         for node, pods in reversed(unplaced_by_node):

@@ -35,7 +35,7 @@ def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment)
 
 
 MIN_LAUNCH_FAILURES = 2
-"""Consecutive commands with failed replacements before a provisioner backs off."""
+"""A provisioner backs off after its replacements have failed in this many consecutive commands."""
 
 
 def check_launch_backoff(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:

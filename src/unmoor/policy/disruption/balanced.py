@@ -1,8 +1,8 @@
-"""Balanced consolidation: weighs savings against disruption. Off by default (R9).
+"""Balanced consolidation: weighs savings against disruption. It is off by default (R9).
 
 A command saves a fraction of a provisioner's cost and disrupts a fraction of its pods, weighted by
-eviction cost. It is rejected if the ratio of the two is below 1 / ``unmoor.balanced``. Nodes
-without such pods always pass.
+eviction cost. It is rejected if the first fraction divided by the second is below 1 /
+``unmoor.balanced``. Nodes with no pod of positive eviction cost always pass.
 """
 
 from __future__ import annotations
@@ -30,7 +30,9 @@ class BalanceWeight(msgspec.Struct):
 
 
 def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: float | None) -> str:
-    """Return why the saving does not justify the disruption, or "" if it does or is off."""
+    """Return why the saving does not justify the disruption, or "" if it does or
+    ``unmoor.balanced`` is unset.
+    """
     factor, simulation = ctx.view.settings.balanced_factor, ctx.simulation
     if factor is None or simulation is None:
         return ""
@@ -76,7 +78,9 @@ def _get_candidate_weights(
 def _get_total_weights(
     ctx: DisruptionContext, simulation: SchedulingSimulation
 ) -> Mapping[str, BalanceWeight]:
-    """Sum over all managed nodes, whether or not they are candidates."""
+    """Return the price and eviction cost of each provisioner's initialized managed nodes,
+    candidates or not.
+    """
     if ctx.balance_totals is None:
         view, weights = ctx.view, dict[str, BalanceWeight]()
         timeouts = pods.get_stuck_timeouts(view)

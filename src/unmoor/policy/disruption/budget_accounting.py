@@ -1,10 +1,11 @@
 """Applies disruption budgets and concurrency limits to candidates.
 
-A pass covers either the nodes that are acted on or the observed ones, never both.
+It also filters candidates by observe mode: a disruption pass covers either the nodes that are
+really disrupted or those that are only observed, never both.
 
 A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
-NotReady consume them, whatever the cause. The limits in the settings count only the command's nodes
-and those already deleted or in a command.
+NotReady consume them, whatever the cause. The concurrency limits in the settings count the same
+nodes, except those that are merely NotReady.
 """
 
 from __future__ import annotations
@@ -47,9 +48,10 @@ def select_within_budgets(
     reason: str,
     already_selected: Iterable[Candidate] = (),
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
-    """Select, in order, the nodes that budgets allow together. The others get a verdict.
+    """Select, in order, the nodes that budgets allow together. The others get a blocking verdict.
 
-    ``reason`` is the budget reason. ``already_selected`` may join the same command.
+    ``reason`` is a reason that budgets can list, such as ``Drifted``. The ``already_selected``
+    nodes may join the same command, so they consume budgets first.
     """
     scan, eligible = _filter_by_mode(ctx, scan, ordered)
     if not _is_limited(ctx, eligible):
@@ -199,7 +201,10 @@ def _filter_by_mode(
 def _check_mode(
     ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
 ) -> Verdict | None:
-    """Return a verdict if the node is outside this pass's observe mode."""
+    """Return a verdict if the node is in observe mode and this pass is not, or the reverse.
+
+    An observing pass also rejects nodes that are already part of an observed command.
+    """
     if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
         message = f"node {candidate.node.name} is already part of an observed command"
         return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)

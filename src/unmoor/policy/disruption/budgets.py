@@ -146,7 +146,7 @@ def get_next_allowed_time(
         )
         at = add_seconds(
             next(hits, at), duration.parse(active.duration) + 1
-        )  # the end is inclusive
+        )  # A window includes its end, so go one second past it.
     return None
 
 

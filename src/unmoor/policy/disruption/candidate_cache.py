@@ -1,7 +1,8 @@
-"""Per-node data that all disruption methods share within one pass.
+"""Per-node data that all disruption methods share within one pass over the cluster.
 
-An entry is reused in the next pass if the node has the same pod objects, none of them is
-terminating or has timed protection, and no PDB changed in their namespaces.
+A node's entry is reused in the next pass if it has the same pod objects, none of them is
+terminating or has a do-not-disrupt annotation with a duration, and no PDB changed in their
+namespaces.
 """
 
 from __future__ import annotations
@@ -83,7 +84,9 @@ class CandidateCache:
         self.nodes = [*filter(predicate, self.nodes)]
 
     def get_pdbs(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
-        """Return the PDBs that select a pod, cached by its shared labels object."""
+        """Return the PDBs that select a pod. Pods that share a labels object share the cached
+        result.
+        """
         key = (pod.metadata.namespace, id(pod.metadata.labels))
         if key not in self._pdbs:
             self._pdbs[key] = drain.get_pdbs(self.view, pod)

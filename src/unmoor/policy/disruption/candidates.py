@@ -43,7 +43,7 @@ REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
 """A method's eligibility test. It returns a non-blocking verdict if the node is eligible."""
 MAX_VERDICTS_PER_REASON = 3
-"""Caps the pods reported per node for the same reason."""
+"""The most pods that are reported as blocking one node for the same reason."""
 
 
 def scan_nodes(
@@ -208,7 +208,10 @@ def _check_node_state(
 
 
 def _get_reboot_deadline(view: View, node: Node, moment: Moment) -> str:
-    """Skip a rebooting node, but only for a limited time, since it may stay off."""
+    """Return until when a node that may be rebooting is skipped (RFC 3339), or "".
+
+    The time is limited, since the node may stay off.
+    """
     ready = find_condition(node.status.conditions, "Ready") if node.has_shutdown_taint else None
     since = ready.last_transition_time if ready else None
     limit_s = view.settings.timing.reboot_timeout_s
@@ -220,7 +223,10 @@ def _get_reboot_deadline(view: View, node: Node, moment: Moment) -> str:
 def _check_exclusion_cooldown(
     view: View, candidate: Candidate, method: Method, moment: Moment
 ) -> Verdict | None:
-    """Block a node that a recent command had to exclude, using the latest such command."""
+    """Return a blocking verdict if a recent command had to continue without this node.
+
+    That happens when a user uncordons the node or the API server rejects an update to it.
+    """
     node = candidate.node
     cooldown_s = view.settings.timing.uncordon_cooldown_s
     for command in view.disruptions_excluding(node.uid):
@@ -252,9 +258,10 @@ def _skipped_verdict(
 def _check_replacement_backoff(
     view: View, candidate: Candidate, method: Method, moment: Moment
 ) -> Verdict | None:
-    """Back off after a failed replacement of this node.
+    """Return a blocking verdict while this method backs off from a failed replacement of the node.
 
-    Empty nodes need no replacement, and other methods may choose a different one.
+    An empty node is not blocked, as it needs no replacement. Nor are other methods, which may
+    choose a different one.
     """
     timing, uid = view.settings.timing, candidate.node.uid
     failed = [

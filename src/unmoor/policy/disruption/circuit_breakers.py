@@ -64,7 +64,8 @@ def check_apply_only_mode(view: View) -> tuple[str, ...]:
 
 def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[OpenBreaker]:
     delay_s = view.settings.startup_delay_s
-    if moment.mono < started_at + delay_s:  # a constant message, so that it is one event
+    # The message has no countdown, so that repeats are merged into one event.
+    if moment.mono < started_at + delay_s:
         delay = format_duration(delay_s)
         yield OpenBreaker(
             f"disruption is on hold for {delay} after controller startup (unmoor.startupDelay)"
@@ -72,7 +73,9 @@ def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Itera
 
 
 def _check_not_ready(view: View) -> Iterator[OpenBreaker]:
-    """Nodes that are deleted or not yet initialized do not count."""
+    """Open the breaker if too many nodes are NotReady, not counting deleted or uninitialized
+    ones.
+    """
     initialized = [n for n in view.sorted(NODES) if not n.is_deleting and n.is_initialized]
     not_ready = tuple(node.name for node in initialized if not node.is_ready)
     max_ratio = view.settings.max_not_ready_ratio
@@ -103,7 +106,10 @@ def list_recent_failures(commands: Iterable[Disruption], count: int) -> list[Dis
 
 
 def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
-    """Stay open until a user deletes one of the failed Disruptions, or a replacement succeeds."""
+    """Open the breaker after too many consecutive failed replacements.
+
+    It stays open until a user deletes one of the failed Disruptions, or a replacement succeeds.
+    """
     max_failures = view.settings.max_consecutive_failures
     executed = (command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed)
     last = list_recent_failures(executed, max_failures)
@@ -116,9 +122,9 @@ def _check_failed_commands(view: View) -> Iterator[OpenBreaker]:
 
 
 def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[OpenBreaker]:
-    """Open while a pod that a command moved is unschedulable.
+    """Open the breaker while a pod that a command moved is unschedulable.
 
-    It closes at the latest one recovery timeout after that command ended (R3).
+    It closes at the latest ``timing.workloadRecoveryTimeout`` after that command ended (R3).
     """
     limit_s = view.settings.timing.workload_recovery_timeout_s
     for command in view.sorted(DISRUPTIONS):

@@ -63,16 +63,19 @@ class DisruptionContext:
         """Whether a method has used the simulation."""
         self._diagnosed_nodes = 0
         self.scores_left = MAX_SCORES_PER_PASS
-        """The remaining budget for drain simulations. After that, only bin packing is used."""
+        """How many more (pod, node) pairs drain simulations may score. After that, only bin packing
+        is used.
+        """
         self.balance_totals: Mapping[str, tuple[float, float]] | None = None
         """Cached total price and eviction cost per provisioner, for balanced consolidation."""
         self.cooldowns: tuple[WorkloadCooldown, ...] | None = None
         """Cached workload cooldowns."""
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
-        """Diagnose only the first few outcomes per pass in a large cluster; then name the pods.
+        """Return why the outcome's pods are unschedulable.
 
-        A diagnosis is much slower than the simulation.
+        A diagnosis is much slower than the simulation. In a large cluster, only the first few calls
+        of a pass get one, and later calls only name a pod.
         """
         nodes = len(self.view.all(NODES))
         if self._diagnosed_nodes and self._diagnosed_nodes + nodes > MAX_DIAGNOSED_NODES_PER_PASS:
@@ -82,12 +85,16 @@ class DisruptionContext:
 
     @property
     def is_search_throttled(self) -> bool:
-        """Whether a multi-node search that found nothing need not be repeated yet."""
+        """Whether it is too soon to repeat a multi-node search that found nothing."""
         throttle = self._simulator.throttles.get(self.is_observing)
         return throttle is not None and throttle.is_active(self.view, self.moment)
 
     def throttle_search(self, placements: int) -> None:
-        """Record the pod placements of an unsuccessful search, or 0 after a successful one."""
+        """Delay the next multi-node search according to the pod ``placements`` that a fruitless one
+        simulated.
+
+        Pass 0 after a successful search.
+        """
         self._simulator.throttles[self.is_observing] = compute_throttle(
             placements, self.view, self.moment
         )

@@ -1,9 +1,10 @@
 """Cooldowns that keep consolidation from moving a workload twice or undoing a replacement.
 
-A recently moved workload is not moved again by a replacement or, if configured, by a deletion.
-Deletions are also blocked if one of its pods was unschedulable after the move, since a machine was
-launched for it and the cycle would repeat. A replacement node is not replaced by an instance type
-that it replaced.
+A recently moved workload is not moved again by a command that launches a replacement. A delete-only
+command may move it, unless the settings forbid that or one of its pods was unschedulable after the
+last move. In that case a machine was launched for the pod, and the cycle would repeat.
+
+A node that recently replaced another is not itself replaced by that other node's instance type.
 """
 
 from __future__ import annotations

@@ -98,7 +98,7 @@ ORDERS: Mapping[str, Callable[[Candidate, Moment], SortKey]] = MappingProxyType(
 
 
 def _get_deletion_cost(pod: Pod) -> float:
-    """An invalid annotation counts as 0."""
+    """Return the pod's ``pod-deletion-cost`` annotation, or 0 if it is missing or invalid."""
     try:
         cost = float(pod.metadata.annotations.get(names.POD_DELETION_COST, "0"))
     except ValueError:

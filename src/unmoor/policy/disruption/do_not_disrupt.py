@@ -92,7 +92,10 @@ def has_timed_protection(pod: Pod) -> bool:
 
 
 def _check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
-    """As in Karpenter v1, a value other than "true" or a positive duration is ignored."""
+    """Return the pod's protection from ``do-not-disrupt``, if it has not expired.
+
+    As in Karpenter v1, a value other than "true" or a positive duration is ignored.
+    """
     value = pod.metadata.annotations.get(names.DO_NOT_DISRUPT)
     if value is None or (value != names.TRUE and _parse_seconds(value) <= 0):
         return None
@@ -103,7 +106,11 @@ def _check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
 
 
 def get_last_pod_event(machine: Machine, pods: Iterable[Pod] = ()) -> datetime | None:
-    """Return the latest of the recorded pod event, the initialization and these pods' starts."""
+    """Return the time from which ``consolidateAfter`` counts.
+
+    It is the latest of the Machine's last-pod-event annotation, its initialization, and the start
+    times of ``pods``.
+    """
     times = [machine.since(MACHINE_INITIALIZED), *(pod.status.start_time for pod in pods)]
     with suppress(KeyError, ValueError):
         times.append(

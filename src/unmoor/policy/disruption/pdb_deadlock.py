@@ -1,8 +1,8 @@
 """Detects drains that would deadlock on a PDB which currently allows evictions.
 
-A PDB recovers from an eviction when the replacement pod is ready, and a bare pod has no replacement
-(R69). Pods that tolerate the cordon may keep returning to the node, and can then only leave all at
-once (R1).
+After an eviction, a PDB allows the next one when the replacement pod is ready, but a pod without a
+controller (a bare pod) is never replaced (R69). Pods that tolerate the cordon may keep returning to
+the node, so their PDB must allow evicting all of them at once (R1).
 """
 
 from __future__ import annotations
@@ -34,7 +34,9 @@ def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[Po
 
 
 def filter_deadlock_free(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:
-    """Select, in order, the nodes that can be drained in one command."""
+    """Select, in order, the nodes that one command can drain together without deadlocking on a
+    PDB.
+    """
     at_risk = _get_pdb_keys((p for c in ordered for p in c.pods if _is_ready_bare_pod(p)), get_pdbs)
     selected, evicted = [], list[Pod]()
     for candidate in ordered:
@@ -46,7 +48,9 @@ def filter_deadlock_free(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> l
 
 
 def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, int]:
-    """Return the PDBs that block evicting these pods at once, and what each must allow."""
+    """Return the PDBs that forbid evicting all these pods at once, with the disruptions that each
+    would have to allow.
+    """
     pdbs = [pdb for pod in pods if pod.is_ready and not pod.is_deleting for pdb in get_pdbs(pod)]
     needed = Counter(pdb.key for pdb in pdbs)
     return {p.key: needed[p.key] for p in pdbs if p.status.disruptions_allowed < needed[p.key]}
@@ -55,7 +59,9 @@ def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, 
 def filter_safe_from_returning_pods(
     ordered: Sequence[Candidate], get_pdbs: PdbLookup
 ) -> list[Candidate]:
-    """Select the nodes whose drain ends even if all tolerating pods gather on one of them."""
+    """Select, in order, the nodes that can be drained together even if all their pods that tolerate
+    the cordon return to one of them.
+    """
     selected, tolerating = [], list[Pod]()
     for candidate in ordered:
         added = [pod for pod in candidate.pods if get_pdbs(pod) and tolerates_cordon(pod)]

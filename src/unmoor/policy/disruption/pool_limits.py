@@ -1,7 +1,7 @@
 """Checks commands against ``minValues``, ``limits.nodes`` and a node group's minimum size.
 
-Only Provisioners converted for a plan have these (docs/input.md). As for other limits, nodes are
-counted after the command.
+Only Provisioners that were converted from a NodePool or node group for a plan have these limits
+(docs/input.md). They apply to the number of nodes that the pool would have after the command.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from unmoor.policy.verdict import Reason
 MIN_SAVINGS_SETTING = "unmoor.minSavingsRatio"
 SPOT_TO_SPOT_SETTING = "unmoor.spotToSpot"
 MIN_SPOT_TO_SPOT_TYPES = 15
-"""Cheaper instance types required for spot-to-spot consolidation (R9)."""
+"""Spot-to-spot consolidation requires at least this many cheaper instance types (R9)."""
 
 
 class Removal(msgspec.Struct, frozen=True):
@@ -110,7 +110,8 @@ def evaluate_outcome(
         return RemovalRejection(
             Reason.LOW_SAVINGS_OR_COOLDOWN, message, {"setting": MIN_SAVINGS_SETTING}
         )
-    # Checked last: users read its end time as when the node is removed.
+    # Check the cooldown after the prices, because users expect the node to be removed when the
+    # reported cooldown ends.
     if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
         return rejection
     return _check_limits_and_balance(ctx, Removal(nodes, plan, price, saving))
@@ -205,7 +206,8 @@ def _take_cheapest_spot_types(
 ) -> list[str]:
     """Return the 15 cheapest types, or as many as minValues requires (R9).
 
-    The cloud may launch any of them, and a type outside the 15 would be replaced again.
+    The cloud may launch any listed type. A node of a type outside the cheapest 15 would have 15
+    cheaper alternatives, and be replaced again.
     """
     for count in range(MIN_SPOT_TO_SPOT_TYPES, len(ranked)):
         machine = msgspec.structs.replace(planned, instance_types=tuple(ranked[:count]))

@@ -43,12 +43,13 @@ MAX_THROTTLE_S = 300.0
 
 
 class SearchThrottle(msgspec.Struct, frozen=True):
-    """Delays a multi-node search that found nothing, until a monotonic time.
+    """Postpones the repeat of a multi-node search that found nothing. ``until`` is a monotonic
+    time.
 
     A result for hundreds of nodes depends on the whole cluster and cannot be cached, so the search
     is delayed in proportion to its work. Small clusters are searched in every pass. Single-node
-    consolidation still runs; if it finds a node, the multi-node search runs first anyway. Losing
-    the throttle only makes the search run sooner.
+    consolidation still runs; if it finds a node, the multi-node search runs despite the delay, in
+    case it finds a better command. Losing the throttle only makes the search run sooner.
     """
 
     until: float
@@ -73,7 +74,7 @@ def _get_fingerprint(view: View) -> tuple[object, ...]:
 
 
 MAX_VIEW_LAG = 200_000
-"""Caches for a view this many changes behind are dropped to free memory."""
+"""Caches built from a view that is more than this many changes old are dropped to free memory."""
 MAX_LISTED_FAILURES = 5
 """Number of unschedulable pods named in a message."""
 
@@ -285,7 +286,10 @@ class SchedulingSimulation:
         )
 
     def find_unremovable(self, nodes: Iterable[str]) -> dict[str, str]:
-        """Return nodes that certainly cannot be removed alone, with reasons. Not exhaustive."""
+        """Return the nodes that certainly cannot be removed, even alone, each with the reason.
+
+        This is a quick check: other nodes may be unremovable too.
+        """
         proofs = self._what_if.find_unremovable(nodes)
         return {name: _describe_failure(proof.pod, proof.failure) for name, proof in proofs.items()}
 
@@ -313,7 +317,7 @@ class SimulationCache:
         return self._first_pass_at
 
     def drop_stale_views(self, view: View) -> None:
-        """Drop caches of old views, since a frozen view retains every object replaced since."""
+        """Drop caches built from old views, which keep outdated versions of objects in memory."""
         oldest = view.version - MAX_VIEW_LAG
         if self._candidate_cache is not None and self._candidate_cache.view.version < oldest:
             self._candidate_cache = None
@@ -421,9 +425,10 @@ def _exclude_unready(state: ClusterState) -> ClusterState:
 def _get_extra_machines(
     plan: SchedulingResult, base: SchedulingResult, already_moved: Collection[Key]
 ) -> tuple[NewMachine, ...]:
-    """Return the machines that ``plan`` needs beyond ``base``, those with most new pods.
+    """Return the machines that ``plan`` needs in addition to those of ``base``.
 
-    Capacity needed by nodes that are already assumed removed is not charged to this removal.
+    ``base`` removes only the nodes that are already assumed removed, whose needs are not charged to
+    this removal. The machines returned are those with the most pods that are not ``already_moved``.
     """
     if _has_no_extra_cost(plan, base):
         return ()

@@ -78,7 +78,9 @@ class CandidateScan(msgspec.Struct, frozen=True):
         return tuple(result.candidate for result in self.results if result.candidate is not None)
 
     def with_verdicts(self, verdicts: Mapping[str, Verdict]) -> CandidateScan:
-        """Return the scan with these candidates, by node UID, rejected."""
+        """Return a copy in which the candidates in ``verdicts``, keyed by node UID, are
+        rejected.
+        """
         results = tuple(
             CandidateResult(verdicts[result.candidate.node.uid])
             if result.candidate is not None and result.candidate.node.uid in verdicts
@@ -100,8 +102,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     """Nodes to disrupt together.
 
     ``plan`` holds the pod placements and the replacements. ``saving_usd_per_h`` is None if a price
-    is unknown or the saving was not computed. ``cause`` is the reason without the saving, if the
-    reason states one.
+    is unknown or the saving was not computed. If the text of ``reason`` states a saving, ``cause``
+    is the same text without it.
     """
 
     method: Method
@@ -130,7 +132,8 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Proposal(msgspec.Struct, frozen=True):
-    """The methods' result. ``command`` is None if there is nothing to do.
+    """What the disruption methods propose in one pass. ``command`` is None if there is nothing to
+    do.
 
     ``eligible`` is the number of candidates for each method that ran.
     """

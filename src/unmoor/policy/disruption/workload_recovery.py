@@ -22,7 +22,9 @@ from unmoor.policy import pods
 
 
 class UnrecoveredWorkload(msgspec.Struct, frozen=True):
-    """An owner with fewer ready pods than before, and an unschedulable pod of it, if any."""
+    """A workload with fewer ready pods than before the command. ``unschedulable_pod`` names one
+    that fits nowhere, if any.
+    """
 
     owner: MovedOwner
     ready: int
@@ -55,7 +57,8 @@ def record_baseline(
             uid=owner.uid,
             ready=_count_ready(view, owner.uid),
         )
-        # Pods on a lost node may only appear unready. They are moved but not waited for.
+        # Pods on a NotReady node are marked unready even if they still run. Record their owner as
+        # moved even with no ready pod, which leaves nothing to wait for.
         is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
         if (moved.ready or is_lost) and not _is_finished(view, moved):
             owners[owner.uid] = moved
@@ -100,7 +103,10 @@ def _count_ready(view: View, uid: str) -> int:
 
 
 def get_desired_ready(view: View, owner: MovedOwner) -> int:
-    """Return the recorded ready count, capped by the owner's replicas; 0 if it is gone."""
+    """Return how many ready pods the owner needs to count as recovered.
+
+    That is its count before the command, capped by its current replicas, or 0 if it is gone.
+    """
     if owner.kind not in KINDS:
         return min(owner.ready, len(view.pods_owned_by(owner.uid)))
     controller = view.get(KINDS[owner.kind], owner.name, owner.namespace)

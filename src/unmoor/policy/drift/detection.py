@@ -1,14 +1,15 @@
 """Detects whether a machine has drifted, and how (R11).
 
-Static fields are compared first, then requirements, then the instance's image, security groups and
-subnet, then the static fields of the node template. All differences are reported, and the first
-sets the reason. A check that cannot be made (the cloud does not respond, a selector matches
-nothing, the node template is missing) is unknown, not drift, and an existing condition with that
-reason is kept.
+The provisioner's static (hashed) fields are compared first, then its requirements, then the
+instance's image, security groups and subnet, then the static fields of the node template. All
+differences are reported, and the first sets the reason. Sometimes a check cannot be made: the cloud
+does not respond, a selector matches nothing, or the node template is missing. The result is then
+unknown rather than drift, and an existing Drifted condition with that reason is kept.
 
-Cloud list calls are eventually consistent. A selector difference therefore counts only if two
-consecutive results show it and the second is newer than the launch. After a restart or an edit, the
-template's status serves as the first result.
+Cloud list calls are eventually consistent. A difference in image, security groups or subnet
+therefore counts only if two consecutive lookups of the template's selectors show it, and the second
+is newer than the launch. After a restart or an edit, the template's status serves as the first
+lookup.
 """
 
 from __future__ import annotations
@@ -54,7 +55,9 @@ class DriftDifference(msgspec.Struct, frozen=True):
 
 
 class DriftResult(msgspec.Struct, frozen=True):
-    """All differences in reason order, and why other reasons could not be checked."""
+    """The differences found, in the order of the checks. ``unknown`` says why other checks could
+    not be made.
+    """
 
     differences: tuple[DriftDifference, ...] = ()
     unknown: Mapping[DriftReason, str] = {}
@@ -65,7 +68,7 @@ class DriftResult(msgspec.Struct, frozen=True):
 
     @property
     def awaits_confirmation(self) -> bool:
-        """True when a difference was seen that does not count yet."""
+        """Whether a difference was seen that a second cloud lookup must still confirm."""
         return UNCONFIRMED in self.unknown.values()
 
     def is_undetermined(self, reason: str) -> bool:
@@ -109,7 +112,10 @@ def is_selection_pending(view: View, provisioner: Provisioner) -> bool:
 def _compare_requirements(
     machine: Machine, node: Node | None, provisioner: Provisioner
 ) -> Iterator[DriftDifference]:
-    """Check the labels of both Machine and Node (R11). Implicit defaults never drift (R6)."""
+    """Yield the provisioner's requirements that the Machine's or Node's labels violate (R11).
+
+    Only explicit requirements are checked, so implicit defaults never cause drift (R6).
+    """
     sources = [(f"machine {machine.name}", machine.metadata.labels)]
     if node is not None and node.is_initialized:
         sources.append((f"node {node.name}", node.metadata.labels))

@@ -1,8 +1,9 @@
-"""Static drift: compares a machine's recorded hashes with its provisioner and template.
+"""Static drift: compares a machine's recorded hashes with its provisioner and node template.
 
-A machine is annotated with the hashes of the static fields of both, and with the field values so
-that changes can be named. The annotations are written at creation. Missing or incompatible ones are
-backfilled, which is not drift (R15). Changes to nodes or instances are irrelevant here.
+Static fields are those whose every change counts as drift. At creation, a machine is annotated with
+their hashes, and with their values so that a change can be named. Annotations that are missing or
+have an older hash version are filled in from the current values, which is not drift (R15). Changes
+to nodes or instances are irrelevant here.
 """
 
 from __future__ import annotations
@@ -44,7 +45,11 @@ class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def is_drift_enabled(settings: Settings, machine: Machine) -> bool:
-    """Apply the feature gate. If it is unset, drift covers machines unmoor launched (R15)."""
+    """Return whether drift detection applies to the machine (R15).
+
+    The feature gate decides. If it is unset, drift covers the machines that unmoor launched and
+    those of NodePools.
+    """
     if settings.drift_enabled is not None:
         return settings.drift_enabled
     if machine.converted_from == names.FROM_NODE_POOL:
@@ -80,9 +85,9 @@ def build_hash_annotations(view: View, provisioner: Provisioner) -> dict[str, st
 def get_missing_annotations(
     view: View, machine: Machine, provisioner: Provisioner
 ) -> dict[str, str]:
-    """Return the annotations to backfill, or {} if the machine is comparable (R15, R45).
+    """Return the hash annotations to add or update, or {} if the machine's are current (R15, R45).
 
-    A machine that drifted by a hash of an older version stays drifted.
+    A machine that was already marked as drifted because of an older-version hash stays drifted.
     """
     existing = machine.metadata.annotations
     missing = [key for key in REASON_BY_HASH if not is_current(existing.get(key, ""))]
@@ -148,7 +153,10 @@ def _diff_fields(
 
 
 def _read_record(machine: Machine) -> StaticFieldRecord:
-    """Tolerate any annotation value, since users can edit it."""
+    """Return the static field values in the machine's annotation.
+
+    Users can edit it, so an invalid value gives an empty result rather than an error.
+    """
     try:
         return msgspec.json.decode(
             machine.metadata.annotations.get(names.STATIC_FIELDS, "{}"), type=StaticFieldRecord

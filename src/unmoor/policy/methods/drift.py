@@ -1,6 +1,6 @@
 """The drift method: replaces nodes whose Machine has the ``MachineDrifted`` condition (R15).
 
-Nodes are never updated in place. Three safeguards block replacement:
+Nodes are never updated in place. Replacement is blocked in three cases:
 
 - More of a provisioner's machines have drifted than ``unmoor.maxDriftedRatio`` allows.
 - A replacement drifted in the same way. Similar nodes wait, and one is retried later (R54).
@@ -151,7 +151,9 @@ def _block_repeated_drift(ctx: DisruptionContext, scan: CandidateScan) -> Candid
 
 
 def _find_drifted_candidates(ctx: DisruptionContext, machines: Iterable[str]) -> list[Candidate]:
-    """Evaluate these machines' nodes, even if the pass is restricted to other nodes."""
+    """Return the drift candidates among these machines' nodes, even if the pass is restricted to
+    other nodes.
+    """
     view = ctx.view
     existing = filter(None, map(view.machine, machines))
     nodes = {node.name: node for m in existing for node in view.nodes_by_provider_id(m.provider_id)}

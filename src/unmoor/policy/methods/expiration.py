@@ -1,6 +1,7 @@
 """The expiration method: replaces nodes older than ``ttlSecondsUntilExpired`` (R6).
 
-It follows the Machine's ``MachineExpired`` condition, and is as graceful as the other methods.
+It acts on the Machine's ``MachineExpired`` condition. Like the other methods, it respects PDBs,
+budgets and do-not-disrupt annotations.
 """
 
 from __future__ import annotations
@@ -23,7 +24,9 @@ ROLLING_METHOD = RollingMethod(
     budgets.EXPIRED,
     is_oldest_first=True,
 )
-"""Ties go to the oldest: many nodes expire at once after a restart or a shortened TTL."""
+"""Among nodes that expired at the same time, the oldest goes first. Such ties are common after a
+restart or a shortened TTL.
+"""
 
 
 def propose(ctx: DisruptionContext) -> Proposal:

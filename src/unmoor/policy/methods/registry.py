@@ -44,20 +44,26 @@ def _get_cordon_delay_s(timing: Timing) -> float:
 
 
 def _get_consolidation_delay_s(timing: Timing) -> float:
-    """The nodes are cordoned during this delay, so they cannot fill up again."""
+    """Return how long consolidation waits between cordoning its nodes and validating the
+    command.
+    """
     return max(timing.cordon_propagation_delay_s, timing.consolidation_validation_delay_s)
 
 
 class MethodSpec(msgspec.Struct, frozen=True):
     """A disruption method and its hooks.
 
-    ``budget_reason`` gives the disruption budget reason for a candidate.
+    ``budget_reason`` gives the reason, such as ``Drifted``, that selects a candidate's disruption
+    budgets.
 
-    On fresh state, ``should_disrupt`` rechecks each node of a running command and ``validate`` the
-    whole command; pod fit is always rechecked. ``validate_savings`` runs when the replacements are
-    ready and some nodes were excluded. ``validation_delay_s`` is the minimum time from cordon to
-    validation. ``is_cost_driven`` methods are subject to cooldowns. ``rolling_method`` orders the
-    nodes of a method that replaces them one at a time.
+    A running command is checked again on fresh state: ``should_disrupt`` checks each node,
+    ``validate`` checks the whole command, and the pods must always still fit. ``validate_savings``
+    runs when the replacements are ready, if some nodes were excluded from the command.
+    ``validation_delay_s`` is the minimum time from cordon to validation.
+
+    ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
+    ``rolling_method`` is set for a method that replaces nodes one at a time, and defines their
+    order.
     """
 
     method: Method

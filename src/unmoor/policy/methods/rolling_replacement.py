@@ -4,8 +4,9 @@ All empty nodes are deleted in one command. Otherwise one node is replaced, the 
 longest, with as many machines as its pods need, whatever they cost. A node whose pods would be
 unschedulable gets a verdict, and the next one is tried.
 
-Pods are not planned onto nodes that are due for the same method, or they would move again with each
-step. ``unmoor.softTaints`` disables this together with the soft taint that enforces it.
+Where possible, pods are not planned onto nodes that the same method will replace later, since they
+would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way.
+Turning off ``unmoor.softTaints`` disables both.
 """
 
 from __future__ import annotations
@@ -70,9 +71,10 @@ def rank_outcomes(
 ) -> Iterator[SchedulingOutcome]:
     """Yield the feasible outcomes of removing ``nodes``, best first and ``default`` last.
 
-    ``default`` is the outcome with all nodes schedulable. An outcome that moves no pod onto a due
-    node is preferred, but limits or capacity errors may rule it out. Each outcome is preceded by
-    its variant with surge machines, if it needs any.
+    ``default`` is the outcome with all nodes schedulable. An outcome is better if it moves no pod
+    onto a node that the method will replace later, but limits or capacity errors may rule it out.
+    If kube-scheduler would leave a pod Pending in an outcome, a variant with extra machines is
+    yielded before it.
     """
     is_enabled = ctx.view.settings.soft_taints
     due = {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
@@ -87,9 +89,11 @@ def rank_outcomes(
 
 
 class RollingMethod(msgspec.Struct, frozen=True):
-    """A rolling method's Machine condition, node annotation value and budget reason.
+    """What distinguishes expiration from drift: the Machine condition, node annotation value and
+    budget reason.
 
-    With ``is_oldest_first``, age breaks ties between conditions set in the same second.
+    With ``is_oldest_first``, the older machine goes first if two got the condition in the same
+    second.
     """
 
     method: Method

@@ -2,14 +2,15 @@
 
 kube-scheduler spreads pods, which fragments free capacity, so a large pod that is evicted late may
 not fit. Consolidation therefore evicts large pods first, on all its nodes, and smaller ones once
-those are bound. Sizes are bucketed by powers of two to keep the batches few. Pods do not wait for a
-larger pod that is blocked by a PDB, unschedulable or slow, and after a timeout they do not wait at
-all. In a small command, equal pods are evicted node by node, as in the drain simulation.
+the replacements of the large ones are bound. Sizes are rounded to powers of two to keep the batches
+few. Pods do not wait for a larger pod that is blocked by a PDB, unschedulable or slow, and after a
+timeout they do not wait at all. In a command with few nodes, pods of equal size are evicted node by
+node.
 
-In every method, owners with eviction priority come first. Their pods are waited for even while a
-PDB blocks them, but not once one of them is unschedulable.
+In every method, the workloads listed in the command's ``status.evictFirst`` come first. Other pods
+wait for theirs even while a PDB blocks them, but not once one of them is unschedulable.
 
-The simulation that verifies a node set uses the same order.
+The drain simulation uses the same order.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ from unmoor.policy.termination.eviction_waves import (
 )
 
 ORDERING_TIMEOUT_S = 60.0
-"""Ordering ends this long after the nodes are deleted. With eviction priorities, it lasts for the
-workload recovery timeout instead.
+"""Pods stop waiting for each other this long after the nodes are deleted. If the command lists
+workloads to evict first, the workload recovery timeout applies instead, if it is longer.
 """
 
 
@@ -97,9 +98,11 @@ def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Po
 def _defer_behind_stateful_sets(
     view: View, command: Disruption, due: list[Pod], group: float, moment: Moment
 ) -> list[Pod]:
-    """Drop pods that are smaller than a StatefulSet pod which is about to be recreated.
+    """Return ``due`` without the pods that are smaller than a StatefulSet pod which is about to be
+    recreated.
 
-    Its size is earlier_sizes from a sibling. Without one, it is assumed to be the largest.
+    That pod's size is taken from the StatefulSet's other pods. If there are none, it is assumed to
+    be the largest.
     """
     since_s = moment.since_s(command.status.phase_since) - view.settings.load_balancer_wait_s
     if not due or since_s >= ORDERING_TIMEOUT_S:
@@ -115,7 +118,11 @@ def _defer_behind_stateful_sets(
 
 
 def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:
-    """Return the deleted nodes whose equal pods are evicted before and after this node's."""
+    """Return the command's deleted nodes that come before this node, and those that come after it.
+
+    Pods of equal size are evicted in that node order. Both lists are empty if no such order
+    applies.
+    """
     node = view.node(name)
     command = view.disruption(node.disruption) if node is not None else None
     if (
@@ -140,7 +147,9 @@ def _list_earlier_pods(view: View, node: Node) -> Iterator[Pod]:
 
 
 def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
-    """Return whether a pod is waiting for its batch in a command that has placed it."""
+    """Return whether the pod is waiting its turn for eviction by a command that has already found
+    room for it.
+    """
     node = view.node(pod.node_name)
     if node is None or reclaim.get_reclaim_time(view, node) is not None:
         return False
@@ -154,7 +163,11 @@ def _is_largest_first(command: Disruption) -> bool:
 
 
 def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool:
-    """This compares with a server timestamp; clock skew only disables the ordering."""
+    """Return whether the command's evictions must still follow an order.
+
+    This compares the local clock with a server timestamp. At worst, clock skew disables the
+    ordering.
+    """
     since, priorities = command.status.phase_since, command.status.evict_first
     if not (priorities or _is_largest_first(command)):
         return False
@@ -169,7 +182,9 @@ def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool
 
 
 def _get_priority_owner(view: View, command: Disruption, moment: Moment) -> EvictionPriority | None:
-    """Return the first priority owner whose pods are not all on other nodes yet."""
+    """Return the first workload in ``status.evictFirst`` whose pods are not all on other nodes
+    yet.
+    """
     priorities = sorted(command.status.evict_first, key=lambda owner: owner.batch)
     return next((o for o in priorities if _is_rescheduling(view, command, o, moment)), None)
 
@@ -192,7 +207,10 @@ def _is_rescheduling(
 
 
 def _lacks_replacement_pod(view: View, command: Disruption, owner: EvictionPriority) -> bool:
-    """A StatefulSet recreates a pod once it is gone; other owners do so while it terminates."""
+    """Return whether the owner is about to create a replacement for an evicted pod.
+
+    A StatefulSet does so once the old pod is gone; other owners do so while it terminates.
+    """
     node_names, pods = {ref.name for ref in command.nodes}, view.pods_owned_by(owner.uid)
     is_terminating = any(pod.is_deleting and pod.node_name in node_names for pod in pods)
     desired = (
@@ -241,7 +259,9 @@ def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:
 
 
 def _is_replacement_expected(view: View, command: Disruption, owner: MovedOwner) -> bool:
-    """Return whether a replacement pod is still to be created. An unschedulable one exists."""
+    """Return whether the owner has yet to create a replacement pod. An unschedulable one counts as
+    created.
+    """
     if owner.kind == STATEFUL_SETS.kind:
         return workload_recovery.get_desired_ready(view, owner) > 0
     pods = (pod for pod in view.pods_owned_by(owner.uid) if not pod.is_deleting)
@@ -271,9 +291,10 @@ def _is_eviction_rejected(view: View, pod: Pod) -> bool:
 
 
 def _is_still_rejected(view: View, pod: Pod) -> bool:
-    """Return whether the eviction was rejected, other than by a PDB that has since recovered.
+    """Return whether the pod's eviction was rejected, other than by a PDB that now allows it.
 
-    Only equal pods wait for a pod whose PDB has recovered, since they may share that PDB.
+    Once its PDB allows the eviction, only pods of the same size wait for this pod, since they may
+    share that PDB.
     """
     observation = view.observation(QueryKind.EVICTION, pod.uid)
     if observation is None or observation.problem is None:

@@ -30,7 +30,11 @@ class PlacementResult(StrEnum):
 
 
 class ExpectedPlacements(msgspec.Struct, frozen=True):
-    """Per owner UID: the planned pod count per target, and the pods that already existed."""
+    """Where a command plans to move pods, by owner UID.
+
+    ``targets`` counts the pods planned for each node or machine. ``existing_pods`` holds the UIDs
+    of the owner's pods before the move.
+    """
 
     command: str
     targets: Mapping[str, Mapping[str, int]] = {}

@@ -1,8 +1,9 @@
-"""Selects the likely next candidates for a soft (PreferNoSchedule) taint while a command runs.
+"""Selects nodes for a soft (PreferNoSchedule) taint, which steers evicted pods away from the nodes
+that are likely to be disrupted next.
 
-These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates.
-The command's own destinations, protected nodes and observed nodes are excluded. Nodes that are
-already tainted are favored, so that taints do not flap.
+These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates
+that are not destinations of the running command. Protected nodes and nodes in observe mode are
+excluded. Nodes that are already tainted are favored, so that taints do not flap.
 """
 
 from __future__ import annotations
@@ -27,13 +28,15 @@ from unmoor.policy.methods.registry import MethodSpec
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 
 MAX_UTILIZATION = 0.5
-"""A fuller node is unlikely to be consolidated next."""
+"""A node with a higher utilization is unlikely to be consolidated next, so it is not tainted."""
 HYSTERESIS = 0.1
 """Subtracted from the utilization of a node that is already tainted."""
 MAX_TAINTED_NODES = 50
 """Caps the tainted nodes, since each one costs two API writes."""
 MAX_TAINTED_RATIO = 0.25
-"""Caps the tainted fraction of candidates. Tainting all of them would have no effect."""
+"""The largest fraction of consolidation candidates that is tainted. Tainting all would have no
+effect.
+"""
 
 
 def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
@@ -80,7 +83,7 @@ def _list_likely_nodes(
 
 
 def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
-    """Return whether an active method should disrupt the node and no lasting blocker applies."""
+    """Return whether a method still wants to disrupt the node, and nothing blocks that for long."""
     if node.is_deleting or node.is_cordoned or node.disruption:
         return False
     for spec in methods_registry.METHODS:

@@ -55,7 +55,8 @@ def validate_command(
         )
         message = message if all(_check_fit(command, option) for option in alternatives) else ""
     if message and command.phase not in _NOT_STARTED:
-        # With the replacement as an existing node, greedy packing may miss the original result.
+        # Greedy packing may miss the original solution now that the replacement is an existing
+        # node, so retry with the placements that the command recorded.
         recorded = ctx.simulation.with_nominations(
             reservations.get_recorded_placements(ctx.view, command)
         ).simulate_removal(node_names)
@@ -79,7 +80,7 @@ def find_nodes_to_exclude(
     A node is excluded if one of its pods no longer fits, for example because new pods arrived.
     """
     if command.phase in _NOT_STARTED and command.spec.replacements:
-        return ()  # One replacement was planned for all nodes.
+        return ()  # The replacement was sized for all the nodes together, so none can be excluded.
     assert ctx.simulation is not None
     outcome = ctx.simulation.simulate_removal([candidate.node.name for candidate in nodes])
     unplaced = {key for m in outcome.machines for key in m.pods} | set(outcome.unschedulable)

@@ -52,10 +52,11 @@ def get_window_s(view: View) -> float:
 
 
 def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dict[Key, str]:
-    """Map each of these pods that is nominated to upcoming capacity to its scheduling node.
+    """Map each of these pods that is nominated to a starting node or machine to that target's name
+    in ``state``.
 
-    The latest plan wins, and each node's pods keep their planned order. Without a plan, as after a
-    restart, the Machine's annotation is used.
+    The latest nomination wins, and each node's pods keep their planned order. If no nomination is
+    in memory, as after a restart, the Machine's annotation is used.
     """
     nominations: dict[Key, str] = {}
     planned_at: dict[Key, float] = {}
@@ -81,9 +82,10 @@ def read_planned_pods(machine: Machine | None) -> tuple[Key, ...]:
 def _list_upcoming_targets(
     view: View, state: ClusterState
 ) -> Iterator[tuple[str, Ref, Machine | None]]:
-    """Yield the uninitialized nodes and in-flight machines, with their nomination keys.
+    """Yield the uninitialized nodes and in-flight machines.
 
-    A nomination for a machine carries over to its node (T174).
+    Each item is its name in ``state``, the reference under which its nominations are stored, and
+    its Machine, if any. A nomination for a machine carries over to its node (T174).
     """
     for state_node in state.nodes:
         if state_node.is_initialized:

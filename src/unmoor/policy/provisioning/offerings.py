@@ -29,9 +29,10 @@ from unmoor.model.state.snapshot import View
 
 
 class RegistrationFailure(msgspec.Struct, frozen=True):
-    """A machine that never registered, and the consecutive ``attempts`` for its offering.
+    """An offering whose machine never registered, after ``attempts`` such failures in a row.
 
-    ``subject`` is the cache key. The offering is skipped for ``backoff_s``.
+    ``subject`` is the key under which the view caches the count. The offering is skipped for
+    ``backoff_s``.
     """
 
     offering: OfferingName
@@ -43,7 +44,7 @@ class RegistrationFailure(msgspec.Struct, frozen=True):
 def build_registration_failure(
     view: View, machine: Machine, moment: Moment
 ) -> RegistrationFailure | None:
-    """Return the record for a machine that never registered.
+    """Return the failure count and backoff for the offering of a machine that never registered.
 
     Return None if its offering is unknown or its provisioner has changed. Failures are consecutive
     if the next one occurs soon after the backoff ends.
@@ -70,7 +71,9 @@ def build_registration_failure(
 
 
 def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str]]:
-    """Return, per provisioner, the offerings in backoff and when it ends (UTC)."""
+    """Return, per provisioner, the offerings that it skips after registration failures, and until
+    when (UTC).
+    """
     by_key: dict[str, dict[str, str]] = {}
     for subject, observation in view.observations(QueryKind.REGISTRATION_FAILURES):
         backoff_s = _get_registration_backoff_s(view, observation.result or 1)
@@ -108,7 +111,9 @@ def _is_launched_by(machine: Machine, provisioner: Provisioner) -> bool:
 
 
 def _get_registration_backoff_s(view: View, attempts: int) -> float:
-    """By default 15 minutes, doubling up to four hours."""
+    """Return how long to skip an offering after failed registrations: by default 15 minutes,
+    doubling up to four hours.
+    """
     timing = view.settings.timing
     return exponential_delay_s(
         timing.failed_offering_ttl_s, attempts - 1, timing.max_failed_offering_ttl_s
@@ -203,7 +208,9 @@ def get_recent_capacity_error(
 
 
 def _get_capacity_backoff_s(view: View, attempts: int) -> float:
-    """By default 3 minutes, doubling up to 15."""
+    """Return how long to skip an offering after capacity errors: by default 3 minutes, doubling up
+    to 15.
+    """
     timing = view.settings.timing
     return exponential_delay_s(
         timing.unavailable_offering_ttl_s, attempts - 1, timing.max_unavailable_offering_ttl_s

@@ -75,7 +75,11 @@ def check_provisionable(view: View, pod: Pod) -> str:
 
 
 def _is_nominated(view: View, pod: Pod) -> bool:
-    """The scheduler does not clear a nomination when the node is deleted."""
+    """Return whether kube-scheduler nominated the pod to a node that exists and is not being
+    deleted.
+
+    The scheduler does not clear a nomination when the node is deleted.
+    """
     node = view.node(pod.nominated_to) if pod.nominated_to else None
     return node is not None and not node.is_deleting
 
@@ -99,9 +103,9 @@ def list_displaced_pods(view: View, moment: Moment) -> tuple[Pod, ...]:
 
 
 def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:
-    """Return the names of deleted unmanaged nodes.
+    """Return the names of the unmanaged nodes that are being deleted.
 
-    They may never be drained, and their pods count for the scheduler until then.
+    Nothing may ever drain them, and kube-scheduler counts their pods as long as those exist.
     """
     return frozenset(
         node.name for node in _list_deleted_nodes(view) if not ownership.is_managed_node(view, node)

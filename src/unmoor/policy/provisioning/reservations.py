@@ -31,7 +31,7 @@ from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_v
 
 MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
 MAX_DELAY_S = 120.0
-"""A deferred pod is planned again this long after it was last found unschedulable."""
+""":meth:`Reservations.defer` skips a pod for at most this long after other pods last blocked it."""
 CLAIM_WAIT_S = 5.0
 """Time for an ephemeral volume's PVC to be created and the scheduler to retry its pod."""
 INTER_POD_CONSTRAINTS = frozenset(
@@ -40,28 +40,33 @@ INTER_POD_CONSTRAINTS = frozenset(
 
 
 class Reservations(msgspec.Struct, frozen=True, kw_only=True):
-    """What the running commands reserve. :meth:`apply` works on any state of the same view."""
+    """The capacity that running commands reserve. :meth:`apply` adds it to any ClusterState built
+    from ``view``.
+    """
 
     view: View
     moment: Moment
     pods: Mapping[Key, str]
-    """The replacement Machine of each pod that still runs on a candidate, sorted by key."""
+    """Maps each pod that has yet to leave its node to the replacement Machine planned for it,
+    sorted by pod key.
+    """
     sources: frozenset[str]
-    """The nodes that those pods leave. They accept no pods: a cordon does not keep out tolerating
-    pods, and a nomination would block the node's removal.
+    """The nodes that those pods leave. No pod is planned onto them, not even one that tolerates the
+    cordon, since a nomination would block the node's removal.
     """
     uncreated: tuple[ReplacementSpec, ...]
     """Replacements without a Machine. They already count against limits, because provisioning and
     commands create machines concurrently from separate views (R41).
     """
     recallable: frozenset[str]
-    """Nodes that are cordoned but not yet validated. They count as schedulable: a pod that fits
-    is nominated to the node, and the command continues without it (R30).
+    """Nodes that a command has cordoned but not yet validated. They count as schedulable: if a
+    pending pod fits on one, it is nominated there, and the command continues without that node
+    (R30).
     """
     owners: frozenset[str]
     """The UIDs of the moved pods' controllers."""
     draining: Disruption | None
-    """The oldest command whose pods are between nodes."""
+    """The oldest command whose evicted pods may not be running elsewhere yet."""
 
     @classmethod
     def from_view(cls, view: View, moment: Moment) -> Reservations:
@@ -153,7 +158,11 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
     def _solve_with_moves(
         self, solver: Solver, state: ClusterState, pods: Sequence[Pod]
     ) -> tuple[ClusterState, SchedulingResult]:
-        """A moved pod that misses its replacement takes no capacity and counts where it runs."""
+        """Plan ``pods`` together with the pods that commands move to replacements.
+
+        A moved pod that does not land on its planned replacement is left on its current node, and
+        the plan is computed again.
+        """
         targets = self._find_targets(state)
         while True:
             reserved = replace(self, pods={key: self.pods[key] for key in targets}).apply(state)
@@ -179,9 +188,10 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         return {key: to for key, to in alone.placements.items() if to not in new_machines}
 
     def defer(self, pending: PendingPods, blocked_at: Mapping[str, float]) -> PendingPods:
-        """Skip older pods that only appear schedulable while their peers are between nodes.
+        """Skip pending pods that affinity or spread rules blocked before a drain began.
 
-        ``blocked_at`` maps pod UIDs to the monotonic time when other pods last blocked them.
+        While the drain's pods are between nodes, such pods only appear schedulable. ``blocked_at``
+        maps pod UIDs to the monotonic time when other pods last blocked them.
         """
         if (command := self.draining) is None:
             return pending
@@ -232,7 +242,11 @@ def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
 
 
 def _is_draining(view: View, command: Disruption, moment: Moment) -> bool:
-    """After the command, let the scheduler retry first: a removed node may unblock pods."""
+    """Return whether the command is moving pods, or has only just finished.
+
+    The extra time lets kube-scheduler retry pending pods, which the removal of a node may have
+    unblocked.
+    """
     if command.phase is DisruptionPhase.SUCCEEDED:
         return moment.is_recent(
             command.status.finished_at, view.settings.timing.unschedulable_timeout_s

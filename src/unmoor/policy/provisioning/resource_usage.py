@@ -1,10 +1,12 @@
 """Computes a provisioner's ``status.resources``.
 
 Everything that is billed counts: nodes, launched machines without a node, and both while they
-terminate. The total may therefore exceed a limit during a replacement. Limits are enforced without
-terminating nodes; otherwise a drain could wait for a machine that waits for the drain.
+terminate. The total may therefore exceed a limit during a replacement. The limit check itself
+leaves out terminating nodes; otherwise a drain could wait for a new machine that the limit forbids
+until the drain ends.
 
-Each instance counts once. If a machine and its node name different provisioners, the machine wins.
+Each instance counts once. If a machine and its node name different provisioners, it counts for the
+machine's.
 """
 
 from __future__ import annotations
@@ -29,7 +31,9 @@ _CapacityKey: TypeAlias = tuple[_Quantities, _Quantities, bool]
 
 
 class ProvisionerUsage(msgspec.Struct, frozen=True):
-    """A provisioner's total capacity. ``is_managed``: it has a managed instance, or none."""
+    """A provisioner's total capacity. ``is_managed`` is false if it has instances and unmoor
+    manages none of them.
+    """
 
     capacity: Resources
     is_managed: bool
@@ -79,7 +83,7 @@ def _is_managed(view: View, node: Node | None, machine: Machine | None) -> bool:
 
 
 def _get_capacity_key(node: Node | None, machine: Machine | None) -> _CapacityKey:
-    """Return the inputs of the capacity, to share the result between identical instances."""
+    """Return a cache key that is equal for instances with the same capacity."""
     reported = node.status.capacity if node is not None else {}
     expected = machine.status.capacity if machine is not None else {}
     is_initialized = node is not None and node.is_initialized

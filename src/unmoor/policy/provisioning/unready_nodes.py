@@ -3,7 +3,8 @@
 A starting or briefly unreachable node still counts, since its taints are temporary (T313). But
 kube-scheduler binds nothing there meanwhile, so after a timeout pending pods get other capacity.
 
-A provisioner whose nodes repeatedly never become ready backs off. No machine is assumed to be gone.
+A provisioner whose nodes repeatedly never become ready stops launching for a while. None of this is
+taken as evidence that a machine is gone.
 """
 
 from __future__ import annotations
@@ -95,7 +96,11 @@ def get_provisioner_backoffs(
 
 
 def _get_backoff_s(view: View, count: int) -> float:
-    """Counted from the last node's creation: 30 minutes after two, doubling to four hours."""
+    """Return the backoff after ``count`` nodes never became ready, counted from the last one's
+    creation.
+
+    By default it is 30 minutes after two nodes, doubling up to four hours.
+    """
     timing = view.settings.timing
     return exponential_delay_s(
         timing.registration_timeout_s, count - 1, timing.max_failed_offering_ttl_s

@@ -37,10 +37,11 @@ from unmoor.policy.termination.eviction_waves import is_stateful, make_batch_key
 
 
 class PodBinder:
-    """Binds the pods of one command, one at a time.
+    """Binds the pods of one command, one at a time, as kube-scheduler would.
 
-    ``after`` is the cluster without the drained nodes. ``during`` includes them and the soft
-    taints, and is used for scoring. ``variants`` holds each replacement's possible nodes by name.
+    ``after`` is the cluster without the drained nodes. ``during`` includes them and the
+    PreferNoSchedule (soft) taints, and is used for scoring. ``variants`` maps each replacement's
+    name to one node for each instance type that it may launch as.
     """
 
     def __init__(
@@ -63,15 +64,18 @@ class PodBinder:
         self.returned: list[Pod] = []
         """Pods that are first scheduled back onto a drained node."""
         self.on_down_node: dict[Key, str] = {}
-        """Pods that may be bound to a NotReady node, and that node. ``placements`` has another."""
+        """Maps each pod that kube-scheduler may bind to a NotReady node to that node.
+        ``placements`` gives a different node for it.
+        """
 
     def bind_all(
         self, waves: list[list[Pod]], get_batch: Callable[[Pod], tuple[int, int]] = lambda _: (0, 0)
     ) -> list[Pod]:
-        """Bind the pods wave by wave, with retries. Return those that stay Pending.
+        """Bind the pods, one list of ``waves`` after the other, with retries. Return those that
+        stay Pending.
 
-        ``get_batch`` comes from :func:`make_batch_key`. A pod counts for spreads until it is
-        evicted.
+        ``get_batch`` comes from :func:`make_batch_key`. A pod counts for topology spread on its old
+        node until it is evicted.
         """
         waiting: list[Pod] = []
         batches = {pod.key: get_batch(pod) for wave in waves for pod in wave}
@@ -172,15 +176,21 @@ class Drain(msgspec.Struct, frozen=True):
     is_cost_driven: bool = False
     """The largest pods are evicted first, unless a deadline is near."""
     has_command: bool = True
-    """Without a command, as after ``kubectl delete node``, no owner is evicted first."""
+    """Whether a command runs the drain. Without one, as after ``kubectl delete node``, no workload
+    can be evicted first.
+    """
     tainted: Container[str] | None = None
     """The nodes with the soft taint during the drain. By default, those that have it now."""
     launched: Container[str] = ()
-    """Nodes in the view without DaemonSet pods yet."""
+    """Nodes in the view whose DaemonSet pods do not exist yet, so capacity stays reserved for
+    them.
+    """
     variants: Mapping[str, Sequence[StateNode]] = {}
-    """Each empty replacement by name, as every type that the cloud may pick, the expected first."""
+    """Maps each replacement's name to one empty node per instance type that the cloud may pick, the
+    expected type first.
+    """
     usage: SchedulerPodCache | None = None
-    """A cache to use instead of the pass's."""
+    """A pod cache to use instead of the DisruptionContext's."""
 
 
 class DrainSimulation:
@@ -241,7 +251,11 @@ class SimulationResult(NamedTuple):
 def with_expected_nodes(
     simulation: SchedulingSimulation, request: Drain, *, check_all_types: bool = False
 ) -> Drain:
-    """Add the plan's machines as the expected offering, and optionally as every type."""
+    """Return the request with a node for each planned machine, of the offering that the cloud is
+    expected to pick.
+
+    With ``check_all_types``, also add a variant for each of the machine's instance types.
+    """
 
     def variants(machine: NewMachine) -> list[StateNode]:
         types = machine.instance_types if check_all_types else ()
@@ -253,7 +267,9 @@ def with_expected_nodes(
 
 
 def get_expected_name(machine: NewMachine) -> str:
-    """Return a distinct node name, since a later simulation numbers its machines from 0."""
+    """Return a node name for a planned machine that cannot clash with the machines of a later
+    simulation.
+    """
     return f"expected {machine.name}"
 
 
@@ -287,7 +303,9 @@ def list_nodes(simulation: SchedulingSimulation, plan: SchedulingResult) -> dict
 def simulate_remainder(
     simulation: SchedulingSimulation, request: Drain, binder: PodBinder
 ) -> SchedulingOutcome:
-    """Bin pack the unbound pods, with the machines ready and the other pods bound."""
+    """Bin pack the pods that ``binder`` did not bind, assuming that the replacements are ready and
+    the other pods are bound.
+    """
     view, placed = simulation.state.view, binder.placements
     incoming: dict[str, list[Pod]] = {}
     for key, to in placed.items():

@@ -1,8 +1,8 @@
 """Searches for an eviction order that leaves no pod Pending.
 
 kube-scheduler binds one pod at a time, so a pod that could run anywhere may take the only node that
-fits another. The drain is simulated with default scoring. Owners of pods that stay Pending get
-eviction priority, and the drain is simulated again.
+fits another. The drain is simulated with its default scoring. If pods stay Pending, their workloads
+are moved to the front of the eviction order, and the drain is simulated again.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ from unmoor.policy.termination import drain
 from unmoor.policy.termination.eviction_waves import build_eviction_waves
 
 MAX_ORDER_SEARCH_NODES = 500
-"""Scoring each pod on more nodes would take longer than the rest of the pass."""
+"""Larger clusters get no order search, since scoring every node would take longer than the rest of
+the pass.
+"""
 MAX_SCORES = 300_000
 """Caps simulated orders times pods times nodes, which keeps a search to a few seconds.
 
@@ -48,10 +50,12 @@ class OrderSearchMode(Enum):
     """When to try eviction orders other than the default."""
 
     NEVER = auto()
-    """The drain belongs to no command, as after ``kubectl delete node``."""
+    """Use only the default order, because no command controls the drain, as after ``kubectl delete
+    node``.
+    """
     IF_UNSCHEDULABLE = auto()
     IF_AT_RISK = auto()
-    """Also when a pod stays Pending only after an unlucky tie-break."""
+    """Also try other orders if a pod would stay Pending only after an unlucky tie-break."""
 
 
 class EvictionOrder(NamedTuple):
@@ -67,9 +71,9 @@ def simulate_best_order(
 ) -> SimulationResult | None:
     """Simulate a command's drain in the best order found.
 
-    Return None if simulation is disabled, the cluster exceeds ``MAX_FULLY_SCORED_NODES``, the pass
-    has spent its budget, or nodes are assumed removed. With ``check_all_types``, a pod must fit on
-    every instance type of its replacement.
+    Return None if drain simulation is disabled, the cluster exceeds ``MAX_FULLY_SCORED_NODES``,
+    ``ctx.scores_left`` is too low, or observe mode assumes that some nodes are removed. With
+    ``check_all_types``, a pod must fit on every instance type of its replacement.
     """
     nodes, plan = len(ctx.view.all(kinds.NODES)), request.plan
     cost = nodes * (len(plan.placements) + SETUP_COST_PODS)
@@ -136,7 +140,11 @@ def get_max_attempts(view: View, pods: int) -> int:
 def _promote_owners(
     priorities: tuple[EvictionPriority, ...], unschedulable: Sequence[Pod]
 ) -> tuple[EvictionPriority, ...]:
-    """Skip critical pods, which always go last (R19), and pods that may keep returning."""
+    """Return the priorities with the owners of the ``unschedulable`` pods moved to the front.
+
+    Critical pods are not promoted, since they always go last (R19). Nor are pods that tolerate the
+    cordon, since they may keep returning.
+    """
     promoted = {
         owner.uid: EvictionPriority(
             kind=owner.kind, namespace=pod.namespace, name=owner.name, uid=owner.uid

@@ -27,8 +27,8 @@ def predict_drain(ctx: DisruptionContext, request: Drain) -> DrainPrediction:
 class DrainPrediction:
     """The predicted results of a drain.
 
-    Each is computed when it is first read, since a pass may only run a limited amount of
-    simulation.
+    Each property is computed when it is first read, since a disruption pass may only run a limited
+    amount of simulation.
     """
 
     def __init__(self, ctx: DisruptionContext, request: Drain) -> None:
@@ -57,7 +57,8 @@ class DrainPrediction:
 
     @cached_property
     def placed(self) -> SchedulingResult | None:
-        """The plan with every pod on its predicted node, in any order; None if that fails.
+        """The plan with every pod on its predicted node, or None if no tried eviction order places
+        them all.
 
         Each move is also valid without the drained nodes, so it can be verified on its own.
         """

@@ -20,7 +20,9 @@ from unmoor.policy.rescheduling import drain_simulation, order_search
 from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult
 
 MAX_ROUNDS = 2
-"""Machines are added in rounds, since an empty one attracts pods and may displace others."""
+"""How many times machines may be added. Once may not suffice, since an empty machine attracts pods
+and changes where others fit.
+"""
 
 
 def add_surge_machines(ctx: DisruptionContext, request: Drain) -> SchedulingResult | None:

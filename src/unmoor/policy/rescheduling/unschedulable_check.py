@@ -1,12 +1,15 @@
 """Rejects removals that pass bin packing but would leave a pod Pending in practice.
 
-kube-scheduler binds one pod at a time. It may put a required affinity peer where the dependent pod
-cannot follow, or fill the capacity next to it, so such removals are simulated again with default
-scoring and without soft taints, up to ``MAX_FULLY_SCORED_NODES`` nodes. Also, a PDB may keep the
-peer on its cordoned node, a pending pod that the eviction unblocks may take the capacity first, and
-a pod that tolerates every taint may be bound to a NotReady node.
+kube-scheduler binds one pod at a time. If pod A has a required affinity to pod B (its peer), the
+scheduler may put B where A cannot follow, or fill the capacity next to B. Such removals are
+simulated again with default scoring and without PreferNoSchedule (soft) taints, in clusters of up
+to ``MAX_FULLY_SCORED_NODES`` nodes.
 
-Cost-driven removals are simulated whatever their pods require.
+Three more cases are checked: a PDB may keep B on its cordoned node, a pending pod that the eviction
+unblocks may take the capacity first, and a pod that tolerates every taint may be bound to a
+NotReady node.
+
+Consolidation's removals are simulated even if their pods have no affinity.
 """
 
 from __future__ import annotations
@@ -111,7 +114,7 @@ def _describe_fragmentation(pod: Pod) -> str:
 
 
 def _describe_pinned_volume(pod: Pod) -> str:
-    """The volume is provisioned for the selected node, even if that node is being drained."""
+    """Explain that the pod's new volume would be provisioned for a node that is being drained."""
     return (
         f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so its new "
         "ephemeral volume is expected to be provisioned for a drained node; remove its toleration "
@@ -122,7 +125,10 @@ def _describe_pinned_volume(pod: Pod) -> str:
 def _check_pending_competitors(
     ctx: DisruptionContext, simulation: SchedulingSimulation, request: Drain, moved: Sequence[Pod]
 ) -> str:
-    """Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue."""
+    """Return why a pod that is already pending would take a moved pod's place, or "".
+
+    Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue.
+    """
     view = ctx.view
     competitors = _find_competitors(ctx, simulation, moved)
     if not competitors:
@@ -131,7 +137,8 @@ def _check_pending_competitors(
     state_nodes = list_nodes(simulation, request.plan).values()
     remaining = [node for node in state_nodes if node.name not in node_names]
     drained = [with_cordon(n) for n in state_nodes if n.name in node_names]
-    # If a sibling takes the capacity after the eviction, the workload is no worse off.
+    # If a pending pod of the same workload takes the capacity after the eviction, the workload is
+    # no worse off.
     owners = [pod.metadata.controller for pod in moved if not pod.is_unmanaged]
     other_workloads = [pod for pod in competitors if pod.metadata.controller not in owners]
     for nodes, pods in (([*remaining, *drained], competitors), (remaining, other_workloads)):
@@ -182,7 +189,11 @@ def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
 
 
 def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, request: Drain) -> str:
-    """Detect a PDB that blocks a peer until a pod is ready which cannot bind before it."""
+    """Return why a PDB and a required pod affinity would deadlock the drain, or "".
+
+    An evicted pod cannot be bound until the pod that it has affinity to has moved, but their PDB
+    blocks that eviction until the first pod is ready.
+    """
     waves = build_eviction_waves(
         view, request.node_names, request.plan.placements, largest_first=request.is_cost_driven
     )

@@ -1,4 +1,4 @@
-"""The annotation ``unmoor.dev/shutdown-config``, in which an agent publishes its settings.
+"""The annotation ``unmoor.dev/shutdown-config``, in which a node's agent publishes its settings.
 
 The value is JSON: the shutdown fields of a KubeletConfiguration plus the agent's own. It is
 untrusted, since anyone who can patch the Node can write it.

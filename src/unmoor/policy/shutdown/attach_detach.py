@@ -61,7 +61,9 @@ def from_unique_name(text: str) -> AttachableVolume | None:
 
 
 def get_pod_volumes(pod: Pod, view: View) -> tuple[tuple[AttachableVolume, ...], tuple[Key, ...]]:
-    """Return the pod's attachable volumes, and its claims that have no known volume yet."""
+    """Return the pod's attachable volumes, and the keys of its PVCs that have no known volume
+    yet.
+    """
     volumes, unbound = [], []
     for name in get_claim_names(pod):
         claim = view.get(PVCS, name, pod.namespace)
@@ -95,12 +97,16 @@ class AttachmentState(msgspec.Struct, frozen=True):
     volume: AttachableVolume
     is_mounted: bool = True
     is_reported: bool = False
-    """It belongs in ``volumesAttached``; otherwise the attachment is uncertain."""
+    """Whether the node's ``volumesAttached`` should list the volume. If not, it may or may not be
+    attached.
+    """
     is_detaching: bool = False
     detach_requested_at: float | None = None
 
     def with_node_status(self, node: Node | None) -> AttachmentState:
-        """Update from ``volumesInUse``. If the node is gone, keep its last report."""
+        """Return a copy with ``is_mounted`` read from the node's ``volumesInUse``, or unchanged if
+        the node is gone.
+        """
         if node is None:
             return self
         return replace(self, is_mounted=self.volume.unique_name in node.status.volumes_in_use)
@@ -145,7 +151,8 @@ def decide_detach(
 ) -> DetachDecision:
     """Decide how to detach a volume that no pod needs on ``node`` (None if it is gone).
 
-    The timeout force-detaches a mounted volume only from a NotReady node; the taint from any node.
+    After the timeout, a mounted volume is force-detached only if the node is NotReady or gone. With
+    the out-of-service taint, it is force-detached from any node.
     """
     limit = get_unmount_deadline(attached, options)
     is_expired = limit is not None and now > limit

@@ -26,7 +26,9 @@ PRIORITY_GATE = "GracefulNodeShutdownBasedOnPodPriority"
 CRITICAL_PRIORITY = 2_000_000_000
 """Pods of this priority and above are critical."""
 MAX_TOTAL_S = duration.MAX_DURATION_NS // 10**9
-"""The longest Go duration, 292 years. It limits both periods and the sum of all buckets."""
+"""The longest Go duration, 292 years. It limits each grace period, and the sum of the per-priority
+periods.
+"""
 _SIMILARITY = 0.8
 """An unknown key at least this similar to a known one counts as a misspelling."""
 _REPR = reprlib.Repr()
@@ -36,7 +38,9 @@ _COMMON_FIELDS = re.compile(
     r"(?i:.*shutdown.*)|featureGates|maxPods|clusterD.*|cgroup.*|eviction.*|.*Reserved|imageGC.*"
     r"|containerLog.*|authentication|staticPodPath"
 )
-"""One of these identifies a KubeletConfiguration that lacks its kind."""
+"""A document without a ``kind`` is taken for a KubeletConfiguration if it has one of these
+fields.
+"""
 
 
 class Bucket(msgspec.Struct, frozen=True, rename="camel"):
@@ -64,7 +68,11 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     @property
     def buckets(self) -> tuple[Bucket, ...]:
-        """The buckets in effect, lowest priority first. Equal priorities keep their order."""
+        """The grace period for each priority range, lowest priority first.
+
+        Without ``shutdownGracePeriodByPodPriority`` there are two: one for regular and one for
+        critical pods. Entries with equal priorities keep their order.
+        """
         if not self.gate:
             return ()
         if self.priority_gate and self.by_priority:
@@ -82,12 +90,16 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     @property
     def requested_s(self) -> int:
-        """The delay that logind must allow: the sum of all buckets."""
+        """The shutdown delay that logind must allow: the sum of the grace periods of all priority
+        ranges.
+        """
         return sum(bucket.period_s for bucket in self.buckets)
 
 
 class Parsed(msgspec.Struct, frozen=True):
-    """A configuration as read. With any ``errors``, ``config`` is the inactive default."""
+    """The result of parsing a configuration. If there are ``errors``, ``config`` disables graceful
+    shutdown.
+    """
 
     config: Config = Config()
     errors: tuple[str, ...] = ()
@@ -95,9 +107,10 @@ class Parsed(msgspec.Struct, frozen=True):
 
 
 def select_document(documents: Sequence[object]) -> dict[str, object]:
-    """Return the one KubeletConfiguration, also from /configz, Talos or a kubeadm file.
+    """Return the only KubeletConfiguration among the documents.
 
-    Raises ValueError with what the documents are instead.
+    It may be wrapped in a /configz response or a Talos machine config, or be one document of a
+    kubeadm file. Raises ValueError if there is none, or more than one.
     """
     unwrapped = [_unwrap(document) for document in documents]
     problems = [_describe_mismatch(document) for document in unwrapped]

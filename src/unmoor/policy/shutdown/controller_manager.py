@@ -11,13 +11,17 @@ OUT_OF_SERVICE_GATE = "NodeOutOfServiceVolumeDetach"
 
 
 class ControllerManagerOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Names and defaults are those of Kubernetes, where the three durations are constants."""
+    """Options of kube-controller-manager, with its names and defaults. In Kubernetes the three
+    durations are constants.
+    """
 
     terminated_pod_gc_threshold: int = 12_500
     """How many terminated pods are kept; 0 or less keeps all."""
     disable_force_detach_on_timeout: bool = False
     node_out_of_service_volume_detach: bool = True
-    """The feature gate. If disabled, the taint has no special meaning."""
+    """The NodeOutOfServiceVolumeDetach feature gate. If it is off, the out-of-service taint has no
+    special meaning.
+    """
     max_wait_for_unmount_s: float = 360.0
     pod_gc_period_s: float = 20.0
     quarantine_s: float = 40.0
@@ -25,7 +29,9 @@ class ControllerManagerOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_out_of_service(node: Node | None, options: ControllerManagerOptions) -> bool:
-    """True if the gate is on and the node has the taint, with any value and effect (R25)."""
+    """Return whether the feature gate is on and the node has the out-of-service taint, with any
+    value and effect (R25).
+    """
     return (
         node is not None
         and options.node_out_of_service_volume_detach

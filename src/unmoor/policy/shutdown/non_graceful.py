@@ -34,11 +34,11 @@ class StuckPodState(StrEnum):
     """Why a pod is still on the node."""
 
     TERMINATING = "terminating"
-    """Deleted, and no kubelet has confirmed it."""
+    """The pod was deleted, but no kubelet has confirmed that it stopped."""
     BOUND = "bound"
     """Not deleted yet; an out-of-service taint with effect NoExecute deletes it."""
     TOLERATING = "tolerating"
-    """It tolerates that taint without a time limit."""
+    """The pod tolerates the out-of-service taint without a time limit."""
 
 
 class StuckPod(msgspec.Struct, frozen=True):
@@ -50,7 +50,9 @@ class StuckPod(msgspec.Struct, frozen=True):
 
 
 class StuckVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """An attached volume and the pods that use it. It is still needed if one is not deleted."""
+    """An attached volume and the pods that use it. ``is_still_needed`` means that one of them will
+    stay on the node.
+    """
 
     name: str
     attachment: str
@@ -61,7 +63,10 @@ class StuckVolume(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LostNodeStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """A node's out-of-service taint effects, volumes and pods (not finished or static)."""
+    """What is left on a lost node: its volumes, and its pods other than finished and static ones.
+
+    ``taint_effects`` holds the effects of its out-of-service taints.
+    """
 
     node: str
     rescue_command: str
@@ -117,7 +122,9 @@ def describe_next_steps(status: LostNodeStatus) -> tuple[str, ...]:
 
 
 def format_rescue_command(node: Node) -> str:
-    """Return the command that taints this node, with a source of proof that suits it."""
+    """Return the ``unmoor rescue`` command for this node, with a suitable flag for confirming that
+    it is powered off.
+    """
     is_simulated = get_scheme(node.provider_id) == SIMULATED_SCHEME
     source = "--cloud simulated" if is_simulated else "--fencing exec:PROGRAM"
     return f"unmoor rescue node/{node.name} {source}"

@@ -1,8 +1,9 @@
-"""Ownership of the out-of-service taint, and whether the controller may set it (R75).
+"""Decides who set a node's out-of-service taint, and whether the controller may set it (R75).
 
-The taint has the documented value, so that tolerations match it. An annotation written in the same
-patch names the cluster and repeats the taint's ``timeAdded``; a manually set taint has another time
-or none. In doubt, a taint is not considered managed.
+The taint has the value that Kubernetes documents, so that tolerations match it. To recognize its
+own taint, unmoor writes an annotation in the same patch that names the cluster and repeats the
+taint's ``timeAdded``. A manually set taint has another time or none. When in doubt, unmoor treats a
+taint as someone else's.
 """
 
 from __future__ import annotations
@@ -24,7 +25,8 @@ TAINT = Taint(key=names.OUT_OF_SERVICE, value="nodeshutdown", effect=NO_EXECUTE)
 
 
 class TaintRecord(msgspec.Struct, frozen=True):
-    """Who set the taint, when, and with what proof of power-off.
+    """The annotation that records who set the taint and when. ``proof`` says how the machine was
+    known to be off.
 
     ``workloads`` holds (kind, namespace, name) of the ReplicaSets and StatefulSets with pods on the
     node. ``cluster`` distinguishes installations.
@@ -43,7 +45,9 @@ def get_out_of_service_taints(node: Node) -> tuple[Taint, ...]:
 
 
 def read_taint_record(node: Node) -> TaintRecord | None:
-    """Return the node's record; None when it has none, or it cannot be read."""
+    """Return the annotation that records who set the taint, or None if it is missing or
+    unreadable.
+    """
     text = node.metadata.annotations.get(names.OUT_OF_SERVICE_RECORD)
     try:
         return msgspec.json.decode(text, type=TaintRecord) if text else None
@@ -67,7 +71,11 @@ def get_controller_taint(node: Node) -> Taint | None:
 
 
 def is_taint_managed(view: View, node: Node) -> bool:
-    """Return whether the node is managed, or is annotated and has no Machine, in any cloud."""
+    """Return whether this controller is responsible for the node's out-of-service taint.
+
+    It is if the node is managed. A node without a Machine needs only the managed-by annotation,
+    whatever its cloud.
+    """
     if view.machines_by_provider_id(node.provider_id):
         return ownership.is_managed_node(view, node)
     return ownership.has_managed_by_annotation(node.metadata.annotations, view.identity)

@@ -59,8 +59,8 @@ def get_gc_reason(
 ) -> GCReason | None:
     """Return why the pod is collected, other than for exceeding the terminated pod threshold.
 
-    ``node`` is from the cache. ``ORPHANED`` applies only after the quarantine, and if a live read
-    also finds no node.
+    ``node`` is from the cache. Act on ``ORPHANED`` only once the node has been missing for
+    ``options.quarantine_s``, and a live read does not find it either.
     """
     if is_blocked_on_finalizers(pod):
         return None

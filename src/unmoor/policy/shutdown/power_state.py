@@ -1,9 +1,9 @@
-"""Decides whether a node's machine is proven to be powered off (R74).
+"""Decides whether a node's machine is confirmed to be powered off (R74).
 
-Proof is a recent response about this machine, requested after its kubelet stopped heartbeating:
-"stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either source
-reports the machine as on, there is no proof. A list result, an error, "not found" or a missing
-response is never proof.
+That takes a recent response about this one machine, requested after its kubelet stopped
+heartbeating: "stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either
+source reports the machine as on, it does not count as off. A list result, an error, "not found" or
+a missing response never confirms anything.
 """
 
 from __future__ import annotations
@@ -24,14 +24,17 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import is_managed_scheme
 
 LEASE_DURATION_S = 40.0
-"""A kubelet that has not renewed its Lease for this long is silent (the kubelet's default)."""
+"""A kubelet counts as no longer heartbeating after this long without a Lease renewal (its default
+Lease duration).
+"""
 
 
 class LeaseHeartbeat(msgspec.Struct, frozen=True):
-    """The observed Lease of a NotReady node.
+    """What has been seen of a NotReady node's kubelet Lease.
 
-    ``silent_at`` is the monotonic time from which the kubelet counts as silent. ``has_renewed``
-    means that a renewal was observed, which does not depend on the node's clock.
+    ``silent_at`` is the monotonic time at which the Lease expires unless it is renewed.
+    ``has_renewed`` means that unmoor saw ``renew_time`` change, which shows that the kubelet was
+    alive whatever the node's clock says.
     """
 
     renew_time: datetime | None
@@ -44,9 +47,11 @@ class LeaseHeartbeat(msgspec.Struct, frozen=True):
 
 
 class PowerReading(msgspec.Struct, frozen=True):
-    """A power state, how it is known, and its source: "cloud", "fencing" or "".
+    """A machine's power state. ``detail`` says how it is known, and ``source`` is "cloud",
+    "fencing" or "".
 
-    ``is_terminating`` machines do not start again. "Off" is proof until ``expires_at`` (monotonic).
+    A machine that ``is_terminating`` will not start again. A reading of "off" may be relied on
+    until ``expires_at`` (monotonic).
     """
 
     state: PowerState
@@ -57,7 +62,9 @@ class PowerReading(msgspec.Struct, frozen=True):
 
     @property
     def is_running(self) -> bool:
-        """Whether the machine is on. A stopped machine only appears so while it terminates."""
+        """Whether the machine is on and not terminating. A stopped machine also reads as on while
+        it terminates.
+        """
         return self.state is PowerState.ON and not self.is_terminating
 
 
@@ -78,7 +85,9 @@ def update_heartbeat(
     last = renew_time or node.metadata.creation_timestamp or moment.wall
     ready = find_condition(node.status.conditions, "Ready")
     lost_at = ready.last_transition_time if ready and ready.status == "Unknown" else None
-    if lost_at is not None and last <= lost_at:  # the control plane has waited already
+    # The control plane set Ready to Unknown after the last renewal, so the Lease has already
+    # expired.
+    if lost_at is not None and last <= lost_at:
         return LeaseHeartbeat(renew_time, moment.mono)
     age_s = min(max(moment.since_s(last), 0.0), LEASE_DURATION_S)
     return LeaseHeartbeat(renew_time, moment.after(LEASE_DURATION_S - age_s))

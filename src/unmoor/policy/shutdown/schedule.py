@@ -1,4 +1,10 @@
-"""Groups a node's pods into shutdown phases and computes their grace periods."""
+"""Computes the order in which a graceful node shutdown stops pods, and their grace periods.
+
+A shutdown runs in phases, one for each range of pod priorities, lowest first. The ranges and their
+periods are the entries of ``shutdownGracePeriodByPodPriority`` or, without that, regular and
+critical pods. A ``Bucket`` is the configuration of one phase. ``PriorityGroup`` adds the pods to
+stop, and ``SchedulePhase`` describes the phase for reports.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +25,11 @@ _BUILT_IN_CLASSES = {
 
 
 class PriorityGroup(msgspec.Struct, frozen=True):
-    """A bucket with its pods. ``ends_by_s`` is the sum of its period and all earlier ones."""
+    """The pods that are stopped together in one shutdown phase.
+
+    ``bucket`` is the ``shutdownGracePeriodByPodPriority`` entry that their priority falls under.
+    ``ends_by_s`` is the sum of its grace period and those of all earlier phases.
+    """
 
     bucket: Bucket
     pods: tuple[Pod, ...]
@@ -27,11 +37,11 @@ class PriorityGroup(msgspec.Struct, frozen=True):
 
 
 class ScheduledPod(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """One pod in a phase.
+    """The time that one pod gets to stop during a shutdown.
 
-    ``grace_s`` is the grace period that the pod is granted. ``is_shortened`` means that the phase
-    grants less than the pod requested. ``is_cut_off`` means that logind's delay limit may expire,
-    and the machine power off, before even the granted period ends.
+    ``grace_s`` is the grace period that the pod is granted. ``is_shortened`` means that this is
+    less than the pod requested. ``is_cut_off`` means that logind's delay limit may expire, and the
+    machine power off, before even the granted period ends.
     """
 
     namespace: str
@@ -44,7 +54,12 @@ class ScheduledPod(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class SchedulePhase(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """One bucket. It starts within ``starts_by_s`` of the signal and is skipped if empty."""
+    """One step of a shutdown, for reports: the pods of one priority range get up to ``period_s`` to
+    stop.
+
+    ``priority`` is the lower end of the range. The phase starts at most ``starts_by_s`` after the
+    shutdown begins, and is skipped if it has no pods.
+    """
 
     priority: int
     period_s: int
@@ -55,8 +70,8 @@ class SchedulePhase(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 class ShutdownSchedule(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     """The worst-case timeline of a shutdown, for reports.
 
-    ``requested_s`` is the sum of all phases, and ``total_s`` of those with pods. ``limit_s`` is
-    logind's ``InhibitDelayMaxSec``, or None if unknown.
+    ``requested_s`` is the sum of the periods of all phases. ``total_s`` counts only the phases that
+    have pods. ``limit_s`` is logind's ``InhibitDelayMaxSec``, or None if unknown.
     """
 
     phases: tuple[SchedulePhase, ...]
@@ -81,9 +96,11 @@ def get_priority(pod: Pod) -> int:
 
 
 def group_by_priority(buckets: Sequence[Bucket], pods: Iterable[Pod]) -> tuple[PriorityGroup, ...]:
-    """Put each pod into the highest bucket whose priority does not exceed the pod's.
+    """Return one group of pods for each configured priority range in ``buckets``, which must be
+    ascending.
 
-    ``buckets`` must be ascending. A pod below all of them goes into the lowest.
+    A pod belongs to the entry with the highest priority that does not exceed its own. A pod below
+    all entries belongs to the lowest.
     """
     if not buckets:
         return ()
@@ -116,7 +133,7 @@ def get_effective_grace_s(pod: Pod, override_s: int | None) -> int:
 
 
 def get_kill_timeout_s(override_s: int) -> int:
-    """Return the seconds after which a kill that has not returned is abandoned."""
+    """Return how long to wait for a pod to be killed before giving up, given its grace period."""
     return max(MIN_KILL_TIMEOUT_S, override_s + override_s // 2)
 
 
@@ -125,7 +142,8 @@ def build_schedule(
 ) -> ShutdownSchedule:
     """Return the shutdown schedule for these pods, ignoring finished ones.
 
-    A phase with pods counts in full, because it also waits for their volumes.
+    A phase with pods is assumed to take its whole period, because it also waits for their volumes
+    to be unmounted.
     """
     phases, total_s = [], 0
     for group in group_by_priority(config.buckets, (pod for pod in pods if not pod.is_terminal)):

@@ -69,7 +69,9 @@ def is_disrupted(pod: Pod) -> bool:
 
 
 def undisrupted() -> JSON:
-    """Undo ``disrupted`` for a pod that keeps running after a cancelled shutdown or a reboot."""
+    """Return a patch that undoes ``disrupted``, for a pod that keeps running after a cancelled
+    shutdown or a reboot.
+    """
     target = {"type": "DisruptionTarget", "$patch": "delete"}
     return {"status": {"reason": None, "message": None, "conditions": [target]}}
 

@@ -109,7 +109,9 @@ def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None,
 
 
 class DrainPlan(msgspec.Struct, frozen=True):
-    """A node's pods by next action. The three action lists are disjoint."""
+    """A node's pods, grouped by what the drain does next. No pod is in more than one ``to_*``
+    list.
+    """
 
     waiting: tuple[Pod, ...] = ()
     """All pods that the drain still waits for, in any tier, terminating or not."""
@@ -118,7 +120,9 @@ class DrainPlan(msgspec.Struct, frozen=True):
     to_shorten: tuple[Pod, ...] = ()
     """Terminating pods whose grace period must be shortened to meet the deadline (E10)."""
     to_force_delete: tuple[Pod, ...] = ()
-    """Pods not terminating at the deadline: deleted regardless of PDBs, and reported (E12)."""
+    """Pods that are not yet terminating at the deadline. They are deleted regardless of PDBs, and
+    reported (E12).
+    """
     stuck: tuple[Pod, ...] = ()
     """Stuck terminating pods, which are no longer waited for (T078)."""
     waiting_for: EvictionPriority | None = None
@@ -139,10 +143,11 @@ def plan_drain(
     abandoned: frozenset[str] = frozenset(),
     returning: frozenset[str] = frozenset(),
 ) -> DrainPlan:
-    """Sort a node's pods by next action.
+    """Group a node's pods by what the drain does next.
 
-    ``returning`` are UIDs of pods that keep coming back; they delay the end of the drain but no
-    tier (R1). ``abandoned`` are those among them that are no longer waited for.
+    ``returning`` holds the UIDs of pods that tolerate the cordon and keep being scheduled back onto
+    the node. They delay the end of the drain, but not the eviction of critical pods (R1).
+    ``abandoned`` holds those among them that are no longer waited for.
     """
     all_pods = tuple(node_pods)
     now = moment.wall
@@ -166,9 +171,10 @@ def plan_drain(
 
 
 def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None) -> bool:
-    """Return whether the deadline is too near for these pods to wait for eviction ordering.
+    """Return whether the deadline is too near for these pods to be evicted in a particular order.
 
-    They wait up to ``timing.workloadRecoveryTimeout``, and as much time again must remain for PDBs.
+    Waiting for their turn may take ``timing.workloadRecoveryTimeout``. The same time again must
+    remain for PDBs, plus the longest grace period.
     """
     if left_s is None:
         return False
@@ -177,16 +183,20 @@ def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None)
 
 
 def _is_urgent(pod: Pod, left_s: float | None) -> bool:
-    """Evict a pod at once if its grace period exceeds the remaining time (E10)."""
+    """Return whether the pod must be evicted now, because its grace period needs all the remaining
+    time (E10).
+    """
     return left_s is not None and pod.grace_s >= left_s
 
 
 def _find_overrunning(
     waiting: tuple[Pod, ...], deadline: DrainDeadline, now: datetime
 ) -> tuple[Pod, ...]:
-    """Return the terminating pods that would end too late, if a deletion can shorten that.
+    """Return the terminating pods that would outlast the deadline, and whose grace period a second
+    deletion can shorten.
 
-    The kubelet restarts a shortened grace period, so a pod may outlive its deletionTimestamp.
+    The kubelet counts a shortened grace period from the start again, so a pod may outlive its
+    deletionTimestamp.
     """
     left_s = deadline.get_remaining_s(now)
     if deadline.at is None or left_s is None:
@@ -244,7 +254,11 @@ def is_pdb_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> bool:
 
 
 def get_sync_error(pdb: PodDisruptionBudget, selected: Iterable[Pod]) -> str:
-    """Return why the PDB cannot be computed: from its status, else from these pods' owners."""
+    """Return why the PDB's status cannot be computed, or "".
+
+    The error comes from its status or, failing that, is predicted from the owners of the
+    ``selected`` pods.
+    """
     return pdb.sync_error or (find_scale_error(selected) if pdb.spec.needs_scale else "")
 
 

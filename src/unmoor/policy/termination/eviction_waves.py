@@ -21,11 +21,15 @@ from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.termination import drain
 
 MAX_SEQUENTIAL_NODES = 10
-"""Larger commands evict equal pods from all nodes at once, since each node adds a reconcile."""
+"""A command with more nodes evicts pods of equal size from all of them at once, since going node by
+node takes one reconcile each.
+"""
 
 
 def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
-    """Return a pod's size bucket, or 0 if its requests are invalid."""
+    """Return the pod's size class, which is higher for larger requests, or 0 if its requests are
+    invalid.
+    """
     try:
         return size_class(pod, (requests or RequestsCache()).get(pod))
     except QuantityError:
@@ -33,7 +37,10 @@ def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
 
 
 def make_group_lookup(priorities: Iterable[EvictionPriority]) -> Callable[[Pod], float]:
-    """Return a function that gives a pod's eviction group: lowest first, else infinity."""
+    """Return a function that gives the rank of a pod's owner in ``priorities``.
+
+    Lower ranks are evicted first. A pod whose owner is not listed gets infinity.
+    """
     groups = {priority.uid: priority.batch for priority in priorities}
     return lambda pod: groups.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
 
@@ -47,9 +54,11 @@ def build_eviction_waves(
     priorities: Iterable[EvictionPriority] = (),
     is_reversed: bool = False,
 ) -> list[list[Pod]]:
-    """Group pods in rescheduling order: by tier, eviction priority and PDB batch.
+    """Group pods into waves, in the order in which they are rescheduled.
 
-    ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
+    Critical pods come last, and owners in ``priorities`` first. Pods that exceed what their PDB
+    allows at once go into later waves. ``node_names`` is in command order. ``is_reversed`` reverses
+    pods whose order is arbitrary.
     """
     nodes = {name: index for index, name in enumerate(node_names)}
     get_group = make_group_lookup(priorities)
@@ -82,7 +91,9 @@ def build_eviction_waves(
 def make_batch_key(
     node_names: Sequence[str], *, largest_first: bool
 ) -> Callable[[Pod], tuple[int, int]]:
-    """Return a key for when a pod of a wave is evicted: lowest first, equal keys together."""
+    """Return a sort key for the evictions within a wave. Lower keys go first, and equal keys
+    together.
+    """
     if not largest_first:
         return lambda _: (0, 0)
     requests = RequestsCache()
@@ -96,6 +107,8 @@ def _get_creation_delay(pod: Pod) -> int:
 
 
 def is_stateful(pod: Pod) -> bool:
-    """A StatefulSet recreates a pod only after the old one is gone."""
+    """Return whether a StatefulSet owns the pod, and so recreates it only after the old one is
+    gone.
+    """
     owner = pod.metadata.controller
     return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind

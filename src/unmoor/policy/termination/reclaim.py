@@ -41,7 +41,11 @@ def get_remaining_s(view: View, node: Node, moment: Moment) -> float | None:
 
 
 def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
-    """Return, by UID, the pods on a node with a reclaim notice, and their possible replacements."""
+    """Return, by UID, those of ``pods`` whose owner has a pod on a node that the cloud is
+    reclaiming.
+
+    They are the pods on such nodes and their possible replacements.
+    """
     owners = {
         owner.uid
         for machine in view.all(MACHINES).values()
@@ -62,7 +66,9 @@ def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
 def select_evictions(
     view: View, plan: DrainPlan, moment: Moment, *, left_s: float, draining_s: float
 ) -> DrainPlan:
-    """Return the plan with the pods to evict now. Pods that cannot wait go first, in any tier."""
+    """Return the plan with the pods to evict now. Pods that cannot wait go first, even critical
+    ones.
+    """
     if plan.to_force_delete:
         return plan
     urgent = [pod for pod in plan.waiting if not pod.is_deleting and pod.grace_s >= left_s]
@@ -85,7 +91,11 @@ def _is_ready_for_pods(view: View, destination: Machine | Node | None) -> bool:
 
 
 def _awaits_replacement(view: View, pod: Pod, moment: Moment, draining_s: float) -> bool:
-    """Provisioning renews a valid destination and replaces one that failed."""
+    """Return whether the pod should keep running until the node planned for it is ready.
+
+    The wait ends if provisioning plans no node in time, or stops renewing its choice. It renews a
+    valid choice and replaces one that failed.
+    """
     planned = view.observation(QueryKind.DESTINATION, pod.uid)
     if planned is None or planned.result is None:
         return not pod.is_unmanaged and draining_s < PLANNING_S

@@ -1,14 +1,15 @@
-"""List and watch: keeps a sink in sync with the API server, like client-go's reflector.
+"""Lists and watches to keep a cache in sync with the API server, like client-go's reflector.
 
 Each kind has one task. It lists, watches from the list's version, and relists on 410 Gone. Other
 failures are retried from the last version with jittered exponential backoff, and cause a relist
 after a few attempts, so no change is missed.
 
-A connection can die silently. The server sends a bookmark about once a minute, so a watch that is
-silent for ``watch_idle_timeout_s`` is reopened, and a second silent one causes a relist.
+A connection can die without an error. The server sends a bookmark about once a minute, so a watch
+that receives nothing for ``watch_idle_timeout_s`` is reopened. If that happens twice in a row, the
+kind is relisted.
 
-Undecodable objects are passed on as such. An event without a readable UID may have been a deletion,
-so it schedules a relist.
+An object that fails to decode is passed to the cache as ``Undecodable``. An event without a
+readable UID may have been a deletion, so it schedules a relist.
 """
 
 from __future__ import annotations
@@ -39,13 +40,14 @@ PAGE_SIZE = 500
 HEALTHY_WATCH_S = 5.0
 """A watch that lasted this long counts as a success, even without events."""
 MAX_WATCH_FAILURES = 5
-"""Consecutive watch failures before a relist. The server may have been restored from a backup that
-has not reached this version yet.
+"""A kind is relisted after this many watch failures in a row.
+
+The server may have been restored from a backup that is older than the watched version.
 """
 MAX_PAGE_FAILURES = 5
 """Consecutive failures to fetch a page before the list is restarted."""
 MAX_IDLE_WATCHES = 2
-"""Consecutive silent watches before a relist."""
+"""A kind is relisted after this many watches in a row have timed out without an event."""
 RELIST_DELAY_S = 60.0
 """The delay from an event without a readable UID until the relist."""
 _GONE = 410
@@ -85,7 +87,7 @@ class Sink(Protocol):
 
 
 Jitter = Callable[[], float]
-"""A number from 0 to 1; seeded in the simulator."""
+"""Returns a random number from 0 to 1. It is seeded in the simulator."""
 ErrorHandler = Callable[[Resource[Any], str], None]
 """Called with a kind and an error message, for logs and metrics."""
 
@@ -193,7 +195,7 @@ class Informer:
             if is_healthy or cursor.version != before:
                 cursor.failures = 0
         if not is_healthy:
-            # The server closes watches periodically, but not this quickly.
+            # The server closes healthy watches too, but not this quickly, so count a failure.
             cursor.failures += 1
 
     async def _watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
@@ -259,7 +261,7 @@ class Informer:
     async def _next_page(
         self, resource: Resource[Any], query: Query, limit: int, after: str
     ) -> ListPage[Any]:
-        """Retry each page a few times, or a list of hundreds of pages would rarely finish."""
+        """Fetch a page, with retries. Without them, a list of many pages would rarely finish."""
         failures = 0
         while True:
             try:
@@ -303,7 +305,10 @@ class Informer:
 
 
 class _IdleTimer:
-    """Expires ``timeout`` after ``idle_s`` without an event. A reset does not touch the timer."""
+    """Expires ``timeout`` after ``idle_s`` without an event.
+
+    For speed, ``reset`` only notes the time. The timer reschedules itself if it fires too early.
+    """
 
     def __init__(self, idle_s: float, timeout: asyncio.Timeout) -> None:
         self._loop = asyncio.get_running_loop()

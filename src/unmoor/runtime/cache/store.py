@@ -3,9 +3,9 @@
 Duplicate and late updates are detected by UID and resourceVersion (an increasing integer,
 guaranteed since Kubernetes 1.35), so a stale watch event never undoes the controller's own write.
 
-A complete list is authoritative over everything cached before it was requested, even higher
+A complete list overrides everything cached before it was requested, even objects with higher
 versions: the server may have been restored from a backup, or a proxy may have sent bad data. Only
-the controller's own reads and writes during the list can be newer.
+what the controller itself reads or writes while the list runs can be newer than the list.
 """
 
 from __future__ import annotations
@@ -26,11 +26,13 @@ from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.ports import ListPage, Undecodable
 
 MAX_OBSERVATIONS = 20_000
-"""Per query kind; the oldest are dropped first."""
+"""The limit for each query kind. The oldest observations are dropped first."""
 MAX_TOMBSTONES = 20_000
-"""Deleted UIDs are remembered, so that a late event cannot resurrect an object."""
+"""This many deleted UIDs are remembered, so that a late event cannot bring an object back."""
 APPLY_BATCH, SCAN_BATCH = 250, 10_000
-"""Objects applied or scanned between two yields: a few milliseconds of work."""
+"""How many objects are applied or scanned before other tasks may run: a few milliseconds of
+work.
+"""
 
 Listener = Callable[[str, Any | None, Any | None], None]
 """Called with (kind, old object, new object) after every change."""
@@ -52,9 +54,9 @@ class Store(View):
         self._tombstones: OrderedDict[str, float] = OrderedDict()
         self._undecodable_at: dict[str, dict[Key, float]] = {kind: {} for kind in KINDS}
         self._touched: dict[str, set[Key | str]] = {}
-        """Per kind being listed: keys and UIDs that this process has read or written since then."""
+        """For each kind being listed: the keys and UIDs read or written since the list began."""
         self._listed: dict[str, set[Key]] = {}
-        """Per kind being replaced: the keys that the list has been applied to so far."""
+        """For each kind whose list is being applied: the keys that are done so far."""
 
     def subscribe(self, listener: Listener) -> None:
         self._listeners.append(listener)
@@ -209,7 +211,8 @@ class Store(View):
         is_superseded = self._is_superseded(kind, obj.key, obj.uid)
         self._mark_touched(kind, obj.key, obj.uid)
         if is_superseded:
-            # The running list supersedes the cached object, so this response does too.
+            # The cached object predates the running list, so its version cannot be trusted. This
+            # response is newer in any case.
             self._force_put(kind, obj.key, obj)
         else:
             self.put(resource, obj)
@@ -221,7 +224,7 @@ class Store(View):
             self.forget(kind, obj.key, obj.uid)
 
     def ingest_node_pods(self, node: str, page: ListPage[Any]) -> None:
-        """Store a live list of a node's pods, and remove cached pods that it lacks.
+        """Store a live list of a node's pods, and remove the node's cached pods that are not in it.
 
         The server filtered by ``spec.nodeName``, so undecodable items are on the node too.
         """
@@ -283,7 +286,7 @@ class Store(View):
             touched.update((key, uid) if uid else (key,))
 
     def _is_superseded(self, kind: str, key: Key, uid: str = "") -> bool:
-        """True if a list in progress supersedes the cached state of this object."""
+        """True if a running list overrides the cached object, whatever their versions."""
         touched = self._touched.get(kind)
         if touched is None or key in touched or uid in touched:
             return False
@@ -340,7 +343,7 @@ def _parse_version(text: str) -> int:
 
 
 def _decode(body: JSON, target_type: type[Any]) -> Any:
-    """Nulls are rare, so they are stripped only after a first attempt fails."""
+    """Decode an object. Nulls are rare, so they are stripped only if the first attempt fails."""
     try:
         return msgspec.convert(body, target_type)
     except msgspec.ValidationError:

@@ -1,12 +1,12 @@
-"""Runs passes over the whole cluster on a daemon thread.
+"""Runs passes, the steps that evaluate the whole cluster, on a daemon thread.
 
 This keeps the event loop free for leases, probes, interruptions and SIGTERM. Passes run one at a
 time, on a frozen View, and never touch the Store. A pass cannot be cancelled, so at exit its result
 is dropped. ThreadPoolExecutor is unsuitable, because Python joins its threads at exit.
 
-Every system call releases the GIL and then waits one switch interval for it. At Python's default of
-5 ms, a few dozen requests during a pass would stall the loop for a third of a second, so the
-interval is lowered.
+After each system call, the event loop waits one switch interval to get the GIL back from a running
+pass. At Python's default of 5 ms, a few dozen requests would stall the loop for a third of a
+second, so the interval is lowered.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _Job: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[Any], asyncio.Abstrac
 
 
 class ThreadExecutor:
-    """Runs work on one daemon thread, which starts with the first work."""
+    """Runs functions on one daemon thread, which is started on first use."""
 
     def __init__(self, name: str = "unmoor-pass", gc_tuner: GcTuner | None = None) -> None:
         self._name = name

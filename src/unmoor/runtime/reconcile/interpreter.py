@@ -1,8 +1,8 @@
-"""Executes effects through the ports and stores the responses.
+"""Executes effects by calling the API server and the cloud, and stores the responses.
 
-Each effect becomes one port call, and each port error one ``Problem``. Responses reach the Store
-before the key is reconciled again. A write with an unknown outcome (timeout, broken connection) is
-followed by a live read, unless the server sent Retry-After, so no step acts on an assumed result.
+Each effect becomes one call, and each error one ``Problem``. Responses reach the Store before the
+key is reconciled again. A write with an unknown outcome (timeout, broken connection) is followed by
+a live read, unless the server sent Retry-After, so no step acts on an assumed result.
 
 The interpreter never retries. A cancelled request may still have been executed.
 """
@@ -69,10 +69,11 @@ T = TypeVar("T")
 async def call_with_deadline(
     expires_at: float | None, clock: Clock, call: Callable[[], Awaitable[T]]
 ) -> T:
-    """Make the call, raising Unreachable at ``expires_at`` (monotonic; None: no deadline).
+    """Make the call, raising Unreachable at the monotonic time ``expires_at``, if that is set.
 
-    This keeps a request from being sent after its evidence has expired. The deadline also covers
-    the client's waits for its rate limiter, credentials and a connection.
+    This keeps a request from being sent once the reading that justified it, such as a power state,
+    is too old. The deadline also covers the client's waits for its rate limiter, credentials and a
+    connection.
     """
     if expires_at is None:
         return await call()
@@ -87,12 +88,12 @@ async def call_with_deadline(
 
 
 MayAct: TypeAlias = Callable[[], bool]
-"""Returns False when another instance may be leading; no effect is started then."""
+"""Returns False when another replica may be the leader. No effect is started then."""
 
 MAX_CONCURRENT_REQUESTS = 100
-"""Across all steps: the limit for API requests, and separately for fencing calls."""
+"""The limit on API requests from all steps together. Fencing calls have a separate, equal limit."""
 MAX_CONCURRENT_CLOUD_CALLS = 200
-"""The same for cloud reads and terminations, which a provider can merge into batches."""
+"""The limit on cloud reads and terminations. A provider can merge these into batches."""
 MAX_CONCURRENT_LAUNCHES = 50
 """Launches have their own limit, so that they never queue behind reads."""
 NODE_PAGE_SIZE = 500
@@ -163,7 +164,8 @@ class Interpreter:
     ) -> tuple[EffectOutcome, ...]:
         """Execute a step's effects concurrently and return their outcomes in the same order.
 
-        ``may_act`` is checked right before each effect. ``is_urgent``: API requests skip the queue.
+        ``may_act`` is checked right before each effect. With ``is_urgent``, API requests go ahead
+        of other waiting requests.
         """
         awaited = [effect for effect in effects if not isinstance(effect, Publish)]
         if len(awaited) == 1:
@@ -179,7 +181,7 @@ class Interpreter:
         )
 
     def _publish(self, effect: Publish, may_act: MayAct) -> EffectOutcome:
-        """Publish inline: it never blocks, and a drain publishes too often for a task each."""
+        """Publish an event directly. That never blocks, and a task per event would slow a drain."""
         if not may_act():
             return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
         try:
@@ -219,7 +221,9 @@ class Interpreter:
 
     @asynccontextmanager
     async def _low_priority_permit(self) -> AsyncIterator[None]:
-        """Only one of these queues for a permit at a time, so urgent requests overtake the rest."""
+        """Hold a request slot. Only one non-urgent caller queues at a time, so urgent ones
+        overtake.
+        """
         async with self._low_priority_lock:
             await self._requests.acquire()
         try:
@@ -357,7 +361,7 @@ class Interpreter:
         return None
 
     async def _read(self, ref: Ref) -> Problem | None:
-        """Read an object live and store it. The next step handles a failure."""
+        """Read an object from the API server and store it. A failure is left to the next step."""
         cached = self._store.get_by_ref(ref)
         uid = ref.uid or (cached.uid if cached is not None else "")
         try:
@@ -482,7 +486,10 @@ class Interpreter:
 
 
 def _is_gone(response: JSON) -> bool:
-    """An immediate deletion returns a Status or the object's last state."""
+    """Return whether a DELETE response shows that the object is already gone.
+
+    An immediate deletion returns either a Status or the object's last state.
+    """
     if response.get("kind") == "Status" or "metadata" not in response:
         return True
     meta = response["metadata"]

@@ -14,7 +14,7 @@ MAX_CONCURRENT_ACKNOWLEDGEMENTS = 20
 
 
 class InterruptionInbox:
-    """The part of the interpreter that uses the interruptions port."""
+    """The part of the interpreter that receives and acknowledges interruption notices."""
 
     def __init__(self, port: Interruptions | None, store: Store, clock: Clock) -> None:
         self._port = port
@@ -38,7 +38,7 @@ class InterruptionInbox:
         return len(notices)
 
     async def acknowledge(self, notice: Interruption) -> Problem | None:
-        """Try once. After a failure the queue delivers the message again, which is the retry."""
+        """Delete a notice from its queue. If that fails, the queue delivers it again later."""
         self._store.forget_observation(QueryKind.INTERRUPTION, notice.id)
         try:
             if notice.receipt:

@@ -2,7 +2,7 @@
 
 Each reconciler has one worker. A step gets the View and a single clock reading. If it raises, the
 crash is recorded, the key is retried with backoff and other keys continue. The worker yields
-between steps, so leases, probes and watches never wait for more than one.
+between steps, so leases, probes and watches never wait for more than one step.
 """
 
 from __future__ import annotations
@@ -36,25 +36,29 @@ from unmoor.runtime.reconcile.workqueue import WorkQueue
 from unmoor.runtime.trace import EffectOutcome, Observer, StepRecord
 
 MAX_CONCURRENT_KEYS = 100
-"""Per reconciler: the keys whose effects may be in flight at once."""
+"""How many keys of one reconciler may have effects running at once."""
 MAX_MEMORIES = 50_000
-"""Per reconciler; the least recently used are dropped first."""
+"""How many keys' state one reconciler keeps between steps. The least recently used is dropped."""
 LIVE_KEYS_TTL_S = 600.0
-"""A key that no object maps to any more stops being resynced after this long."""
+"""A key whose objects are all gone is resynced for at most this much longer."""
 SCAN_BATCH = 500
-"""Objects mapped to keys between two yields of a full scan: about a millisecond of work."""
+"""How many objects a full scan handles before other tasks may run: about a millisecond of work."""
 NOT_LEADING_POLL_S = 10.0
 """How often a worker rechecks leadership, in addition to being notified."""
 URGENT_BACKLOG = 20
 MAX_YIELD_S = 20.0
 YIELD_POLL_S = 0.1
-"""While urgent reconcilers have URGENT_BACKLOG keys, the others pause for up to MAX_YIELD_S. After
-a burst of spot warnings, all Machines are then marked before pods are planned onto them.
+"""While URGENT_BACKLOG urgent keys are pending, other reconcilers pause for up to MAX_YIELD_S.
+
+After a burst of spot warnings, every affected Machine is therefore marked before provisioning can
+plan pods onto it.
 """
 
 
 class InlineExecutor:
-    """Runs a pass on the event loop, and awaits ``delay`` before returning the result."""
+    """Runs the work directly on the event loop, and awaits ``delay`` before returning the
+    result.
+    """
 
     def __init__(self, delay: Callable[[], Awaitable[None]] | None = None) -> None:
         self._delay = delay
@@ -112,12 +116,12 @@ class ReconcileLoop:
             worker.enqueue_all()
 
     def start_leading(self) -> None:
-        """Drop memory from an earlier term, which is stale, and reconcile every key."""
+        """Drop the stale state from an earlier term as leader, and reconcile every key."""
         self.clear_memory()
         self.enqueue_all()
 
     def clear_memory(self) -> None:
-        """Drop all memory and observations. Safe at any time; it only costs time."""
+        """Drop the reconcilers' per-key state and all observations. This only ever costs time."""
         for worker in self._workers:
             worker.memories.clear()
         self.store.forget_observations()
@@ -141,7 +145,7 @@ class ReconcileLoop:
         return {w.reconciler.name: (w.in_flight, w.max_in_flight) for w in self._workers}
 
     def record(self, record: StepRecord) -> None:
-        """Pass a record to every observer; a crash of one is reported to the others."""
+        """Pass a StepRecord to every observer. If one raises, tell the others about the crash."""
         crashes: list[tuple[Observer, str]] = []
         for observer in self._observers:
             try:
@@ -167,7 +171,7 @@ class ReconcileLoop:
 
 
 class _Worker:
-    """Runs one reconciler, with its queue, memories and keys in flight."""
+    """Runs one reconciler, and holds its work queue and the state kept for each key."""
 
     def __init__(self, loop: ReconcileLoop, reconciler: Reconciler) -> None:
         self.reconciler = reconciler
@@ -235,7 +239,7 @@ class _Worker:
     async def run(self, tasks: asyncio.TaskGroup) -> None:
         clock = self._loop.clock
         while True:
-            # Any change between here and the wait sets it again.
+            # No wake-up is lost: a change between here and the wait sets the event again.
             self._ready.clear()
             if not self._loop.may_act():
                 await self._wait_blocked(clock.now().mono + NOT_LEADING_POLL_S)
@@ -378,7 +382,7 @@ def _is_query(outcome: EffectOutcome) -> bool:
 
 
 def _has_failed(outcome: EffectOutcome) -> bool:
-    """True for a failure that the step cannot see as an observation, so it needs backoff."""
+    """True if the effect failed and the key needs backoff, because the step cannot handle it."""
     if outcome.problem is None or isinstance(outcome.effect, Publish):
         return False
     if _is_query(outcome):

@@ -18,7 +18,11 @@ Key: TypeAlias = Hashable
 """What is reconciled, such as a node's name, a Machine's name or :data:`SINGLETON_KEY`."""
 
 StepFunction: TypeAlias = Callable[[View, Any, Any, Moment], Step[Any]]
-"""``step(view, key, memory, moment) -> Step``; memory is None the first time and whenever lost."""
+"""A reconciler's logic: ``step(view, key, memory, moment) -> Step``.
+
+``memory`` is the state that the key's previous step returned. It is None the first time, and
+whenever that state was lost.
+"""
 
 SINGLETON_KEY = "the cluster"
 """The only key of a singleton reconciler."""
@@ -28,11 +32,11 @@ class ExecutionMode(Enum):
     """Where a step runs."""
 
     LOOP = "loop"
-    """A single key, on the live view, in under 5 ms."""
+    """The step runs on the event loop against the live view, and must take under 5 ms."""
     WORKER = "worker"
-    """A pass over the cluster, on a frozen view, off the loop."""
+    """The step runs on a worker thread against a frozen view, so it may take long."""
     URGENT_WORKER = "urgent worker"
-    """The same, on a second thread, so that it never waits for a long pass."""
+    """Like WORKER, but on a second thread, so that the step never waits for a slow WORKER step."""
 
 
 class WatchSpec(msgspec.Struct, frozen=True):
@@ -54,7 +58,7 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     step: StepFunction
     watches: tuple[WatchSpec, ...] = ()
     triggered_by: QueryKind | None = None
-    """Each observation of this kind enqueues its subject as a key."""
+    """Whenever a query of this kind stores a result, the query's subject is enqueued as a key."""
     resync_s: Callable[[View], float] | None = None
     is_singleton: bool = False
     """Its only key is SINGLETON_KEY, which is enqueued at start."""
@@ -62,7 +66,11 @@ class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
     is_urgent: bool = False
     """Its API requests go first, and other reconcilers wait while it has a backlog."""
     observations_expire: bool = False
-    """After a query, the key is requeued at the front without backoff; the step paces itself."""
+    """Whether query results go stale quickly.
+
+    If so, a key returns to the front of the queue after a query, without backoff. The step must
+    then limit how often it queries.
+    """
 
 
 def new_or_old(old: Object | None, new: Object | None) -> Any:

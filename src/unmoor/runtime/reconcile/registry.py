@@ -56,12 +56,15 @@ from unmoor.runtime.reconcile.reconciler import (
 
 
 def map_out_of_service_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node with the out-of-service taint; with the automation on, also one that is not Ready."""
+    """Enqueue a node with the out-of-service taint.
+
+    If ``unmoor.outOfService`` is on, also enqueue a node that is not Ready.
+    """
     return [node.name for node in (old, new) if node and out_of_service.is_relevant(view, node)][:1]
 
 
 def map_unready_node_with_volumes(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node that is not Ready and has volumes mounted, or was so."""
+    """Enqueue a node that, before or after the change, is not Ready and has volumes mounted."""
     del view
     return [node.name for node in (old, new) if node and forced_detach.is_relevant(node)][:1]
 
@@ -132,7 +135,10 @@ def map_pod_to_deleting_node(view: View, old: Pod | None, new: Pod | None) -> It
 
 
 def map_pod_to_later_nodes(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """When a pod starts terminating, the command's later nodes, whose evictions wait for that."""
+    """When a pod starts terminating, enqueue the nodes that its Disruption drains later.
+
+    Their evictions may be waiting for this one.
+    """
     if old is None or new is None or old.is_deleting or not new.is_deleting:
         return ()
     return eviction_order.get_adjacent_nodes(view, new.node_name)[1]
@@ -141,7 +147,7 @@ def map_pod_to_later_nodes(view: View, old: Pod | None, new: Pod | None) -> Iter
 def map_machine_to_deleting_nodes(
     view: View, old: Machine | None, new: Machine | None
 ) -> Iterable[str]:
-    """A Machine's deleting nodes, whose ownership may have changed."""
+    """Enqueue a Machine's deleting nodes, since whether unmoor manages them may have changed."""
     ids = {obj.provider_id for obj in (old, new) if obj is not None}
     return _filter_deleting(view, {n.name for id_ in ids for n in view.nodes_by_provider_id(id_)})
 
@@ -160,10 +166,10 @@ def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
 
 
 def map_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """The Machine itself, and other Machines with the same instance."""
+    """Enqueue the Machine itself, and any other Machine with the same instance."""
     machines = [obj for obj in (old, new) if obj is not None]
     ids = {id_ for obj in machines for id_ in obj.provider_ids}
-    others = {obj.name for id_ in ids for obj in view.machines_claiming(id_)}
+    others = {obj.name for id_ in ids for obj in view.machines_for_instance(id_)}
     return sorted(others | {obj.name for obj in machines})
 
 
@@ -187,7 +193,10 @@ def map_provisioner_to_machines(
 
 
 def _provisioner_state(provisioner: Provisioner) -> tuple[object, ...]:
-    """Includes the hash annotation, without which static drift is not detected (T106)."""
+    """Return the fields of a Provisioner whose change requeues its Machines.
+
+    They include the hash annotation, without which static drift is not detected (T106).
+    """
     stamp = provisioner.metadata.annotations.get(PROVISIONER_HASH)
     return (provisioner.uid, provisioner.spec, provisioner.is_deleting, stamp)
 
@@ -305,7 +314,7 @@ def _existing_provisioners(view: View, names: set[str]) -> Iterable[str]:
 
 
 def map_unowned_lease(view: View, old: Lease | None, new: Lease | None) -> Iterable[str]:
-    """A node Lease without owner references; the heartbeats of other Leases are ignored."""
+    """Enqueue a node Lease that has no owner references. Ignore all other Leases."""
     del view, old
     if new is None or new.namespace != NODE_LEASES or new.metadata.owner_references:
         return ()
@@ -318,7 +327,7 @@ def map_deleted_node_to_lease(view: View, old: Node | None, new: Node | None) ->
 
 
 def map_settings(view: View, old: ConfigMap | None, new: ConfigMap | None) -> Iterable[ObjectKey]:
-    """The settings ConfigMap, which is the only one that is watched."""
+    """Enqueue the settings ConfigMap. No other ConfigMap is watched."""
     del view, old
     return (new.key,) if new is not None else ()
 

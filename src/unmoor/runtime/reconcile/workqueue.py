@@ -1,8 +1,8 @@
 """A deduplicating, delaying, rate-limited work queue, like client-go's.
 
-A key that is added while it is processed is processed once more afterwards. A later wake-up never
-replaces an earlier one. A key that is processed too often waits for the next window, so that a bug
-or two competing controllers cannot cause a hot loop.
+A key that is added while it is processed is processed once more afterwards. A key that is scheduled
+for two times runs at the earlier one. A key that is processed too often waits for the next
+rate-limit window, so that a bug or two competing controllers cannot cause a hot loop.
 
 The queue reads no clock and never waits: the caller passes the time and sleeps until ``next_at``.
 """
@@ -27,7 +27,7 @@ RATE_WINDOW_S = 1.0
 MAX_RESUMES = 2
 """How often in a row a key may jump the queue."""
 MAX_STALE_ENTRIES = 64
-"""The heap is compacted when it exceeds twice the waiting keys by this many entries."""
+"""The heap is compacted when its size exceeds twice the number of delayed keys plus this."""
 
 
 class WorkQueue:
@@ -82,7 +82,7 @@ class WorkQueue:
                 continue
             self._runs[key] = runs + 1
             self._processing.add(key)
-            # This run covers the pending wake-up; the step returns a new one.
+            # The key runs now, so drop its delayed run. The step returns a new wake-up time.
             self._waiting.pop(key, None)
             return key
         return None
@@ -104,8 +104,9 @@ class WorkQueue:
             self._ready.move_to_end(key, last=False)
 
     def failed(self, key: Key, now: float, retry_after_s: float = 0.0) -> float:
-        """Requeue with exponential backoff, or the server's longer Retry-After; return the
-        delay.
+        """Requeue a key with exponential backoff, and return the delay.
+
+        A longer Retry-After from the server takes precedence.
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
@@ -141,7 +142,7 @@ class WorkQueue:
         return self._waiting.get(entry[2]) is not entry
 
     def _compact(self) -> None:
-        """Drop stale entries, which pile up for a frequently processed key."""
+        """Drop superseded heap entries, which pile up for a frequently processed key."""
         if len(self._heap) > 2 * len(self._waiting) + MAX_STALE_ENTRIES:
             self._heap = list(self._waiting.values())
             heapq.heapify(self._heap)

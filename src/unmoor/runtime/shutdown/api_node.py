@@ -1,7 +1,7 @@
-"""Graceful node shutdown through the API, beside a kubelet whose own manager is disabled.
+"""Graceful node shutdown through the API server, for a kubelet whose own feature is disabled.
 
-``ApiNode`` implements the ``LocalNode`` and ``Killer`` ports. It watches its Node and that node's
-pods, so a shutdown starts without a list. It never force-deletes a pod (R73).
+``ApiNode`` implements ``LocalNode`` and ``Killer``. It watches its Node and that node's pods, so it
+need not list them when a shutdown starts. It never force-deletes a pod (R73).
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class ApiNode:
         """Set once the node and its pods have been listed."""
 
     async def run(self, driver: ShutdownDriver, jitter: Jitter) -> None:
-        """Run the driver that has this node as a port, and the watches, until cancelled."""
+        """Run the watches and ``driver``, which must use this ApiNode, until cancelled."""
         self._store.subscribe(partial(self._report_bound, driver))
         informer = Informer(self._api, self._store, self._clock, jitter=jitter, report=self._report)
         queries = {
@@ -117,7 +117,10 @@ class ApiNode:
             self._recorder.publish(event, self._clock.now().wall, 0.0)
 
     async def mounted(self, pods: Sequence[Pod]) -> Mounts:
-        """A pod's volumes count as mounted until its kubelet has confirmed the deletion."""
+        """Return volume names by pod UID, for pods whose volumes may still be mounted.
+
+        A deleted pod's volumes count as mounted until the kubelet has confirmed the deletion.
+        """
         return {
             current.uid: [volume.name for volume in current.spec.volumes]
             for current in map(self._current, pods)
@@ -136,7 +139,7 @@ class ApiNode:
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Record the reason, delete the pod, and wait until it has stopped. Raises ApiError."""
         if (current := self._current(pod)) is not None and current.is_terminal:
-            return  # it terminated during an earlier phase
+            return  # it stopped while lower-priority pods were being terminated
         timing, request = pod_deletion.begin(pod, grace_s, self._clock.now()), None
         self._killing.add(pod.uid)
         try:
@@ -195,7 +198,11 @@ class ApiNode:
         return status.is_disrupted(pod) and self._is_active(pod) and not is_terminating
 
     async def _clear_reason(self, pod: Pod) -> None:
-        """Conditional on the resourceVersion, since the pod may have been deleted meanwhile."""
+        """Remove the shutdown reason from a pod's status.
+
+        The patch is conditional on the resourceVersion, since the pod may have been deleted
+        meanwhile.
+        """
         ref = object_ref(pod)
         version = {"uid": pod.uid, "resourceVersion": pod.metadata.resource_version}
         body = status.undisrupted() | {"metadata": version}
@@ -247,7 +254,11 @@ class ApiNode:
             driver.pod_bound(new)
 
     async def _report_stale_marks(self, driver: ShutdownDriver) -> None:
-        """An abandoned write, or the pod list, may arrive after the withdrawal."""
+        """Tell the driver if the node or a pod is still marked as shutting down after ``withdraw``.
+
+        That happens when a timed-out write, or the initial pod list, arrives after ``withdraw``
+        ran.
+        """
         reports = 0
         while True:
             await driver.until(lambda state: state.marks.written is False)
@@ -278,9 +289,10 @@ class ApiNode:
         return len(((await self._read_node()).get("status") or {}).get("volumesInUse") or ())
 
     async def _converge(self, next_patch: Callable[[Node, Sequence[JSON]], Patch | None]) -> None:
-        """Patch the Node until nothing is left to do. The watch may lag, so it is read first.
+        """Patch the Node until ``next_patch`` returns None.
 
-        ``next_patch`` gets the Node and its ``managedFields``.
+        ``next_patch`` gets the Node and its ``managedFields``. The Node is first read from the API
+        server, because the watch may lag.
         """
         response = await self._read_node()
         for _ in range(MAX_NODE_WRITES):

@@ -1,7 +1,8 @@
 """Executes the effects of the shutdown state machine, for every kind of node.
 
-Each port call runs in its own task and the driver awaits none, so a hung port blocks nothing. An
-idle driver has no timer. The driver never exits with the inhibitor lock held.
+Each call to logind, the node or a pod runs in its own task and the driver awaits none, so a call
+that hangs blocks nothing. An idle driver has no timer. The driver never exits with the inhibitor
+lock held.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ from unmoor.runtime.shutdown.ports import ShutdownPorts
 
 
 class ShutdownDriver:
-    """The shutdown manager of one node. ``state`` is read-only, for admission, health and tests."""
+    """The shutdown manager of one node.
+
+    Pod admission, health checks and tests may read ``state``, but must not change it.
+    """
 
     def __init__(self, config: Config, ports: ShutdownPorts) -> None:
         self._ports = ports
@@ -33,10 +37,12 @@ class ShutdownDriver:
         self._crash: Exception | None = None
 
     async def run(self, *, is_killer_remote: bool = False) -> None:
-        """Run once, until cancelled, then release the lock. Port failures do not stop it.
+        """Run until cancelled, then release the inhibitor lock. Failed calls do not stop the
+        driver.
 
-        ``is_killer_remote``: a kill is a request that may be lost. It is then retried until its
-        phase ends, and cancelled with the shutdown (R73).
+        Call this only once. ``is_killer_remote`` means that pods are terminated by requests that
+        may be lost. Each is then retried until the grace period of the pod's priority group ends,
+        and is cancelled if the shutdown is (R73).
         """
         try:
             self._apply(graceful.start(self.state.config, is_killer_remote=is_killer_remote))
@@ -58,7 +64,7 @@ class ShutdownDriver:
             await self._changed.wait()
 
     async def started(self) -> str:
-        """Wait for the first start, including retries; return the error if it failed, else ""."""
+        """Wait until startup and its retries have ended. Return the error, or "" on success."""
         await self.until(lambda state: not state.is_starting)
         return "" if self.state.logind.has_started else self.state.logind.error
 
@@ -68,11 +74,11 @@ class ShutdownDriver:
         await self.until(lambda state: state.may_exit)
 
     def pod_bound(self, pod: Pod) -> None:
-        """Report a new pod, on a node that cannot reject it during a shutdown."""
+        """Report a newly bound pod. This is for nodes that cannot reject pods during a shutdown."""
         self._handle(protocol.PodBound(pod))
 
     def marks_seen(self) -> None:
-        """Report leftover shutdown marks on the node or its pods, to repeat the withdrawal."""
+        """Report that the node or a pod is still marked as shutting down, so cleanup runs again."""
         self._handle(protocol.MarksSeen())
 
     def _handle(self, event: Input) -> None:
@@ -136,7 +142,7 @@ class ShutdownDriver:
         timeout_s = graceful.call_limit_s(self.state, call, self._ports.clock.now())
 
         def expire() -> None:
-            # Not asyncio.timeout: that would wait for a port that ignores its cancellation.
+            # asyncio.timeout is not used, as it would wait for a call that ignores cancellation.
             if task in self._pending:
                 self._abandon(task)
                 self._handle(

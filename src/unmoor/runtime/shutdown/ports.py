@@ -1,7 +1,7 @@
-"""The ports of the shutdown manager.
+"""The interfaces through which the shutdown manager does its I/O.
 
 A method may raise anything, and a coroutine may hang: it is cancelled at its timeout, and never
-delays a phase beyond the phase's own period.
+makes a priority group of pods take longer than its grace period.
 """
 
 from __future__ import annotations
@@ -32,15 +32,17 @@ class Logind(Protocol):
         ...
 
     async def subscribe(self) -> AsyncIterator[object]:
-        """The argument of each ``PrepareForShutdown`` from now on; ends when the bus is lost."""
+        """Yield the argument of each ``PrepareForShutdown`` signal, until the connection is
+        lost.
+        """
         ...
 
     async def delay_limit_s(self) -> float:
-        """``InhibitDelayMaxUSec``, in seconds."""
+        """Return logind's ``InhibitDelayMaxUSec`` property, in seconds."""
         ...
 
     async def is_preparing(self) -> bool:
-        """``PreparingForShutdown``."""
+        """Return logind's ``PreparingForShutdown`` property."""
         ...
 
     async def override(self, limit_s: int) -> None:
@@ -56,7 +58,7 @@ class Logind(Protocol):
         ...
 
     def release(self, lock: int) -> None:
-        """Close a lock. Called exactly once for each, with or without a connection."""
+        """Close an inhibitor lock. This is called exactly once per lock, even if disconnected."""
         ...
 
 
@@ -66,8 +68,8 @@ class Killer(Protocol):
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Terminate the pod and record why; return when its containers have stopped.
 
-        Called once per pod and shutdown, so it must retry by itself. The pod may be stopping
-        already. ``grace_s`` may be 0, so apply ``get_effective_grace_s`` of the shutdown schedule.
+        This is called once per pod and shutdown, so it must retry by itself. The pod may be
+        stopping already. ``grace_s`` may be 0, so pass it through ``get_effective_grace_s`` first.
         """
         ...
 
@@ -84,7 +86,10 @@ class LocalNode(Protocol):
         ...
 
     async def withdraw(self) -> None:
-        """Remove what ``announce`` wrote, if anything: after a cancel, and at a start. Retried."""
+        """Remove whatever ``announce`` wrote.
+
+        This is called after a cancelled shutdown and at startup, and is retried on failure.
+        """
         ...
 
     async def publish(self, notice: Notice) -> None:
@@ -101,19 +106,19 @@ class LocalNode(Protocol):
 
 
 class StateStore(Protocol):
-    """Keeps the record of the last shutdown over restarts and reboots."""
+    """Stores the start and end time of the last shutdown across restarts and reboots."""
 
     async def load(self) -> Record:
-        """The stored record, with aware times; an empty one when there is none."""
+        """Return the stored times, timezone-aware, or an empty Record if nothing is stored."""
         ...
 
     async def save(self, record: Record) -> None:
-        """Replace the record atomically. Calls never overlap."""
+        """Replace the stored times atomically. Calls never overlap."""
         ...
 
 
 class Telemetry(Protocol):
-    """Metrics and log. Must not block."""
+    """Writes metrics and log lines. Its methods must not block."""
 
     def set_gauges(self, start_s: int, end_s: int) -> None:
         """Set start and end of the last shutdown in Unix seconds; 0 if unset."""
@@ -125,7 +130,7 @@ class Telemetry(Protocol):
 
 
 class ShutdownPorts(msgspec.Struct, frozen=True, kw_only=True):
-    """All ports. The monotonic time of ``clock`` must be the event loop's."""
+    """Everything the shutdown manager calls. ``clock`` must use the event loop's monotonic time."""
 
     logind: Logind
     killer: Killer

@@ -1,9 +1,9 @@
 """A deterministic, in-memory Kubernetes API server that stores raw JSON.
 
-``ApiServer`` is reached in process through ``DirectApi``, or over HTTP. ``ServerFeatures`` sets its
-fidelity: by default it tracks no managedFields before the first apply, stores built-in fields of
-the wrong type (so that clients meet undecodable objects), and applies only the defaults that the
-simulation reads.
+``ApiServer`` is reached in process through ``DirectApi``, or over HTTP. ``ServerFeatures`` sets how
+closely it imitates kube-apiserver. By default it tracks an object's managedFields only after a
+server-side apply, accepts values of the wrong type in built-in kinds (to test clients on objects
+that they cannot decode), and applies only the defaults that the simulation reads.
 
 Not implemented: authorization, quotas, limit ranges, service accounts, and PV and PVC protection
 finalizers. Terminating namespaces are finalized by a simulated controller.

@@ -1,8 +1,8 @@
-"""In-process client: the ``Api`` port on the embedded API server, without HTTP.
+"""Implements the ``Api`` port by calling the simulated API server directly, without HTTP.
 
-Objects are decoded as in the production client, once per resourceVersion. Calls never yield to
-other tasks, except for an idle watch; wrappers add latency and faults. It offers nothing that is
-not also available over HTTP.
+Objects are decoded as in the production client, once per resourceVersion. Only an idle watch yields
+to other tasks. Latency and faults are added by wrappers around this client. The client offers
+nothing that is not also available over HTTP.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class DirectApi:
             else DEFAULT_OPTIONS
         )
         self._apply_options = RequestOptions(manager=manager, force=True)
-        """Server-side apply forces conflicts, as controllers should."""
+        """A server-side apply takes over fields that other managers own, as controllers should."""
 
     async def list(
         self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""

@@ -1,6 +1,7 @@
 """Defaults and mutating admission that apply only when an object is created.
 
-The only rejections come from Priority admission. Defaults for every write are in ``defaulting``.
+Only the Priority admission plugin can reject an object here. The defaults that apply to every write
+are in the ``defaulting`` module.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Per-kind defaults that the server applies on every write.
 
-They keep ``kubectl diff`` quiet, make ``kubectl rollout status`` work, and affect field ownership
-in applied lists. Existing values are never replaced, and wrong types are left to validation.
-Defaulting is off unless ``ServerFeatures.checks_types`` is set.
+``kubectl diff`` needs them to avoid false differences, and ``kubectl rollout status`` needs them to
+work. They also affect who owns list items after a server-side apply. Existing values are never
+replaced, and wrong types are left to validation. Defaulting is off unless
+``ServerFeatures.checks_types`` is set.
 """
 
 from __future__ import annotations
@@ -316,7 +317,7 @@ def _default_service_port(port: JSON) -> JSON:
 
 
 def _default_secret(obj: JSON) -> JSON:
-    """Merge ``stringData`` into ``data``; it is write-only."""
+    """Default the type, and move the write-only ``stringData`` into ``data``."""
     obj = {"type": "Opaque", **obj}
     string_data = obj.pop("stringData", None) or {}
     if string_data:
@@ -382,4 +383,6 @@ PASSIVE_DEFAULTERS: dict[str, Callable[[JSON], JSON]] = {
     "ClusterRoleBinding": _default_role_binding,
     "NetworkPolicy": _default_network_policy,
 }
-"""Defaulters for passive kinds. They run after type checking, so only nulls need care."""
+"""Defaulting functions for kinds that are only stored, with no controller acting on them. They run
+after type checking, so they must handle nulls but not wrong types.
+"""

@@ -159,12 +159,13 @@ def _delete_pod(store: ApiStorage, table: ResourceTable, key: Key, options: Dele
     now = store.wall()
     if "deletionTimestamp" in meta:
         old_grace_s = meta.get("deletionGracePeriodSeconds", 0)
-        if old_grace_s == 0:  # Only finalizers block it, as for any other kind.
+        if old_grace_s == 0:  # Only finalizers still keep the pod, so treat it like any other kind.
             return _delete_generic(store, table, key, options)
         if options.grace_s is None or (grace_s := _clamp_grace_s(options.grace_s)) >= old_grace_s:
             # The grace period can only be shortened.
             return old
-        # It counts from the first deletion. If it is already over, the pod gets one second.
+        # The shorter grace period counts from the first delete request. If it is already over, the
+        # pod gets at most one second.
         ends_at = datetime.fromisoformat(meta["deletionTimestamp"])
         ends_at -= timedelta(seconds=old_grace_s - grace_s)
         if ends_at < now:

@@ -136,7 +136,9 @@ def conflict(resource: Resource[Any], name: str, detail: str = OPTIMISTIC_LOCK_M
 
 
 def precondition_failed(resource: Resource[Any], name: str, detail: str) -> ApiError:
-    """Unlike ``conflict``, the message names the kind, not the resource."""
+    """Return a 409 whose message names the kind (``Pod``), whereas ``conflict`` names the resource
+    (``pods``).
+    """
     text = f'Operation cannot be fulfilled on {qualified_kind(resource)} "{name}": {detail}'
     return new_error(409, "Conflict", text, build_details(resource, name, resource.kind))
 
@@ -162,7 +164,7 @@ def undecodable(kind: str, version: str, expected: str, problem: str = "") -> Ap
 
 
 def invalid_options(kind: str, causes: list[StatusCause]) -> ApiError:
-    """``kind`` is that of the options, such as PatchOptions."""
+    """Return a 422 for invalid request options. ``kind`` is their type, such as PatchOptions."""
     messages = [str(cause) for cause in causes]
     text = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
     details = {

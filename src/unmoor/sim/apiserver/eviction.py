@@ -1,8 +1,9 @@
 """The Eviction API.
 
-Pending, terminal and terminating pods are deleted without a PDB check. Any other pod consumes one
-disruption from its PDB, whose status is written before the deletion. A pod that matches several
-PDBs gets a 500. PDB status is computed by the disruption controller.
+Pending, terminal and terminating pods are deleted without a PDB check. Evicting another pod
+normally uses up one of its PDB's allowed disruptions, and the PDB's status is written before the
+pod is deleted. A pod that matches several PDBs gets a 500. The rest of the PDB status is computed
+by the simulated PDB controller.
 """
 
 from __future__ import annotations
@@ -49,7 +50,9 @@ def evict(store: ApiStorage, key: Key, body: JSON, *, dry_run: bool = False) -> 
 
 
 def find_matching_pdbs(table: ResourceTable, pod: JSON) -> list[JSON]:
-    """Return the PDBs that select the pod, by name. A nil selector matches nothing."""
+    """Return the PDBs that select the pod, sorted by name. A PDB without a selector matches
+    nothing.
+    """
     meta = pod["metadata"]
     labels = meta.get("labels") or {}
     matching = []

@@ -37,7 +37,7 @@ from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 from unmoor.sim.apiserver.strategies import SCALE_VERSION, ResourceStrategy
 
 KUBECTL_MANAGER = "kubectl"
-"""Only this field manager gets last-applied handling."""
+"""The last-applied annotation is read and updated only for applies by this field manager."""
 
 
 def update_last_applied(obj: JSON, config: JSON) -> JSON:
@@ -95,7 +95,9 @@ _ADMISSION_FIELDS: dict[str, tuple[FieldPath, ...]] = {
         ("f:spec", "f:ports", _WILDCARD, "f:nodePort"),
     ),
 }
-"""Fields set after field management has run, which therefore have no owner."""
+"""Fields that kube-apiserver fills in after it has recorded field ownership. They have an owner
+only if the client sent them.
+"""
 
 
 def new_field_manager(
@@ -172,7 +174,9 @@ def track_apply_create(
 
 
 def track_update(manager: FieldManager, old: JSON, new: JSON, requested: Any) -> list[JSON]:
-    """Return the managedFields after an update, which may carry its own (``requested``)."""
+    """Return the managedFields after an update. ``requested`` is the managedFields that the client
+    sent, if any.
+    """
     old_entries: list[JSON] = old["metadata"].get("managedFields") or []
     managed = managers.decode(old_entries) or {}
     if requested is not None and requested != old_entries and not manager.identity.subresource:

@@ -64,7 +64,7 @@ def get_type_schema(table: ResourceTable) -> Schema:
 
 
 def enable_defaulting(table: ResourceTable) -> None:
-    """Store this kind as a Go decoder would: empty values omitted, defaults applied."""
+    """Make the table omit empty values and apply defaults on writes, as kube-apiserver does."""
     kind = table.resource.kind
     defaulter = PASSIVE_DEFAULTERS.get(kind) or partial(apply_defaults, kind)
     table.defaulter = lambda obj, _is_new: defaulter(omit_empty(get_type_schema(table), obj))
@@ -127,7 +127,9 @@ class FieldValidator:
         return type_errors.drop_unknown_fields(schema, obj) if extra and self._checks_types else obj
 
     def _find_type_error(self, schema: Schema, obj: JSON) -> str:
-        """For custom kinds, only the metadata is decoded into a Go struct."""
+        """Describe the first value of the wrong type, or return an empty string. For custom kinds
+        only the metadata is checked, as in kube-apiserver.
+        """
         if not self._table.strategy.is_custom:
             return type_errors.find_type_error(schema, obj)
         return type_errors.find_type_error(

@@ -16,7 +16,9 @@ class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
     tracks_managers: bool = False
     """New objects get managedFields. Otherwise tracking starts with the first apply."""
     tracks_node_managers: bool = False
-    """The same for Nodes only, whose managedFields the agent reads."""
+    """New Nodes get managedFields even if ``tracks_managers`` is off, because unmoor's node agent
+    reads them.
+    """
     checks_types: bool = False
     """Decode built-in kinds as kube-apiserver does: reject wrong types, drop unknown fields and
     apply defaults. Otherwise bodies are stored as sent, so clients can meet undecodable objects.
@@ -28,7 +30,9 @@ class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
     requires_crds: bool = False
     """unmoor's custom kinds are served only after their CRDs are created."""
     serves_passive_kinds: bool = False
-    """Also serve kinds that are stored but never acted on."""
+    """Also serve the kinds that are only stored, with no controller acting on them, such as Service
+    and Role.
+    """
 
     def tracks_fields(self, kind: str) -> bool:
         return self.tracks_managers or (self.tracks_node_managers and kind == "Node")
@@ -36,7 +40,9 @@ class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
 
 LENIENT = ServerFeatures()
 LENIENT_ALL_KINDS = ServerFeatures(serves_passive_kinds=True)
-"""``LENIENT`` plus the passive kinds that typical manifests contain."""
+"""Like ``LENIENT``, but also stores kinds that no controller acts on, such as Service and Role, so
+that typical manifests can be applied.
+"""
 CONFORMANT = ServerFeatures(
     tracks_managers=True,
     checks_types=True,
@@ -45,7 +51,9 @@ CONFORMANT = ServerFeatures(
     serves_passive_kinds=True,
 )
 CONFORMANT_NO_CRDS = msgspec.structs.replace(CONFORMANT, installs_crds=False, requires_crds=True)
-"""``CONFORMANT`` with only the built-in kinds."""
+"""Like ``CONFORMANT``, but unmoor's custom kinds are served only after a client creates their
+CRDs.
+"""
 
 
 class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):

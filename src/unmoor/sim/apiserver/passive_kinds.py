@@ -1,4 +1,4 @@
-"""Kinds that the server stores but that no simulated controller acts on.
+"""Passive kinds: those that the server only stores, and that no simulated controller acts on.
 
 They have discovery, schemas, defaults and all verbs, so that users' manifests apply unchanged. A
 Service has no endpoints, a ResourceQuota is not enforced and a Role grants nothing.
@@ -33,7 +33,7 @@ PASSIVE_KINDS: dict[str, Resource[JSON]] = {
     kind: Resource(kind, plural, group, "v1", is_namespaced, dict[str, Any])
     for kind, plural, group, is_namespaced in _KINDS
 }
-"""Keyed by kind, which is unique across API groups."""
+"""The kinds that are only stored, by kind name. No two API groups here use the same name."""
 
 SERVED_KINDS: dict[str, Resource[Any]] = {**KINDS, **PASSIVE_KINDS}
 """All kinds served at startup, except CustomResourceDefinition."""

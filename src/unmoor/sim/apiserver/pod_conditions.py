@@ -8,7 +8,9 @@ from unmoor.model.core.meta import JSON
 def set_pod_condition(
     conditions: list[JSON], condition_type: str, now: str, **details: str
 ) -> list[JSON]:
-    """Return the conditions with this one True; the same list if nothing changes."""
+    """Return ``conditions`` with ``condition_type`` set to True, or the same list if nothing
+    changes.
+    """
     new: JSON = {
         "type": condition_type,
         "status": "True",

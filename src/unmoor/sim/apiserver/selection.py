@@ -94,7 +94,9 @@ def _compile_field_selector(
 
 
 def _format_unknown_field(strategy: ResourceStrategy, path: str) -> str:
-    """kube-apiserver words this differently for kinds with only metadata selectors."""
+    """Return the error message for an unsupported field selector. kube-apiserver words it
+    differently for built-in kinds that can be selected only by name and namespace.
+    """
     if strategy.is_custom or strategy.fields not in (META_FIELDS, NAMESPACED_FIELDS):
         return f"field label not supported: {path}"
     return f'"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'

@@ -40,7 +40,9 @@ from unmoor.sim.apiserver.update import UpdateRequest
 from unmoor.sim.apiserver.watch import ServerWatch
 
 MAX_LIST_SNAPSHOTS = 64
-"""Paginated lists in progress. Continuing an older one returns 410."""
+"""Limit on the paginated lists whose results are remembered. A request for the next page of an
+older list gets a 410.
+"""
 SYSTEM_NAMESPACES = ("default", "kube-node-lease", "kube-public", "kube-system")
 
 _NO_OPTIONS = DeleteOptions()
@@ -63,7 +65,9 @@ class ListResult(msgspec.Struct, frozen=True):
 
 
 class ApiServer:
-    """An API server with its storage. Methods are synchronous versions of ``Api``'s."""
+    """An API server with its storage. It has a synchronous method for each method of the ``Api``
+    port.
+    """
 
     def __init__(
         self,
@@ -73,12 +77,19 @@ class ApiServer:
         *,
         features: ServerFeatures = LENIENT,
     ) -> None:
-        """Serve ``resources`` (default: all) and create the four system namespaces."""
+        """Serve ``resources`` and create the four system namespaces.
+
+        By default the server serves the kinds that unmoor and the simulation use.
+        ``features.serves_passive_kinds`` adds kinds that are only stored, with no controller acting
+        on them.
+        """
         self.features = features
         if resources is None:
             resources = (SERVED_KINDS if features.serves_passive_kinds else KINDS).values()
         self.kinds = tuple(resources)
-        """The kinds given at startup, without CRDs and the kinds that they add later."""
+        """The kinds that the server was constructed with. Unlike ``resources()``, this omits
+        CustomResourceDefinition and does not change when a CRD is created or deleted.
+        """
         self.store = ApiStorage(clock, Random(seed), self.kinds)
         self._snapshots: dict[str, Objects] = {}
         self._snapshot_count = 0
@@ -178,7 +189,9 @@ class ApiServer:
             del self._snapshots[next(iter(self._snapshots))]
 
     def watch(self, resource: Resource[Any], query: Query = ALL, *, since: str = "") -> ServerWatch:
-        """Watch changes after ``since``. "" and "0" start with the existing objects."""
+        """Watch changes after the resourceVersion ``since``. If it is empty or "0", the existing
+        objects are sent first.
+        """
         table = self._get_table(resource.kind)
         predicate = SelectionPredicate(table.strategy, query)
         if since in {"", "0"}:
@@ -362,7 +375,9 @@ class ApiServer:
 
 
 def _missing_version_error(resource: Resource[Any], name: str) -> ApiError:
-    """422. kube-apiserver names the resource here instead of the kind."""
+    """Return the 422 for an update without a resourceVersion. As in kube-apiserver, the message
+    names the resource instead of the kind.
+    """
     cause = errors.invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
     details = {**errors.build_details(resource, name), "causes": [cause.to_json()]}
     text = f'{errors.qualified_resource(resource)} "{name}" is invalid: {cause}'

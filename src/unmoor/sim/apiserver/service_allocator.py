@@ -79,7 +79,9 @@ def _port_key(port: JSON) -> tuple[Any, Any]:
 
 
 def _find_free(start: int, count: int, value_at: Callable[[int], T], used: set[Any]) -> T:
-    """Return the first unused value from ``start`` on, or that at ``start`` if all are."""
+    """Return the first unused value from index ``start`` on, wrapping around. If all are used,
+    return the value at ``start``.
+    """
     candidates = (value_at((start + step) % count) for step in range(count))
     return next((c for c in candidates if c not in used), value_at(start % count))
 

@@ -28,7 +28,11 @@ SUFFIX_LENGTH = 5
 
 
 class WriteRecord:
-    """One write. ``old`` is None on create; on delete, ``obj`` has the new version."""
+    """One write to an object.
+
+    ``old`` is None for a creation. For a deletion, ``obj`` is the object's last state with the
+    resourceVersion of the deletion.
+    """
 
     __slots__ = ("obj", "old", "type", "version")
 
@@ -69,14 +73,18 @@ class ResourceTable:
         self.type_schema: Schema | None = None
         """Built on first use by field management or type checking."""
         self.defaulter: Callable[[JSON, bool], JSON] | None = None
-        """Applies the kind's defaults. The flag is True on create."""
+        """Applies the kind's defaults to an object. The second argument is True if the object is
+        being created.
+        """
         self.on_write: Callable[[Key], None] | None = None
         """Called after each write; used by the CRD controller."""
         self.on_empty: Callable[[], None] | None = None
         """Called when the last object is removed. Set only while the CRD is terminating."""
         self.objects: dict[Key, JSON] = {}
         self.keys_by_node: dict[str, set[Key]] = {}
-        """Index on ``spec.nodeName``, which every drain lists by."""
+        """Object keys by ``spec.nodeName``. The index exists because every drain lists the pods of
+        a node.
+        """
         self.history: list[WriteRecord] = []
         self.trimmed = 0
         """Total number of entries dropped from the front of the history."""

@@ -155,7 +155,9 @@ def _iter_fields(patch: JSON) -> Iterator[tuple[str, Any]]:
 
 
 def _strip_directives(items: list[Any]) -> list[Any]:
-    """Build a list that did not exist before; merge keys are not required."""
+    """Return the patch's items without ``$patch`` directives, for a list that was missing or empty.
+    The items need no merge keys.
+    """
     return [item for item in items if not (isinstance(item, dict) and DIRECTIVE in item)]
 
 
@@ -190,9 +192,9 @@ def _get_merge_value(item: Any, key: str) -> Any:
 
 
 def _order_items(items: list[Any], order: list[Any], key: str, live_items: list[Any]) -> list[Any]:
-    """Sort the patch's items by ``order`` and interleave the server-only items.
+    """Sort the items named in ``order`` by that order, and interleave the remaining items.
 
-    The two sequences are merged by previous position, with new items first.
+    The two sequences are merged by their positions in ``live_items``, with new items first.
     """
     names = [_get_merge_value(element, key) for element in order]
     live_names = [_get_merge_value(element, key) for element in live_items]

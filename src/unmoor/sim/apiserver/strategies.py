@@ -1,7 +1,7 @@
-"""Per-kind REST strategies, as data only.
+"""Describes how the server's behaviour differs from kind to kind.
 
-Each was observed on kube-apiserver: what a status update may change, whether ``generation`` is
-incremented, what a deletion returns, and which field selectors exist.
+The differences were observed on kube-apiserver: what a status update may change, whether
+``generation`` is incremented, what a deletion returns, and which field selectors exist.
 """
 
 from __future__ import annotations

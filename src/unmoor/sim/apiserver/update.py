@@ -328,7 +328,9 @@ def _restore_fields(fields: Iterable[str], meta: JSON, old: JSON) -> None:
 
 
 def _with_template_generation(old: JSON, new: JSON) -> JSON:
-    """Return a DaemonSet's metadata, incrementing the template generation on a change."""
+    """Return a DaemonSet's metadata, with the template generation incremented if the pod template
+    changed.
+    """
     meta: JSON = new["metadata"]
     previous = (old["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION, "")
     if not previous.isdigit():
@@ -342,7 +344,7 @@ def _with_template_generation(old: JSON, new: JSON) -> JSON:
 
 
 def _omit_zero_values(spec: JSON) -> JSON:
-    """kube-apiserver omits ``unschedulable: false`` and empty lists from a node spec."""
+    """Drop ``unschedulable: false`` and empty lists from a node spec, as kube-apiserver does."""
     if spec.get("unschedulable") is False or spec.get("taints") == []:
         return {name: value for name, value in spec.items() if value not in (False, [])}
     return spec

@@ -193,7 +193,7 @@ def validate_spec(resource: Resource[Any], obj: JSON) -> Iterator[StatusCause]:
 def _validate_node(obj: JSON) -> Iterator[StatusCause]:
     seen: list[tuple[str, str]] = []
     for index, taint in enumerate((obj.get("spec") or {}).get("taints") or ()):
-        # kube-apiserver also reports taints under "metadata".
+        # The path says "metadata" rather than "spec", to match kube-apiserver's message.
         field_path = f"metadata.taints[{index}]"
         key, effect = taint.get("key", ""), taint.get("effect", "")
         if not key:

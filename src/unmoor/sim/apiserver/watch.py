@@ -57,7 +57,9 @@ class ServerWatch:
         return self._table.resource.kind
 
     def next(self) -> RawWatchEvent | None:
-        """Return the next event, or None if there is none. Raises the watch's close error."""
+        """Return the next event, or None if there is none. If the watch was closed with an error,
+        raise that error.
+        """
         if self._initial:
             return "ADDED", self._initial.pop()
         if not self.is_open:
@@ -66,7 +68,9 @@ class ServerWatch:
             return None
         table = self._table
         offset = self._position - table.trimmed
-        if offset < 0:  # The watcher fell behind; kube-apiserver also closes it.
+        # The unread events were dropped from the history. kube-apiserver also closes such a slow
+        # watch.
+        if offset < 0:
             self.is_open = False
             return None
         history = table.history
@@ -97,7 +101,9 @@ class ServerWatch:
         return "DELETED", {**entry.old, "metadata": meta}
 
     def take_bookmark(self) -> bool:
-        """Return True once per requested bookmark, whose version is ``last_version``."""
+        """Return whether a bookmark is due, and clear the request. The bookmark's resourceVersion
+        is ``last_version``.
+        """
         due, self._bookmark_due = self._bookmark_due, False
         return due
 

@@ -1,8 +1,9 @@
 """Functions that add one constraint to a generated workload.
 
-They cover resource requests and priority, inter-pod constraints and node constraints. ``variant``
-cycles through the forms of each. ``matchLabelKeys`` are left as written: API servers from 1.34
-merge them into the selector on pod creation, with the same meaning.
+They cover resource requests and priority, inter-pod constraints and node constraints. The
+``variant`` argument is a counter that selects one of the forms that a constraint can take.
+``matchLabelKeys`` are left as written: API servers from 1.34 merge them into the selector on pod
+creation, with the same meaning.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ def use_limits_only(app: GeneratedApp, variant: int, ctx: GenerationContext) -> 
 
 
 def add_extended_resource(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Request one or two devices."""
+    """Request one or two units of an extended resource."""
     del ctx
     requirements = app.main_container["resources"]
     count = str(1 + variant % 2)
@@ -155,7 +156,7 @@ def max_requests(spec: JSON, *, with_overhead: bool = True) -> dict[str, int]:
 
 
 def _container_requests(container: JSON) -> dict[str, int]:
-    """A missing request defaults to the limit."""
+    """Return the container's requests; a missing request defaults to the limit."""
     requirements = container.get("resources", {})
     return resources.parse_resources(
         {**requirements.get("limits", {}), **requirements.get("requests", {})}
@@ -199,7 +200,9 @@ def build_pdb(app: GeneratedApp, variant: int, running: int) -> Manifest:
 
 
 def _max_unavailable(rule: JSON, pods: int) -> int:
-    """Percentages round up, as in the disruption controller."""
+    """Return how many pods the PDB rule lets be unavailable. Percentages round up, as in
+    Kubernetes.
+    """
     ((field, value),) = rule.items()
     count = -(-int(value[:-1]) * pods // 100) if isinstance(value, str) else int(value)
     return max(pods - count, 0) if field == "minAvailable" else min(count, pods)
@@ -310,7 +313,9 @@ TEMPLATE_HASH = "pod-template-hash"
 def _add_spread(
     app: GeneratedApp, key: str, action: str = "DoNotSchedule", **fields: object
 ) -> None:
-    """Merge into an existing constraint: the API rejects duplicate (key, action) pairs."""
+    """Add a topology spread constraint, or update the one with the same key and action, because the
+    API rejects duplicates.
+    """
     constraints = app.spec.setdefault("topologySpreadConstraints", [])
     for constraint in constraints:
         if (constraint["topologyKey"], constraint["whenUnsatisfiable"]) == (key, action):
@@ -338,7 +343,9 @@ def add_preferred_spread(app: GeneratedApp, variant: int, ctx: GenerationContext
 
 
 def add_host_spread(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Spread over hosts; every fourth variant selects the whole tier."""
+    """Spread over hosts. Every fourth variant counts all pods with the same ``tier`` label, not
+    only the app's own.
+    """
     del ctx
     _add_spread(app, names.HOSTNAME, maxSkew=1 + variant % 2)
     if variant % 4 == 3:  # noqa: PLR2004
@@ -438,7 +445,9 @@ def add_preferred_anti_affinity(app: GeneratedApp, variant: int, ctx: Generation
 
 
 def add_term_namespaces(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Select an app in another namespace, or a tier in two namespaces."""
+    """Add a term with ``namespaces``: affinity to an app in any namespace, or anti-affinity to the
+    ``db`` pods of up to two namespaces.
+    """
     if variant % 2:
         other = ctx.other_app(app, variant, same_namespace=False)
         term = {**_pod_term(names.ZONE, {APP: other.name}), "namespaces": [other.namespace]}
@@ -454,7 +463,9 @@ def add_term_namespaces(app: GeneratedApp, variant: int, ctx: GenerationContext)
 
 
 def add_term_namespace_selector(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Select a team's namespaces; every third variant selects all namespaces."""
+    """Add a term whose ``namespaceSelector`` matches a ``team`` label or, in every third variant,
+    all namespaces.
+    """
     del ctx
     teams = selector({} if variant % 3 == 2 else {TEAM: ("north", "south")[variant % 2]})  # noqa: PLR2004
     tier_term = {**_pod_term(names.ZONE, {TIER: app.labels[TIER]}), "namespaceSelector": teams}
@@ -466,7 +477,9 @@ def add_term_namespace_selector(app: GeneratedApp, variant: int, ctx: Generation
 
 
 def add_term_label_keys(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
-    """Select only the pod's own revision."""
+    """Add an affinity or anti-affinity term that ``matchLabelKeys`` limits to the pod's own
+    revision.
+    """
     del ctx
     kind, key = ((POD_ANTI_AFFINITY, names.HOSTNAME), (POD_AFFINITY, names.ZONE))[variant % 2]
     _add_required_term(

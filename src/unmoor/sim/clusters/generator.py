@@ -30,7 +30,7 @@ MUTATORS = {
 }
 """The function that applies each workload feature. Node features are in ``nodes``."""
 PEAK_UTILISATION = 0.85
-"""Utilisation before the scale-down."""
+"""The utilisation to which the cluster is filled before its workloads are scaled down."""
 MAX_PEAK_FACTOR = 4.0
 """Caps the ratio of peak replicas to final replicas."""
 SUFFIX_CHARS = 5
@@ -89,7 +89,9 @@ def generate(profile: ClusterProfile, types: Iterable[InstanceType]) -> tuple[Ma
 def _size_cluster(
     profile: ClusterProfile, generator: nodes.NodeGenerator
 ) -> tuple[list[nodes.GeneratedNode], list[GeneratedApp]]:
-    """Draw nodes and apps, deriving whichever count the profile leaves open."""
+    """Draw nodes and apps. If the profile gives only the node count or only the pod count, derive
+    the other.
+    """
     sampler = sizes.WorkloadSampler(
         profile, sizes.max_pod_size(generator.instance_types, profile.largest)
     )

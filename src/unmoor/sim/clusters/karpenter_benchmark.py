@@ -1,9 +1,10 @@
 """Karpenter's scheduling benchmark: its instance types, Provisioner and two pod sets.
 
-Rebuilt from its description. The diverse set has five equal parts: unconstrained, zone spread, host
-spread, zonal self-affinity and host anti-affinity. A pod of the first three has one of seven label
-values, and a spread constraint selects an independently drawn value. In the preference set all pods
-are alike and have preferences that cannot be satisfied.
+The benchmark was rebuilt from its description. ``diverse_pods`` has five equal parts:
+unconstrained, zone spread, host spread, zonal self-affinity and host anti-affinity. Each pod in the
+first three parts has one of seven label values, and its spread constraint, if any, selects a value
+that is drawn separately. All ``preference_pods`` have the same preferences, which cannot be
+satisfied.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ MEMORY_RESERVED_BYTES = 10 * MIB
 DISK_BYTES = 20 * GIB
 USD_PER_CPU_H = 0.1
 USD_PER_GB_H = 0.1
-"""Per 10^9 bytes."""
+"""The hourly price of 10^9 bytes of memory."""
 OFFERING_ZONES = (
     (names.SPOT, ("zone-1", "zone-2")),
     (names.ON_DEMAND, ("zone-1", "zone-2", "zone-3")),
@@ -95,7 +96,7 @@ def provisioner() -> Manifest:
 
 
 def diverse_pods(count: int, seed: int = 0) -> tuple[Manifest, ...]:
-    """Build pending pods: a fifth of each variant, with the remainder unconstrained."""
+    """Build pending pods, a fifth with each kind of constraint. Any remainder is unconstrained."""
     rng = Random(f"public/diverse/{seed}")
     per_builder, remainder = divmod(count, len(_CONSTRAINT_BUILDERS))
     builders = []

@@ -1,7 +1,8 @@
 """Nodes, Machines and Provisioners of a generated cluster.
 
-Most nodes are managed; some have another controller's Machine and some have none. Some still have a
-startup or ephemeral taint. In-flight Machines have no node, and every second one is launched.
+unmoor manages most nodes; some have another controller's Machine and some have none. Some still
+have a startup taint or a temporary one such as not-ready. In-flight Machines have no node, and
+every second one is launched.
 """
 
 from __future__ import annotations
@@ -33,7 +34,9 @@ TAINTS: tuple[JSON, ...] = (
     {"key": "example.com/maintenance", "effect": NO_EXECUTE},
     {"key": "example.com/spare", "value": "yes", "effect": PREFER_NO_SCHEDULE},
 )
-"""Assigned in rotation. The first comes from a Provisioner; the others are manual."""
+"""Tainted nodes get these in rotation. The first comes from a Provisioner; the others stand for
+taints that a user added.
+"""
 STARTUP_TAINT: JSON = {"key": "example.com/agent-not-ready", "effect": NO_EXECUTE}
 EPHEMERAL_TAINTS: tuple[JSON, ...] = (
     {"key": names.NOT_READY, "effect": NO_SCHEDULE},
@@ -43,7 +46,7 @@ EPHEMERAL_TAINTS: tuple[JSON, ...] = (
 CORDON_TAINT: JSON = {"key": names.UNSCHEDULABLE, "effect": NO_SCHEDULE}
 DEVICE = "example.com/device"
 DEVICES = 4
-"""Devices on every third node, if any pod requests one."""
+"""Every third node has this many units of ``DEVICE``, if any pod requests it."""
 DRIVER = "ebs.csi.aws.com"
 DEFAULT_VOLUME_LIMIT = 25
 LOW_VOLUME_LIMITS = (1, 2)
@@ -104,7 +107,9 @@ class NodeGenerator:
         )
 
     def assign_features(self, nodes: Sequence[GeneratedNode]) -> None:
-        """Assign node features according to the profile's shares, then set labels."""
+        """Give each node feature to the fraction of nodes that the profile specifies, then set
+        labels.
+        """
         for feature in (
             ClusterFeature.TAINT,
             ClusterFeature.STARTUP_TAINT,
@@ -164,7 +169,9 @@ def _lower_volume_limit(node: GeneratedNode, variant: int) -> None:
 
 
 def _remove_machine(node: GeneratedNode, variant: int) -> None:
-    """A taint from the Provisioner stays, as if added manually."""
+    """Leave the node without a Machine or Provisioner. A taint from its Provisioner stays, as if a
+    user had added it.
+    """
     del variant
     node.provisioner = ""
 

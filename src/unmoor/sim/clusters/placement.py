@@ -1,12 +1,13 @@
 """Places the pods of a generated cluster: fill to peak size, then scale down.
 
-The profile's share of pods is kept pending. The others are placed together with the surplus pods
-that each app had at its peak. Each app is then scaled down, removing unplaced pods first and then
-random ones (for a StatefulSet, the highest ordinals).
+The fraction ``profile.pending`` of the pods is left pending. The others are placed together with
+the surplus pods that each app had at its peak. Each app is then scaled down, removing unplaced pods
+first and then random ones (for a StatefulSet, the highest ordinals).
 
-The scheduler is simple: zones rotate, and a pod goes to the least used of a few feasible nodes. It
-honours taints, selectors, resources, host ports, volumes and required inter-pod constraints, and
-ignores preferences. Requests are overestimated, so a pod that fits here fits in any scheduler.
+The scheduler is simple: it takes the zones in turn, and puts a pod on the least used of a few
+feasible nodes. It honours taints, selectors, resources, host ports, volumes and required inter-pod
+constraints, and ignores preferences. Requests are overestimated, so a pod that fits here fits in
+any scheduler.
 """
 
 from __future__ import annotations
@@ -215,7 +216,9 @@ def _sample_pod(app: GeneratedApp) -> Pod:
 
 
 PLACEMENT_ROUNDS = 2
-"""A pod with affinity to another app can fail until that app is placed."""
+"""How often each pod is tried. A pod with affinity to another app can fail until that app is
+placed.
+"""
 
 
 class GeneratedPlacement(NamedTuple):
@@ -284,7 +287,8 @@ def _place_at_peak(
         if ordinal not in pending[index] and not app.is_always_pending
     ]
     profile.rng("order").shuffle(queue)
-    # Largest first, since a cluster that grew with its pods has room for each; surplus last.
+    # Place the largest pods first, since a cluster that grew with its pods has room for each. Pods
+    # that exist only at the peak go last.
     queue.sort(
         key=lambda item: (item[1] >= placer.apps[item[0]].pods, *_largest_first(placer, item[0]))
     )

@@ -1,8 +1,8 @@
 """The profile of a generated cluster: size, seed and the frequency of each feature.
 
-A share is a fraction of workloads, or of nodes for ``NODE_FEATURES``. Counts round up, so every
-nonzero share occurs. Each concern has its own random generator, so changing one share does not
-affect the draws for another.
+A feature's share is the fraction of workloads that have it, or of nodes for ``NODE_FEATURES``.
+Counts round up, so every feature with a nonzero share occurs. Each feature has its own random
+generator, so changing one share does not affect the draws for another.
 """
 
 from __future__ import annotations
@@ -83,7 +83,9 @@ NODE_FEATURES = frozenset(
         ClusterFeature.IN_FLIGHT,
     )
 )
-"""Features whose share is of nodes. In-flight Machines are in addition to the nodes."""
+"""Features whose share is a fraction of the nodes. In-flight Machines are added on top of the node
+count.
+"""
 PREREQUISITES = {
     ClusterFeature.TOLERATION: ClusterFeature.TAINT,
     ClusterFeature.CSI_LIMIT: ClusterFeature.VOLUME_BOUND,
@@ -170,7 +172,7 @@ REALISTIC: dict[ClusterFeature, float] = {
 """Estimated shares for a typical cluster."""
 
 HARD_FEATURE_COUNT = 10
-"""Number of random features in a hard cluster when none are specified."""
+"""How many features ``hard_profile`` draws when the caller names none."""
 HARD_SHARE = 0.4
 DEFAULT_NODE_COUNT = 100
 
@@ -204,7 +206,7 @@ class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
     batch: float = 0.01
     """Share of large workloads, sized from a batch cluster trace."""
     replicas: int = 0
-    """Maximum replicas per workload; 0 follows the histogram."""
+    """The maximum replicas per workload; 0 means no cap on the counts drawn from the histogram."""
     largest: float = 1.0
     """The largest pod, as a fraction of the largest instance type."""
     cpus: tuple[int, int] = (4, 16)
@@ -214,7 +216,7 @@ class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
         return Random(f"cluster/{self.seed}/{concern}")
 
     def feature_count(self, feature: ClusterFeature, total: int) -> int:
-        """Return the feature's share of ``total``, rounded up."""
+        """Return how many of ``total`` workloads or nodes get the feature, rounded up."""
         return ceil(round(self.shares.get(feature, 0.0) * total, 6))
 
     def has(self, *features: ClusterFeature) -> bool:

@@ -1,7 +1,7 @@
 """Tracks pod counts per topology domain while a generated cluster is filled.
 
-All pods of an app are identical, so each term is resolved to apps once. Required spread, affinity
-and anti-affinity are enforced; preferences are ignored.
+All pods of an app are identical, so the apps that a constraint selects are computed only once.
+Required spread, affinity and anti-affinity are enforced; preferences are ignored.
 """
 
 from __future__ import annotations
@@ -140,7 +140,9 @@ class AppTopologyTracker:
                     self._constraints[other].anti_affinity.append(inverse)
 
     def _register_affinity(self, app_index: int, terms: tuple[PodAffinityTerm, ...]) -> None:
-        """A pod counts only if all terms select it."""
+        """Track the app's required affinity terms. Another pod counts only if all the terms select
+        it.
+        """
         common = set(self._selected_apps(app_index, terms[0]))
         for term in terms[1:]:
             common &= set(self._selected_apps(app_index, term))
@@ -261,7 +263,7 @@ def matches_node(pod: Pod, node: GeneratedNode) -> bool:
 
 
 def node_constraint_signature(pod: Pod) -> bytes:
-    """Return a key over the fields that ``matches_node`` and ``tolerates_node`` read."""
+    """Return a cache key made of the fields that ``matches_node`` and ``tolerates_node`` read."""
     affinity = pod.spec.affinity.node_affinity if pod.spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
     return msgspec.json.encode((pod.spec.node_selector, required, pod.spec.tolerations))

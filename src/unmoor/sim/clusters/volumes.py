@@ -1,6 +1,7 @@
-"""StorageClasses, claims and volumes of a generated cluster.
+"""StorageClasses, PersistentVolumeClaims and volumes of a generated cluster.
 
-A claim is bound to a zonal volume if its pod runs. VOLUME_BOUND claims are always bound.
+A PVC is bound to a zonal volume if its pod runs. PVCs of the ``VOLUME_BOUND`` feature are bound
+even if the pod is pending.
 """
 
 from __future__ import annotations
@@ -77,7 +78,7 @@ def allowed_zones(app: GeneratedApp, ordinal: int, zones: tuple[str, ...]) -> tu
 
 
 def bound_volume_zone(app: GeneratedApp, ordinal: int, zones: tuple[str, ...]) -> str:
-    """Return the zone of a pod's pre-bound volumes; zones rotate."""
+    """Return the zone of a pod's pre-bound volumes. An app's pods take the zones in turn."""
     return zones[(app.index + ordinal) % len(zones)]
 
 

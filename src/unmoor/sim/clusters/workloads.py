@@ -1,7 +1,7 @@
 """Workloads under construction, and the assignment of features to them.
 
-An app starts with only a name, namespace, labels, size and replica count. ``assign_features`` then
-mutates as many apps as each feature's share requires.
+A workload, or app, starts with only a name, namespace, labels, size and replica count.
+``assign_features`` then adds each feature to the fraction of apps that the profile specifies.
 """
 
 from __future__ import annotations
@@ -101,7 +101,9 @@ class GenerationContext(msgspec.Struct, frozen=True, kw_only=True):
 
 
 Mutator: TypeAlias = Callable[[GeneratedApp, int, GenerationContext], None]
-"""Adds a feature to an app. The variant counts up from a random start for each feature."""
+"""Adds a feature to an app. The integer selects a variant of the feature; it starts at a random
+value and goes up by one for each app.
+"""
 
 
 def generate_app(
@@ -134,7 +136,7 @@ def namespace_names(profile: ClusterProfile, app_count: int) -> tuple[str, ...]:
 
 
 def namespace_labels(name: str) -> dict[str, str]:
-    """Return a namespace's labels; the team alternates."""
+    """Return a namespace's labels. The ``team`` label alternates between two values."""
     index = int(name.rpartition("-")[2])
     return {"kubernetes.io/metadata.name": name, TEAM: ("north", "south")[index % 2]}
 

@@ -49,7 +49,9 @@ class AttachDetachController(SimController):
         self._warned: dict[str, set[str]] = {}
 
     def restart(self) -> None:
-        """Simulate a restart: drop the timers and the record of past warnings."""
+        """Simulate a restart: reset the force detach timers and forget which warnings were
+        published.
+        """
         self._warned.clear()
         for name, volumes in self.attached.items():
             volumes.update(
@@ -94,7 +96,9 @@ class AttachDetachController(SimController):
             self._add(name, AttachmentState(volume, is_detaching=attachment.is_deleting))
 
     def _add(self, name: str, new: AttachmentState) -> None:
-        """For a known volume, only its description is updated."""
+        """Start tracking a volume on a node. If it is already tracked, keep its attachment state
+        and update only the volume's details.
+        """
         volumes, unique_name = self.attached.setdefault(name, {}), new.volume.unique_name
         state = volumes.get(unique_name, new).with_node_status(self.store.node(name))
         volumes[unique_name] = replace(state, volume=new.volume)
@@ -111,7 +115,9 @@ class AttachDetachController(SimController):
             self.enqueue((waiter,))
 
     async def sync(self, key: Key, moment: Moment) -> float | None:
-        """Report, detach and attach one node's volumes; one failure does not block the rest."""
+        """Update one node's ``volumesAttached``, then detach and attach its volumes. A failure for
+        one volume does not block the others.
+        """
         (name,) = key
         node = self.store.node(name)
         is_managed = node is not None and attach_detach.is_controller_attach_enabled(node)
@@ -127,7 +133,8 @@ class AttachDetachController(SimController):
         detaching, wake_at = self._update_actual_state(name, desired, moment)
         await self._update_node_status(name, detaching)
         if DetachDecision.VERIFY in detaching.values():
-            # Read after the status update: a volume that is not in use by now will not be mounted.
+            # Read the node live after the status update: the kubelet will no longer mount a volume
+            # that it has not yet reported as in use.
             await self.ctx.read(NODES.ref(name))
         operations = [
             self._detach(name, unique_name, mode) for unique_name, mode in detaching.items()
@@ -152,7 +159,9 @@ class AttachDetachController(SimController):
     def _update_actual_state(
         self, name: str, desired: Collection[str], moment: Moment
     ) -> tuple[dict[str, DetachDecision], float | None]:
-        """Update the records; return the volumes to detach and the next timer expiry."""
+        """Update the state of the node's volumes; return those to detach, and when the next force
+        detach is due.
+        """
         detaching: dict[str, DetachDecision] = {}
         wake_at: float | None = None
         volumes = self.attached.get(name, {})

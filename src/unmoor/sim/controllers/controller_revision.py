@@ -58,7 +58,9 @@ class RevisionHistory:
             self._by_owner.setdefault(owner.uid, {})[new.name] = new
 
     async def sync_revision(self, owner: Object, template: JSON) -> RevisionStatus:
-        """Record the template as the latest revision if it is new or reused."""
+        """Make the template the owner's latest revision, by creating a revision or renumbering an
+        old one.
+        """
         existing = dict(self._by_owner.get(owner.uid, {}))
         name = await self._revision_name(owner, template, existing.values())
         number = max((revision.revision for revision in existing.values()), default=0)
@@ -88,7 +90,9 @@ class RevisionHistory:
         return name
 
     def _label_value(self, owner: Object, name: str) -> str:
-        """StatefulSets use the full revision name, DaemonSets only its hash."""
+        """Return the value of the revision label: the full revision name for a StatefulSet, and
+        only its hash for a DaemonSet.
+        """
         return name if self._resource is STATEFUL_SETS else name.removeprefix(f"{owner.name}-")
 
     def _build_revision(self, owner: Object, name: str, template: JSON, number: int) -> JSON:

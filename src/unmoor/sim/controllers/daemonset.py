@@ -135,7 +135,11 @@ class DaemonSetController(WorkloadController):
 
 
 def _should_continue_running(probe: Pod, node: Node) -> bool:
-    """A NoSchedule taint, as on a node that is shutting down, removes no running pod."""
+    """Return whether an existing pod may stay on the node.
+
+    Only NoExecute taints count, so the NoSchedule taint of a node that is shutting down removes no
+    pod.
+    """
     taints = tuple(taint for taint in node.spec.taints if taint.effect == NO_EXECUTE)
     return not filters.filter_daemon_pod(
         probe, replace(node, spec=replace(node.spec, taints=taints))

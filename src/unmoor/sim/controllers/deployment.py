@@ -94,7 +94,9 @@ def old_replica_set_sizes(
 
 
 def _resolve_bound(value: Any, desired: int, *, round_up: bool) -> int:
-    """Percentages round up for maxSurge and down for maxUnavailable."""
+    """Convert maxSurge or maxUnavailable to a pod count. A percentage rounds up for maxSurge and
+    down for maxUnavailable.
+    """
     value = DEFAULT_ROLLING_BOUND if value is None else value
     if round_up or isinstance(value, int):
         return max(scale_int_or_percent(value, desired), 0)
@@ -200,7 +202,11 @@ class DeploymentController(WorkloadController):
         return sets[-1].name
 
     async def _sync_rollout(self, owner: Deployment, spec: JSON) -> str:
-        """Scale the template's ReplicaSet, or else the old ones; return its name."""
+        """Take one rollout step, and return the name of the current template's ReplicaSet.
+
+        The step creates or resizes that ReplicaSet if necessary, and otherwise scales down the old
+        ones.
+        """
         template_hash = hash_template(spec["template"])
         name = f"{owner.name}-{template_hash}"
         desired = owner.spec.desired
@@ -344,7 +350,9 @@ def _deletion_order(pod: Pod) -> tuple[bool, bool, int, str]:
 
 
 def _replica_set_state(rs: ReplicaSet) -> ReplicaSetState:
-    """The status can be stale, so availability is capped at the desired size."""
+    """Return the ReplicaSet's size and available pods. The latter is capped at the size, because
+    the status can be stale.
+    """
     size = rs.spec.desired
     return ReplicaSetState(rs.name, size, min(size, rs.status.ready_replicas))
 

@@ -51,7 +51,9 @@ class _GraphNode:
 
 
 class GarbageCollector:
-    """Run it as a task and cancel it to stop. API errors are retried, never raised."""
+    """Deletes objects whose owners are gone. Run it as a task; API errors are retried, never
+    raised.
+    """
 
     def __init__(self, api: Api, clock: Clock, *, resources: Iterable[Resource[Any]]) -> None:
         """Watch these kinds, except Events. Owners of other kinds count as present."""
@@ -286,7 +288,9 @@ class GarbageCollector:
 
 
 def _is_unchanged(item: _GraphNode, meta: JSON) -> bool:
-    """Fast path: most updates change nothing that the graph tracks."""
+    """Return whether the update changes nothing that the graph tracks, as is true of most
+    updates.
+    """
     references = meta.get("ownerReferences") or ()
     finalizers = meta.get("finalizers") or ()
     return (

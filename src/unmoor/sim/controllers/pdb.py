@@ -1,9 +1,10 @@
-"""The disruption controller: computes the status of each PodDisruptionBudget.
+"""Kubernetes' disruption controller: computes the status of each PodDisruptionBudget.
 
-The API server admits evictions from this status, and also writes to it. A pod that is terminating
-or was recently admitted for eviction is not healthy. The expected count is the owners' scale,
-except for an integer ``minAvailable``, which uses the number of pods. If an owner is missing or has
-no scale, the sync fails: no disruption is allowed, and the rest of the status stays as it is.
+The API server admits evictions based on this status, and also writes to it. A pod that is
+terminating or was recently admitted for eviction is not healthy. The expected count is the owners'
+scale, except for an integer ``minAvailable``, which uses the number of pods. If an owner is missing
+or has no scale, the sync fails: no disruption is allowed, and the rest of the status stays as it
+is.
 """
 
 from __future__ import annotations
@@ -125,7 +126,9 @@ class PdbController(SimController):
 
 
 def _one_per_owner(pods: list[Pod]) -> list[Pod]:
-    """Bare pods are left out: they do not count as expected."""
+    """Return one pod of each controller. Bare pods are left out, because they do not count towards
+    ``expectedPods``.
+    """
     return [*{owner.uid: pod for pod in pods if (owner := pod.metadata.controller)}.values()]
 
 

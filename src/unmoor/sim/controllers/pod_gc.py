@@ -1,9 +1,10 @@
 """The pod garbage collector.
 
-It force deletes terminated, out-of-service, orphaned and unscheduled terminating pods. Kubernetes
-scans all pods every 20 s. Here an event schedules the affected pods for the next multiple of that
-period, so an idle cluster costs nothing. Orphans are deleted as soon as the quarantine ends, which
-is the earliest that Kubernetes would.
+It force deletes terminated pods, pods whose node is gone (orphans), and terminating pods that are
+unscheduled or on an out-of-service node. Kubernetes scans all pods every 20 s. Here an event
+schedules the affected pods for the next multiple of that period, so an idle cluster costs nothing.
+Orphans are deleted as soon as their node has been missing for the quarantine period, which is the
+earliest that Kubernetes would.
 """
 
 from __future__ import annotations
@@ -33,10 +34,12 @@ class PodGCController(SimController):
         self._terminated: dict[Key, Pod] = {}
         self._due: dict[Key, float] = {}
         self._selected: dict[str, GCReason] = {}
-        """By UID, the pods selected by the threshold or by an expired quarantine."""
+        """By UID: the pods to delete because there are too many terminated pods, or because their
+        node was still missing after the quarantine.
+        """
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Schedule the pods that the next pass would delete."""
+        """Schedule the deletion of the pods that Kubernetes' next periodic scan would delete."""
         obj = new_or_old(old, new)
         if kind == NODES.kind:
             self._due.pop(("node", obj.name), None)
@@ -98,7 +101,9 @@ class PodGCController(SimController):
         return None
 
     async def _end_quarantine(self, key: Key, moment: Moment) -> float | None:
-        """Read the node live first: if it exists, it enters the cache and has no orphans."""
+        """Select the pods of a missing node for deletion, unless a live read finds the node after
+        all.
+        """
         if any(self._reason(pod) for pod in self.store.pods_on(key[1])):
             await self.ctx.read(NODES.ref(key[1]))
         self._due.pop(key, None)

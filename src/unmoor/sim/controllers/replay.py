@@ -113,7 +113,9 @@ class PodReplacer(SimController):
 
 
 class ReplayPdbController(PdbController):
-    """Also counts the pods of operators, as their scale subresource would."""
+    """A PDB controller that also handles pods owned by custom resources, as if through the owners'
+    scale subresource.
+    """
 
     def __init__(self, replacer: PodReplacer) -> None:
         """Use the replica counts of ``replacer`` for owners that have no known scale."""
@@ -121,7 +123,9 @@ class ReplayPdbController(PdbController):
         self._replicas = replacer.replicas
 
     def _find_sync_error(self, pdb: PodDisruptionBudget, pods: list[Pod]) -> str:
-        """Only the dumped status tells whether a custom owner has a scale subresource."""
+        """Keep the sync error from the dump: nothing else tells whether a custom owner has a scale
+        subresource.
+        """
         return pdb.sync_error or super()._find_sync_error(pdb, pods)
 
     def _get_scale(self, pod: Pod) -> tuple[str, int] | None:
@@ -146,7 +150,9 @@ class ReplayDaemonSetController(DaemonSetController):
 
 
 class StartingNodeController(SimController):
-    """Makes nodes that were starting in the dump ready at the time a plan expects."""
+    """Marks the nodes that were still starting in the dump as Ready, at the time that ``unmoor
+    plan`` assumes.
+    """
 
     kinds: ClassVar[tuple[str, ...]] = ("Node", "Machine")
 

@@ -1,9 +1,9 @@
 """The simulated kube-scheduler: binds each pending pod to the best feasible node.
 
-Filtering and default-profile scoring come from the engine. A new pod is scheduled immediately. An
-unschedulable pod is retried after a relevant change, at most once per second. For a
-WaitForFirstConsumer claim, the selected node is written to the claim and the pod is bound once the
-claim is. Pods with another ``schedulerName`` are ignored.
+Filtering and default-profile scoring come from ``unmoor.engine``. A new pod is scheduled
+immediately. An unschedulable pod is retried after a relevant change, at most once per second. For a
+WaitForFirstConsumer PVC, the selected node is written to the PVC, and the pod is bound once the PVC
+is. Pods with another ``schedulerName`` are ignored.
 
 Not simulated: preemption, volumes still attached after their pods are gone, default spreading for
 Services and ReplicationControllers, image locality, and percentageOfNodesToScore.
@@ -252,7 +252,9 @@ def _queue_order(pod: Pod) -> tuple[int, str, str, str]:
 
 
 def _is_equivalent(pod: Pod, other: Pod) -> bool:
-    """Pods with claims are never equivalent, since each has its own."""
+    """Return whether two pods schedule alike. Pods with PVCs never do, since each has its own
+    volumes.
+    """
     return (
         pod.spec == other.spec
         and pod.metadata.labels == other.metadata.labels

@@ -73,7 +73,9 @@ class VolumeProvisioner(SimController):
             self._enqueue_claims(self._unprovisioned)
 
     def _enqueue_pods(self, claim: PersistentVolumeClaim) -> None:
-        """Enqueue pods whose ephemeral volume was waiting for the deleted claim's name."""
+        """Enqueue the pods that could not create an ephemeral volume's claim while the deleted
+        claim had its name.
+        """
         for key, pod in sorted(self.store.all(PODS).items()):
             has_ephemeral = pod.namespace == claim.namespace and any(
                 v.ephemeral for v in pod.spec.volumes
@@ -151,7 +153,9 @@ class VolumeProvisioner(SimController):
             await self._patch_status(volume, phase="Available")
 
     async def _bind(self, claim: PersistentVolumeClaim, name: str) -> None:
-        """The claim's ``volumeName`` is written last, so a partial bind is retried."""
+        """Bind the claim to the volume. ``volumeName`` is written last, so that a partial bind is
+        retried.
+        """
         volume = self.store.get(VOLUMES, name)
         if volume is None:
             return

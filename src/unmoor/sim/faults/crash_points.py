@@ -1,9 +1,9 @@
 """Intercepts a process's API calls, to audit them or to crash it at a chosen write.
 
-``ApiGate`` observes every call without changing it, and can be closed. ``CrashPoint`` cuts a
-process off just before or just after its n-th write. Before: the write never reaches the server.
-After: it does, but the process never sees the response or the error. No later call gets through.
-The owner of the process is notified and must end it.
+``ApiGate`` observes every call without changing it, and can be closed to block all calls.
+``CrashPoint`` cuts a process off at its n-th write, either before the write reaches the server or
+before the response reaches the process. No later call gets through. The owner of the process is
+notified and must end it.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class CrashPoint:
     """Crashes one process at a write. API and cloud writes are counted together."""
 
     def __init__(self) -> None:
-        """Start disarmed; writes are counted regardless."""
+        """Start with no crash planned. Writes are counted either way."""
         self.writes = 0
         """Number of writes started."""
         self.is_triggered = False
@@ -109,7 +109,9 @@ class CrashPoint:
                 self._trigger()
 
     def after(self, call: ApiCall) -> None:
-        """Run after the server responds. Writes complete in the order in which they start."""
+        """Crash now if the planned write has just been answered. This assumes that writes complete
+        in the order in which they start.
+        """
         self._raise_if_triggered()
         if (
             call.is_write

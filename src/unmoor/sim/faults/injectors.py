@@ -1,8 +1,8 @@
 """API and cloud port wrappers that drop, delay and reject calls.
 
-Each fault has its own probability and is off by default. A rejection means that nothing was done,
-unless the error keeps the launch token. A lost response means that the call took effect. A cut
-watch loses no event that the next watch would not replay.
+Each fault has its own probability and is off by default. A rejected call had no effect, except that
+a launch error with ``keeps_token`` may have created an instance. A call whose response is lost did
+take effect. When a watch is cut, the next watch replays the missed events.
 """
 
 from __future__ import annotations
@@ -88,7 +88,9 @@ class CloudFaults(msgspec.Struct, frozen=True, kw_only=True):
     stock_out: Ratio = NEVER
     """A launch fails with insufficient capacity."""
     failed: Ratio = NEVER
-    """Another error; neither this call nor an earlier one with its token had an effect."""
+    """The call fails with a generic error; neither it nor an earlier launch with the same token had
+    an effect.
+    """
     slow: Ratio = NEVER
     slow_s: Seconds = (0.1, 20.0)
     lagging: Ratio = NEVER
@@ -98,11 +100,15 @@ class CloudFaults(msgspec.Struct, frozen=True, kw_only=True):
     """For a while after its launch, get and terminate do not find an instance and list omits it."""
     invisible_s: Seconds = (5.0, 290.0)
     keeps_token: Ratio = NEVER
-    """A launch fails with an error that keeps its token, before or after creating the instance."""
+    """A launch fails before or after creating the instance, so it must be retried with the same
+    token.
+    """
     token_pending: Ratio = NEVER
-    """Repeating the token of an invisible instance fails until the instance is visible."""
+    """Retrying a launch fails for as long as the instance that its token created is invisible."""
     consistency_seed: int = 0
-    """Seeds the last three faults, so that they do not disturb the other faults' draws."""
+    """Seeds ``invisible``, ``keeps_token`` and ``token_pending`` separately, so that they do not
+    change the random draws of the other faults.
+    """
 
 
 RETRY_AFTER_S = 1.0
@@ -175,9 +181,10 @@ class FaultyApi(ApiMiddleware):
 
     @property
     def stale_since(self) -> float | None:
-        """Start of the current run of hung watches, or None.
+        """The time since which the cache may be stale because of hung watches, or None.
 
-        An abandoned watch resumes from its last version and can hang again immediately.
+        Hangs in quick succession count as one, because a restarted watch can hang again before it
+        has caught up.
         """
         now = self._sampler.clock.now().mono
         is_stale = bool(self._hung_watches) or now < self._hung_until + WATCH_CATCH_UP_S
@@ -277,12 +284,18 @@ class FaultyCloud:
         )
 
     async def _find_launched(self, request: LaunchRequest) -> CloudInstance | None:
-        """Look the token up in the cloud, since another process may have launched it."""
+        """Return the instance that has the request's token, if any. Ask the cloud, since another
+        process may have launched it.
+        """
         instances = await self._cloud.list(request.cluster)
         return next((instance for instance in instances if instance.token == request.token), None)
 
     def _is_invisible(self, instance: CloudInstance, fault: str, ratio: Ratio) -> bool:
-        """Derived from the seed and the instance's id, so that all processes see the same."""
+        """Return whether the cloud still hides this new instance.
+
+        The answer derives from the seed and the instance's ID, so that all processes get the same
+        one.
+        """
         hits, total = self.faults.invisible
         if not hits:
             return False
@@ -360,7 +373,7 @@ class FaultyCloud:
 
 
 async def _call_or_lose_response(call: Callable[[], Awaitable[T]], *, is_lost: bool) -> T:
-    """Make the call; a lost response also hides an error."""
+    """Make the call. If ``is_lost``, raise Unreachable instead of returning its result or error."""
     if not is_lost:
         return await call()
     try:

@@ -1,6 +1,6 @@
 """The served resources, with their groups, versions, short names and categories.
 
-The catalog follows the server's tables, so kinds added by CRDs appear too.
+The catalog is rebuilt whenever the served kinds change, so it includes kinds added by CRDs.
 """
 
 from __future__ import annotations
@@ -75,7 +75,9 @@ class ServedResource(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_alias(self) -> bool:
-        """True if the objects are stored under another group (events.k8s.io)."""
+        """True if this is a second API group for objects stored under another. Only Events in
+        ``events.k8s.io`` are served this way.
+        """
         return self.group != self.resource.group
 
     @property
@@ -111,7 +113,7 @@ class ResourceCatalog:
         return self._refresh().get((group, version, plural))
 
     def all(self) -> tuple[ServedResource, ...]:
-        """Return all resources, in the server's table order."""
+        """Return all resources, in the order in which the server registered them."""
         return tuple(self._refresh().values())
 
     def groups(self) -> dict[str, tuple[str, ...]]:

@@ -32,7 +32,9 @@ _CORE_ZERO_FIELDS: JSON = {**_ZERO_FIELDS, "reportingComponent": "", "reportingI
 
 
 def from_storage(obj: JSON, *, is_alias: bool) -> JSON:
-    """Convert a stored event for a response; to ``events.k8s.io/v1`` if ``is_alias``."""
+    """Convert a stored event for a response. ``is_alias`` selects ``events.k8s.io/v1`` instead of
+    core ``v1``.
+    """
     if not is_alias:
         return {**_CORE_ZERO_FIELDS, **obj}
     event = {**_ZERO_FIELDS, **obj, "apiVersion": API_VERSION}

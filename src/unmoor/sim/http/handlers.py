@@ -25,7 +25,9 @@ class ResourceHandler:
     """Handles all HTTP methods on objects and collections."""
 
     def __init__(self, server: ApiServer, *, pace: float = 1.0) -> None:
-        """``pace`` is event-loop seconds per client second."""
+        """``pace`` is how many seconds pass on the event loop per second of the client's time.
+        Watch timeouts are multiplied by it.
+        """
         self._server, self._wall, self._pace = server, server.store.wall, pace
 
     async def handle(

@@ -36,7 +36,9 @@ _SUBRESOURCE_KINDS = {"Scale": SCALE_VERSION, "Eviction": "policy/v1", "Binding"
 
 V2_PROTOBUF = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
 V2_PROTOBUF_ACCEPTED = (V2_PROTOBUF, V2_PROTOBUF.replace(".v1.0", "@v1.0"))
-"""Clients send the type with an "@", which is not allowed in responses."""
+"""Clients request this media type with an "@" in it, but a response's Content-Type may not contain
+one.
+"""
 EMPTY_V2: JSON = {
     "swagger": "2.0",
     "info": {"title": "unmoor simulation", "version": "unversioned"},

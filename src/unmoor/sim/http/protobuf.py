@@ -26,7 +26,9 @@ _MAX_SECONDS = 253_402_300_800  # the year 10,000
 _DELETE_OPTIONS = "DeleteOptions"
 
 FieldDescriptor: TypeAlias = tuple[str, str, str]
-"""Name, type, and flags: r(epeated), i(nline), o(mitted when empty), p(ointer)."""
+"""A field's JSON name, type and flags. Each flag is a letter: ``r`` for repeated, ``i`` for inline,
+``o`` for omitted when empty and ``p`` for pointer.
+"""
 WireValue: TypeAlias = int | bytes
 
 

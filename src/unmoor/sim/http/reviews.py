@@ -1,4 +1,7 @@
-"""SelfSubject reviews. Every authenticated user is allowed to do everything."""
+"""Answers the SelfSubject reviews behind ``kubectl auth can-i`` and ``kubectl auth whoami``.
+
+Every authenticated user is allowed to do everything.
+"""
 
 from __future__ import annotations
 

@@ -49,7 +49,9 @@ class RequestRouter:
         *,
         pace: float = 1.0,
     ) -> None:
-        """``pace`` is event-loop seconds per client second."""
+        """``pace`` is how many seconds pass on the event loop per second of the client's time.
+        Watch timeouts are multiplied by it.
+        """
         self._server, self._before_request, self._after_write = server, before_request, after_write
         self._catalog = ResourceCatalog(server)
         self._discovery = DiscoveryHandler(self._catalog)

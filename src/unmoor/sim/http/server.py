@@ -55,7 +55,9 @@ _log = structlog.get_logger()
 
 
 class ServingOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """Listener options. Port 0 picks a free port; an empty token is generated."""
+    """Listener options. If ``port`` is 0, a free port is chosen. If ``token`` is empty, a random
+    one is generated.
+    """
 
     host: str = "127.0.0.1"
     port: int = 0
@@ -63,9 +65,13 @@ class ServingOptions(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...] = ("localhost", "kubernetes.default.svc")
     """Additional subject alternative names for the serving certificate."""
     pace: float = 1.0
-    """Event-loop seconds per client second. Scales timeouts in an accelerated simulation."""
+    """How many seconds pass on the event loop per second of a client's time. Timeouts are
+    multiplied by it, so that they do not expire early in an accelerated simulation.
+    """
     metrics: Mapping[str, int] | None = None
-    """Live values by series, served at ``/metrics``."""
+    """The current value of each metric series. The mapping is read on every request to
+    ``/metrics``.
+    """
 
 
 class HttpApiServer:

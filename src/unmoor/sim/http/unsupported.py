@@ -26,7 +26,9 @@ _UNSUPPORTED_RESOURCES = (
     "podtemplates",
     "replicationcontrollers",
 )
-"""Standard resources that kubectl commands use without checking discovery."""
+"""Standard resources that are not simulated, but that some kubectl commands request without
+checking discovery.
+"""
 _GROUP_MESSAGES = {
     "metrics.k8s.io": "the metrics API is not supported in a simulated cluster",
     "autoscaling": (

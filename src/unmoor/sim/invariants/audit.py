@@ -1,8 +1,8 @@
 """The audit log: attributes each write on the server to the unmoor process that made it.
 
-It sits directly in front of the server, behind fault injection, so it sees the writes that arrive
-in the order they arrive. During a call, ``current_write`` lets the server's observers tell unmoor's
-writes from all others. Only counts and a hash are kept; two runs with the same trace hash made the
+It sits between fault injection and the server, so it sees only the writes that arrive, in their
+order of arrival. During a call, ``current_write`` lets the server's observers tell unmoor's writes
+from all others. Only counts and a hash are kept; two runs with the same ``trace_hash`` made the
 same writes.
 """
 

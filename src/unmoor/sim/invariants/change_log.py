@@ -1,8 +1,8 @@
 """Records when state that affects scheduling last changed.
 
-A nomination counts as a violation only if the process could have known the relevant state: the
-target node and, for a pod with topology constraints, the related pods and their nodes. Unrelated
-changes excuse nothing.
+Nominating a pod to a node where it does not fit is a violation only if unmoor had time to see the
+relevant state. That state is the target node and, for a pod with topology constraints, the related
+pods and their nodes. Recent changes to anything else are no excuse.
 """
 
 from __future__ import annotations
@@ -61,9 +61,11 @@ class ChangeLog:
         """By name: the last change to a node or Machine, or to its pods."""
         self._daemon_sets_changed_at = -inf
         self._nodes_changed_at = -inf
-        """The last change to any node, Machine or Provisioner, which define the domains."""
+        """When any node, Machine or Provisioner last changed. These define the topology domains."""
         self._signatures: dict[Hashable, tuple[Pod, float]] = {}
-        """By pod signature: a sample pod, and when such pods last changed."""
+        """For each group of pods with the same ``_pod_signature``: a sample pod, and when any of
+        them last changed.
+        """
 
     def observe(self, entry: WriteRecord) -> None:
         """Record a write. unmoor's own Machine creations are ignored."""
@@ -84,7 +86,9 @@ class ChangeLog:
                 self._changed_at[name_of(entry.obj)] = self._nodes_changed_at = now
 
     def _record_signatures(self, entry: WriteRecord, now: float) -> None:
-        """Record a change for the pod's signature, and for its previous one if that differs."""
+        """Record a change to the pod's signature group, and to its previous group if it has
+        moved.
+        """
         pods = [entry.obj]
         if entry.old is not None and _pod_signature(entry.old) != _pod_signature(entry.obj):
             pods.append(entry.old)
@@ -151,7 +155,9 @@ class ChangeLog:
 
 
 def _is_pending_pod_deleted(entry: WriteRecord) -> bool:
-    """Other pods' nominations may have depended on the deleted pod."""
+    """Return whether the write deletes a pending pod, on which other nominations may have
+    depended.
+    """
     obj = entry.obj
     is_waiting = obj.get("kind") == "Pod" and not obj["spec"].get("nodeName")
     return is_waiting and (entry.type == "DELETED" or is_deleting(obj))

@@ -1,7 +1,7 @@
 """The history of disruption commands, and which command deleted which node.
 
-A command has passed validation when its phase becomes ``Deleting``. It must have known any state
-that had been stable for long enough by then.
+A command has passed validation when its phase becomes ``Deleting``. The invariants assume that
+validation saw every change older than ``staleness_s``, the maximum age of unmoor's cache.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ from unmoor.sim.invariants.ground_truth import (
 
 
 class CommandHistory:
-    """``validated_at``: by command UID. ``deleted_for``: node UID to command UID."""
+    """Records when each command passed validation and which nodes it deleted.
+
+    ``validated_at`` is keyed by command UID. ``deleted_for`` maps a node's UID to its command's
+    UID.
+    """
 
     def __init__(self, truth: GroundTruth, tolerances: InvariantTolerances) -> None:
         self.truth = truth
@@ -66,7 +70,9 @@ class CommandHistory:
         return [c for c in commands if uid_of(node) in command_node_uids(c)]
 
     def recent_node(self, name: str) -> JSON | None:
-        """Return a node, even if it was deleted too recently for a process to know."""
+        """Return the named node, or its last state if it was deleted too recently for unmoor to
+        know.
+        """
         deleted, at_s = self._deleted_nodes.get(name, (None, 0.0))
         is_recent = self.truth.time_s() - at_s < self.tolerances.watch_lag_s
         return self.truth.get("Node", name) or (deleted if is_recent else None)
@@ -115,7 +121,9 @@ def command_phase(command: JSON) -> str:
 
 
 def evicting_command(truth: GroundTruth, pod: JSON) -> JSON | None:
-    """Return the command named in the annotation of the pod's node, if it has that node."""
+    """Return the command named in the annotation of the pod's node, if the command lists that
+    node.
+    """
     node = truth.get("Node", pod["spec"].get("nodeName", ""))
     name = get_annotations(node).get(names.DISRUPTION, "") if node is not None else ""
     command = truth.get("Disruption", name) if name else None

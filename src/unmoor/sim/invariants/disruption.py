@@ -169,7 +169,7 @@ class ProtectionInvariant:
 
 
 def _pdb_selects(pdb: JSON, pod: JSON) -> bool:
-    """Simulated users' PDBs use only matchLabels."""
+    """Return whether the PDB selects the pod. Simulated users' PDBs use only matchLabels."""
     match_labels = (pdb["spec"].get("selector") or {}).get("matchLabels") or {}
     labels = pod["metadata"].get("labels") or {}
     is_same_namespace = pdb["metadata"]["namespace"] == pod["metadata"]["namespace"]
@@ -177,7 +177,8 @@ def _pdb_selects(pdb: JSON, pod: JSON) -> bool:
 
 
 class CooldownInvariant:
-    """No replacement moves a workload again within its cooldown.
+    """A consolidation that launches replacements does not move a workload again within its
+    cooldown.
 
     A workload counts as moved when the server admits the eviction of one of its pods from a
     command's node.
@@ -218,7 +219,8 @@ class CooldownInvariant:
         command = command_history.evicting_command(self._truth, old)
         if command is None:
             return
-        # A pod that arrived after validation tolerates the cordon; the command could not know.
+        # Skip a pod that arrived after validation by tolerating the cordon: the command could not
+        # have known about it.
         if created_at(old) > created_at(command) and not _is_in_moved_status(old, command):
             return
         # A command deletes nothing before validation, so this drain follows a user's deletion.
@@ -229,7 +231,9 @@ class CooldownInvariant:
             by_command[uid_of(command)] = self._truth.time_s()
 
     def _forget(self, command: str) -> None:
-        """A user deleted the Disruption, so unmoor has lost the record too."""
+        """Forget the evictions of a Disruption that a user deleted, because unmoor has lost them
+        too.
+        """
         for moved in self._moved.values():
             moved.pop(command, None)
 
@@ -280,7 +284,11 @@ class BudgetInvariant:
             yield from self._check_provisioner(provisioner, counts, command, writer)
 
     def _reason(self, command: JSON, node: JSON) -> str:
-        """Return the node's budget reason, or "" if a recent pod change makes it ambiguous."""
+        """Return the budget reason under which the node is disrupted, such as Empty.
+
+        Return "" if its pods changed so recently that unmoor may see it as either empty or
+        underutilized.
+        """
         spec = METHODS.get(command_method(command))
         if spec is not None and spec.budget_reason:
             return spec.budget_reason
@@ -319,7 +327,9 @@ class BudgetInvariant:
                 )
 
     def _max_allowed(self, provisioner: str, reason: str, node_count: int) -> int | None:
-        """Return the highest limit among the budget versions that the process may be using."""
+        """Return the most generous limit among the versions of the budgets that unmoor may still
+        have cached, or None for no limit.
+        """
         cutoff_s = self._truth.time_s() - self._history.tolerances.staleness_s
         versions = self._budget_history.get(provisioner, [])
         current = [
@@ -340,7 +350,9 @@ class BudgetInvariant:
         return min(amounts, default=None)
 
     def _is_active(self, budget: JSON) -> bool:
-        """Return whether the budget is active under any tolerated skew and staleness."""
+        """Return whether unmoor must see the budget as active, even with clock skew and a stale
+        cache.
+        """
         if "schedule" not in budget:
             return True
         minute = HOURLY_SCHEDULE.fullmatch(budget["schedule"])

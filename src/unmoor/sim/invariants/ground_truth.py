@@ -1,8 +1,8 @@
-"""The server's actual state and history, and the tolerances that invariants apply.
+"""The server's actual state and history, and the margins that the invariants allow.
 
 The history is built from every write to the server, and objects are its raw JSON. Nothing here uses
-unmoor's decision code, because a checker that shares a bug with it cannot detect that bug.
-Tolerances cover only what a process cannot know.
+unmoor's decision code, because a checker that shares a bug with it cannot detect that bug. The
+margins excuse only what an unmoor process cannot know.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ from unmoor.sim.apiserver.storage import WriteRecord
 
 
 class InvariantTolerances(msgspec.Struct, kw_only=True):
-    """The tolerances of one run. Fault injection and user actions widen them."""
+    """The margins that the invariants allow in one run, for example for a stale cache or a wrong
+    clock. Injected faults and user actions widen them.
+    """
 
     watch_lag_s: float
     """A pod bound more recently than this may be unknown to a process."""
@@ -41,11 +43,15 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     deadline_s: float | None = None
     """The shortest cluster-wide drain deadline ever set."""
     min_deadline_s: float = 300.0
-    """A longer deadline never expires sooner than this, whatever the skew."""
+    """Clock skew cannot make a drain deadline that is longer than this expire in less than this
+    time.
+    """
     cooldown_s: float = 1800.0
     """The shortest workload cooldown ever set."""
-    returning_pod_rounds: int = 3
-    """How often an owner's pods may return before the drain stops waiting for them (R1)."""
+    returning_pods_threshold: int = 3
+    """How often the pods of one owner may return to a draining node before the drain stops waiting
+    for them (R1).
+    """
 
 
 TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
@@ -100,7 +106,7 @@ class GroundTruth(msgspec.Struct, eq=False):
     needed_capacity_until: dict[str, float] = {}
     """By pod UID: when it stopped needing capacity, by being bound or deleted."""
     last_seen: dict[str, JSON] = {}
-    """The last state of each of those pods while it needed capacity."""
+    """By pod UID: the pod's last state while it still needed capacity."""
     nominated_machines: set[str] = set()
     """UIDs of the Machines to which unmoor has nominated pods."""
     capacity_changed_at: dict[str, float] = {}
@@ -155,7 +161,9 @@ class GroundTruth(msgspec.Struct, eq=False):
         return self.get("Instance", provider_id.rpartition("/")[2]) if provider_id else None
 
     def is_managed_node(self, node: JSON) -> bool:
-        """Return whether all the node's Machines, or else the node, name this cluster."""
+        """Return whether the managed-by annotation names this cluster on all of the node's Machines
+        or, if it has none, on the node itself.
+        """
         provider_id = node["spec"].get("providerID", "")
         if not provider_id.startswith(f"{SIMULATED_SCHEME}://"):
             return False
@@ -165,7 +173,9 @@ class GroundTruth(msgspec.Struct, eq=False):
         return bool(get_annotations(node).get(names.MANAGED_BY) == self.cluster)
 
     def is_managed_machine(self, machine: JSON) -> bool:
-        """Return whether it names this cluster and is unlaunched or in the simulated cloud."""
+        """Return whether the Machine's managed-by annotation names this cluster, and its instance,
+        if it has one, is in the simulated cloud.
+        """
         provider_id = get_status(machine).get("providerID", "")
         is_simulated = not provider_id or provider_id.startswith(f"{SIMULATED_SCHEME}://")
         return is_simulated and get_annotations(machine).get(names.MANAGED_BY) == self.cluster
@@ -190,7 +200,9 @@ class GroundTruth(msgspec.Struct, eq=False):
         return [*current, *recent]
 
     def is_unseen_command(self, command: JSON, writer: str, window_s: float) -> bool:
-        """Return whether another process started the command within ``window_s``."""
+        """Return whether a process other than ``writer`` started the command within the last
+        ``window_s``, so that ``writer`` may not have seen it.
+        """
         creator, at = self.command_starts.get(uid_of(command), (writer, 0.0))
         return creator != writer and at > self.time_s() - window_s
 

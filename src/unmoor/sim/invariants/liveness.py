@@ -34,8 +34,8 @@ from unmoor.sim.invariants.methods import METHODS
 def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]:
     """Yield (message, command) for each command that was only partly carried out.
 
-    After success, all its nodes are gone except those it left out. After cancellation before
-    validation, it has deleted no node and has no replacement in flight.
+    A successful command has deleted all its nodes except those in ``status.leftOut``. A command
+    that was cancelled before validation has deleted no node and has no replacement in flight.
     """
     truth = history.truth
     nodes = {uid_of(node): node for node in truth.all("Node")}
@@ -105,7 +105,11 @@ def _deleted_machines_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """Exempts an instance with a node whose Provisioner is gone: a user must decide (T03)."""
+    """Every running instance has a Machine.
+
+    An instance that has a node but whose Provisioner is gone is exempt, because a user must decide
+    about it (T03).
+    """
     tokens = set()
     for machine in truth.all("Machine"):
         attempt = get_annotations(machine).get(names.LAUNCH_ATTEMPT, "")
@@ -165,7 +169,9 @@ def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """With no active command, no node has the soft taint, managed or not."""
+    """When no command is active, no node, managed or not, still has unmoor's PreferNoSchedule
+    taint.
+    """
     if any(map(is_active, truth.all("Disruption"))):
         return
     for node in truth.all("Node"):
@@ -193,7 +199,8 @@ def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
 def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
     """Nodes are removed as their Provisioner requires, unless they are protected.
 
-    Exempt while consecutive failed commands have stopped disruption.
+    Nothing is checked while the circuit breaker has stopped disruption after consecutive failed
+    commands.
     """
     for node in () if _is_circuit_breaker_open(truth) else truth.all("Node"):
         provisioner = truth.provisioner_for(node)
@@ -252,7 +259,10 @@ def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
 
 
 def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """Status CPU counts each instance once. Exempts Provisioners with no managed Machine."""
+    """The CPU in a Provisioner's status is the sum over its instances, each counted once.
+
+    A Provisioner that has nodes or Machines, but no Machine that unmoor manages, is exempt.
+    """
     for provisioner in truth.all("Provisioner"):
         owned = [
             obj
@@ -280,7 +290,7 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
 
 
 def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
-    """Applies only while some Provisioner has no limits."""
+    """No pod stays unschedulable. This is checked only if some Provisioner has no limits."""
     has_unlimited_provisioner = any(
         not is_deleting(provisioner) and not provisioner["spec"].get("limits")
         for provisioner in truth.all("Provisioner")

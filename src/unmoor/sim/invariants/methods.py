@@ -1,7 +1,7 @@
-"""An independent specification of when each method may, and must, remove a node.
+"""An independent specification of when each disruption method may, and must, remove a node.
 
-It is deliberately written a second time, on raw objects, without the policy's code. A command whose
-method is not listed here is a violation.
+It deliberately restates the rules on raw objects instead of using the policy's code. A command
+whose method is not listed here is a violation.
 """
 
 from __future__ import annotations
@@ -113,7 +113,8 @@ def _expiration_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> st
     return f"it is empty and older than {ttl_s} s" if is_late else ""
 
 
-# Drift. On unless its feature gate is off (R15); detection is tested in tests/policy.
+# Drift. It is enabled unless its feature gate is off (R15). Its detection is tested in
+# tests/policy.
 
 
 def _may_drift(_provisioner: JSON) -> bool:

@@ -1,10 +1,11 @@
-"""Invariants for nominations: the target is feasible, and a pod gets only one Machine.
+"""Invariants for nominations: a pod fits where it is nominated, and gets only one Machine.
 
 Each nomination is checked against the server's true state with the reference scheduler, ignoring
-preferences. A violation is therefore a bug in the bin packer or in the code around a solve; the
+preferences. A violation is therefore a bug in the bin packer or in the code that calls it; the
 reference scheduler itself is tested in tests/engine.
 
-A nomination is skipped if relevant state changed shortly before it was made (``change_log``).
+A nomination is not checked if the state that it depends on changed shortly before it was made (see
+``change_log``).
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ NOMINATION_IS_FEASIBLE = "promises-are-kept"
 MACHINE_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"
 ONE_MACHINE_PER_POD = "a-pod-gets-one-machine"
 MAX_PASS_S = 1.0
-"""Maximum time from the start of a pass until its effects are applied."""
+"""The longest time from the start of a provisioning pass until its effects are applied."""
 
 MACHINE_PREFIX = "machine/"
 
@@ -98,7 +99,9 @@ class NominationChecker:
         self._truth = truth
         self._report = report
         self._unlaunched: dict[str, tuple[Sequence[Key], float]] = {}
-        """By UID of an unlaunched Machine: its pods, and its creator's knowledge cutoff."""
+        """By UID of an unlaunched Machine: its pods, and the time after which its creator may have
+        missed changes.
+        """
         self._intended_pods: dict[str, frozenset[str]] = {}
         """By UID of any Machine: the UIDs of the pods it was created for."""
         self._changes = ChangeLog(truth)
@@ -157,10 +160,10 @@ class NominationChecker:
                 self._check_capacity(created)
 
     def _violations(self, batch: NominationBatch, cutoff: float) -> Iterator[InfeasibleNomination]:
-        """Yield the nominations that the writer could have known to be infeasible.
+        """Yield the nominations that the unmoor process could have known to be infeasible.
 
-        Topology failures count only if nothing is uncertain: they can follow from another pod's
-        excused failure, or from a Machine that another process just created.
+        A topology failure can be the result of another pod's excused failure, or of a Machine that
+        another process has just created. It therefore counts only if neither has happened.
         """
         creations = self._truth.created_machines.values()
         is_alone = not any(creator != batch.writer and at >= cutoff for creator, at in creations)
@@ -195,7 +198,9 @@ class NominationChecker:
         return frozenset(reason.constraint for reason in known_failures) or None
 
     def _is_cordon_revocable(self, target: str, cutoff: float) -> bool:
-        """Return whether a command cordoned the node and would release it for a pod (R58)."""
+        """Return whether a command cordoned the node and may still uncordon it for a pending pod
+        (R58).
+        """
         node = self._truth.get("Node", target.removeprefix("node/"))
         writer = self._truth.cordoned_by.get(uid_of(node)) if node is not None else None
         if node is None or writer in {None, USER}:
@@ -259,10 +264,10 @@ class NominationChecker:
         )
 
     def _is_fit_known(self, machine: JSON, pod: JSON, cutoff: float) -> bool:
-        """Return whether the pod's fit on the Machine was knowable at ``cutoff``.
+        """Return whether unmoor could know at ``cutoff`` if the pod fits on the Machine.
 
-        Insufficient capacity can change the Machine's zone, which matters only to pods with
-        placement constraints.
+        Insufficient capacity can change an unlaunched Machine's zone, which matters only to pods
+        with placement constraints.
         """
         if self._changes.target_changed_at(f"{MACHINE_PREFIX}{name_of(machine)}") >= cutoff:
             return False
@@ -276,9 +281,11 @@ class NominationChecker:
         )
 
     def _would_fit(self, batch: NominationBatch, machine: JSON, pod: JSON, target: str) -> bool:
-        """Return whether the pod fits. The Machine's intended pods come first; others must all fit.
+        """Return whether the pod fits on the Machine.
 
-        Pods that the batch nominates to other existing targets count for spread and affinity.
+        If the Machine was created for this pod, the pod competes only with the other pods that it
+        was created for. Otherwise all pods nominated to the Machine must fit. Pods that the batch
+        nominates to other existing targets count for spread and affinity.
         """
         truth = self._truth
         intended_uids = self._intended_pods.get(uid_of(machine), frozenset())
@@ -334,10 +341,11 @@ class NominationChecker:
 
 
 def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dict[str, int]:
-    """Return, by Machine name, a lower bound on the given nominated pods that fit on it.
+    """Return, by Machine name, a lower bound on how many of the given pods nominated to it fit.
 
-    Pods with placement constraints count as one, and only if they all fit and none has a zonal
-    spread, which a new Machine in another zone could change.
+    Pods with placement constraints are not counted. A Machine that has only such pods gets a count
+    of one, provided that they all fit and none has a zonal spread, which a new Machine in another
+    zone could change.
     """
     by_target: dict[str, list[JSON]] = {}
     for pod in truth.all("Pod"):
@@ -359,9 +367,9 @@ def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dic
 
 
 class InfeasibleNomination(msgspec.Struct, frozen=True):
-    """A pod's required constraints, its target and the filters that fail.
+    """A pod that does not fit its nominated target, with the scheduling filters that fail.
 
-    No failures means that the target does not exist.
+    If ``failures`` is empty, the target does not exist.
     """
 
     pod_info: PodInfo
@@ -376,9 +384,10 @@ class InfeasibleNomination(msgspec.Struct, frozen=True):
 def find_infeasible(
     truth: GroundTruth, targets: PodsByTarget, failed: Mapping[str, JSON] = MappingProxyType({})
 ) -> Iterator[InfeasibleNomination]:
-    """Yield the nominations that stay infeasible after retrying until no more pods fit.
+    """Yield the nominations whose pods do not fit their targets.
 
-    The Machines in ``failed`` are treated as existing.
+    Placement is retried until no more pods fit, because one pod can depend on another. The Machines
+    in ``failed`` are treated as existing.
     """
     target_by_pod = {key: target for target, keys in targets.items() for key in keys}
     bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)

@@ -29,8 +29,8 @@ def check_machine_needed(
 ) -> Iterator[str]:
     """Yield a violation if there are more new Machines than pods that need capacity.
 
-    A pod is covered if it fits on an in-flight Machine that ``writer`` must know of. Pods with
-    placement constraints count as one per Machine that covers no other pod.
+    A pod needs no new Machine if it fits on an in-flight Machine that ``writer`` must have seen.
+    ``nominations.count_pods_per_machine`` says how pods with placement constraints are counted.
     """
     cutoff = truth.time_s() - staleness_s
     pending_uids = truth.uids_needing_capacity(staleness_s)
@@ -90,7 +90,7 @@ class LimitsInvariant:
         self._truth = truth
         self._types = {instance_type.name: instance_type for instance_type in truth.types}
         self._snapshots: dict[str, LimitSnapshot] = {}
-        """By the UID of the Machine whose creation took the snapshot."""
+        """The limits and counted objects at each Machine's creation, by that Machine's UID."""
 
     def check_created(self, machine: JSON, writer: str, staleness_s: float) -> Iterator[str]:
         """Yield a violation if the new Machine exceeds its Provisioner's limits.
@@ -124,7 +124,10 @@ class LimitsInvariant:
         yield from snapshot.violations(self._total_usage(snapshot))
 
     def check_updated(self, old: JSON, machine: JSON) -> Iterator[str]:
-        """Recheck the snapshots that count this Machine, including terminating ones in them."""
+        """When a Machine's capacity changes, recheck every ``LimitSnapshot`` that counts it.
+
+        Machines in a snapshot still count if they have since begun terminating.
+        """
         if self._machine_capacity(old) == self._machine_capacity(machine):
             return
         existing = {uid_of(other) for other in self._truth.all("Machine")}
@@ -171,7 +174,9 @@ class LimitsInvariant:
 
 
 def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -> Iterator[JSON]:
-    """Yield the Provisioner's live nodes that have had no Machine for long enough to know."""
+    """Yield the Provisioner's live nodes that have had no Machine for so long that unmoor must
+    know.
+    """
     cutoff = truth.time_s() - staleness_s
     for node in truth.all("Node"):
         provider_id = node["spec"].get("providerID", "")

@@ -30,9 +30,11 @@ def is_replacement(machine: JSON) -> bool:
 def check_replacement_created(
     truth: GroundTruth, machine: JSON, staleness_s: float
 ) -> Iterator[str]:
-    """Yield a violation if no active command needs this replacement, or it was launched.
+    """Yield a violation if no active command needs this replacement, or if the command has already
+    launched it.
 
-    The creator may not know that a command has just ended.
+    A command that has only just ended is excused, because the Machine's creator may not know that
+    yet.
     """
     name = replacement_for(machine)
     command = truth.get("Disruption", name)
@@ -60,7 +62,9 @@ def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterato
 
 
 def is_abandoned(truth: GroundTruth, machine: JSON) -> bool:
-    """Return whether its command has ended, so it may be deleted while its instance runs."""
+    """Return whether the Machine is a replacement whose command has ended. Such a Machine may be
+    deleted while its instance runs.
+    """
     command = truth.get("Disruption", replacement_for(machine))
     return is_replacement(machine) and (command is None or not is_active(command))
 
@@ -74,7 +78,9 @@ def workload_pods(truth: GroundTruth, machine: JSON) -> list[JSON]:
 
 
 def replaced_provider_ids(truth: GroundTruth, machine: JSON) -> frozenset[str]:
-    """Return the provider IDs that a replacement replaces; limits exclude them (R41)."""
+    """Return the provider IDs of the nodes that this Machine replaces. They do not count against
+    the Provisioner's limits (R41).
+    """
     command = truth.get("Disruption", replacement_for(machine)) if is_replacement(machine) else None
     uids = {c["uid"] for c in command["spec"].get("nodes") or ()} if command else set()
     nodes = [node for node in truth.all("Node") if uid_of(node) in uids]

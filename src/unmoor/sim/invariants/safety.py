@@ -73,7 +73,9 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
 
 
 def _is_unclaimed(truth: GroundTruth, node: JSON) -> bool:
-    """Return whether the node is unclaimed and its instance was launched by this cluster."""
+    """Return whether this cluster launched the node's instance, but the node has no Machine,
+    managed-by annotation or finalizer.
+    """
     provider_id = node["spec"].get("providerID", "")
     instance = truth.instance_for(provider_id)
     if instance is None or truth.machines_for(provider_id):
@@ -175,7 +177,9 @@ class InvariantChecker:
             self.report(name, full_message, ref)
 
     def _on_applied_write(self, write: AuditedWrite) -> None:
-        """Record evictions of pods that were already terminating, which cause no write."""
+        """Record every admitted eviction. Evicting a pod that is already terminating changes no
+        object, so the server's observers would miss it.
+        """
         if write.call.subresource == "eviction":
             pod = self.truth.get("Pod", write.call.ref.name, write.call.ref.namespace)
             options = write.call.body.get("deleteOptions") or {}
@@ -216,7 +220,11 @@ class InvariantChecker:
         return self.truth.time_s() - at < self.tolerances.watch_lag_s
 
     def may_seem_gone(self, instance: JSON) -> bool:
-        """Return whether the cloud may hide the instance while clock skew makes it look too old."""
+        """Return whether unmoor may wrongly conclude that a new instance is gone.
+
+        This can happen if the cloud does not show the instance yet, while clock skew makes its
+        launch look too old for that explanation.
+        """
         tolerances, launch = self.tolerances, self.launches.get(instance["spec"].get("token", ""))
         if launch is None or not tolerances.skew_s or not tolerances.invisible_s:
             return False
@@ -232,12 +240,13 @@ class InvariantChecker:
         if self.is_unseen(pod) or self.is_past_deadline(node):
             return True
         rounds = self.truth.eviction_counts[name_of(node), owner_uid(pod)]
-        is_returning = bool(owner_uid(pod)) and rounds > self.tolerances.returning_pod_rounds
+        is_returning = bool(owner_uid(pod)) and rounds > self.tolerances.returning_pods_threshold
         is_evicted = uid_of(pod) in self.truth.evicted or is_deleting(pod)
         return is_returning and is_evicted
 
 
-# The invariants. Each gets the write and its entry, whose ``old`` is the previous state.
+# The invariants. Each gets unmoor's API call and the server's record of the write, in which ``old``
+# is the object's previous state.
 
 
 def _pod_leaves_by_eviction(
@@ -335,7 +344,11 @@ def user_cordon_is_kept(
 def _node_deletion_is_justified(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A node is deleted with its Machine or for a command, whose method may need it empty."""
+    """A node is deleted only along with its Machine or instance, or for a command.
+
+    The command's replacements must have initialized, and the node must be empty unless the
+    command's method may evict pods.
+    """
     del write
     old = entry.old
     if old is None or is_deleting(old) or not _is_deletion(entry):
@@ -406,7 +419,9 @@ def _machine_deletion_is_justified(
 def _machine_is_needed(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
-    """A Machine is created only for uncovered pods or at a command's request."""
+    """A Machine is created only for pods that no in-flight Machine has room for, or as a command's
+    replacement.
+    """
     if entry.type == "ADDED" and replacements.is_replacement(entry.obj):
         yield from replacements.check_replacement_created(
             checker.truth, entry.obj, checker.tolerances.staleness_s

@@ -1,7 +1,7 @@
 """Invariant: no Machine is created while the pending pods fit on existing capacity.
 
 The reference scheduler runs on the server's true state. A violation is therefore a bug in the code
-around a solve; the reference scheduler itself is tested in tests/engine.
+that uses the scheduling simulation; the reference scheduler itself is tested in tests/engine.
 """
 
 from __future__ import annotations
@@ -47,16 +47,17 @@ SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {PROVISIONERS.kind})
 def check_no_spare_capacity(
     truth: GroundTruth, created: JSON, writer: str, staleness_s: float, skew_s: float = 0.0
 ) -> Iterator[str]:
-    """Yield a violation if every pending pod would have fit without ``created``.
+    """Yield a violation if every pending pod would have fit without the Machine ``created``.
 
-    Uncertain capacity is excluded: capacity freed within ``staleness_s``, Machines of the same
-    batch, and Machines that another process just created. If the cloud can run out of capacity, an
-    unlaunched Machine counts as its smallest type. Pods nominated to starting capacity are placed
-    first.
+    Capacity that unmoor may not have seen is ignored: capacity freed within ``staleness_s``,
+    Machines of the same batch, and Machines that another process just created. So are nodes that a
+    clock off by ``skew_s`` may see as unready for too long. If the cloud can run out of capacity,
+    an unlaunched Machine counts as its smallest type. Pods nominated to a node that is still
+    starting are placed first.
 
-    The check is skipped if pods have placement constraints and anything is uncertain or a pending
-    pod has just gone, or if a pod has a zonal spread. Nodes that may look overdue under ``skew_s``
-    are excluded. A Machine may be created to satisfy a preference.
+    Nothing is checked if a pod has a zonal spread. Nor is it if pods have placement constraints
+    while some capacity is uncertain or a pod has just stopped being pending. Creating a Machine to
+    satisfy a preference is allowed.
     """
     bodies = truth.pods_needing_capacity(staleness_s)
     cutoff = truth.time_s() - staleness_s
@@ -103,7 +104,9 @@ def has_zonal_spread(pod: JSON) -> bool:
 
 
 def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: float) -> set[str]:
-    """Return the nodes and Machines whose capacity ``writer`` may not know, or is reserved."""
+    """Return the nodes and Machines that ``writer`` may not have seen in their current state, or
+    that are reserved as a command's replacements.
+    """
     uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
     for machine in truth.all("Machine"):
         creator, at = truth.created_machines.get(uid_of(machine), (writer, 0.0))

@@ -1,6 +1,6 @@
-"""The operating system under a hollow kubelet: logind, the shutdown manager and its state.
+"""The operating system under a simulated kubelet: logind, the shutdown manager and its state.
 
-A host exists only for nodes that are configured or shut down, either from Python
+A host is created only when a node is configured or shut down, either from Python
 (``env.host(name).reboot()``) or through Node annotations:
 
 - ``sim.unmoor.dev/kubelet-config``: a KubeletConfiguration, as YAML or JSON
@@ -41,11 +41,13 @@ HALT_S = 2.0
 MAX_LOG_LINES = 200
 
 Agent: TypeAlias = Callable[[Config, ShutdownPorts], Coroutine[None, None, None]]
-"""A process next to the kubelet. It supplies its own ``node`` and ``killer`` ports."""
+"""A shutdown manager that runs next to the kubelet instead of inside it. It supplies its own
+``node`` and ``killer`` ports.
+"""
 
 
 def unmoor_agent(api: Api, node_name: str) -> Agent:
-    """Return ``unmoor agent`` for ``SimHost.configure``; ``api`` may be wrapped."""
+    """Return ``unmoor agent`` in the form that ``SimHost.configure`` takes."""
 
     async def run(config: Config, ports: ShutdownPorts) -> None:
         node = ApiNode(api, ports.clock, node_name, log=ports.telemetry.log)
@@ -80,7 +82,7 @@ class SimHost:
     """One node's operating system. Requests that do not apply to its state are ignored."""
 
     def __init__(self, kubelets: KubeletOperations, name: str, boot_s: Seconds) -> None:
-        """The host starts up with graceful shutdown disabled."""
+        """Create a running host with graceful shutdown disabled."""
         self.name = name
         self.config = Config()
         self.logind = SimulatedLogind()
@@ -98,7 +100,9 @@ class SimHost:
         self._goal: Literal["reboot", "poweroff"] = "reboot"
         self._halts_at: float | None = None
         self._boots_at: float | None = None
-        """None while the host is up, infinity while it has no power."""
+        """When the boot in progress completes: None while the host is up, infinity while it has no
+        power.
+        """
         self._desired_power: bool | None = None
         self._annotation: str | None = None
 
@@ -122,7 +126,8 @@ class SimHost:
     def configure(self, config: Config, agent: Agent | None = None) -> None:
         """Restart the shutdown manager with this config, in the kubelet or as ``agent``.
 
-        It takes its lock within a second; an earlier shutdown is not delayed.
+        The manager takes its inhibitor lock within a second, and cannot delay a shutdown that
+        begins before then.
         """
         self.config, self._agent = config, agent
         self._stop_process()
@@ -147,7 +152,9 @@ class SimHost:
         self.logind.cancel()
 
     def restart_agent(self, after_s: float = 1.0) -> None:
-        """Kill the manager's process, which frees its lock, and start it again later."""
+        """Kill the shutdown manager, which frees its inhibitor lock, and restart it after
+        ``after_s``.
+        """
         self._stop_process()
         self._starts_at = self._ctx.clock.now().after(after_s)
         if self._agent is None:
@@ -187,7 +194,9 @@ class SimHost:
         return earliest(*(at for at in times if at is not None and moment.mono < at < math.inf))
 
     def halt(self) -> None:
-        """End every process. Only the drop-in and the state file survive."""
+        """End every process. Only logind's configuration and the shutdown manager's state file
+        survive.
+        """
         self._stop_process()
         self._kubelets.mounts.forget(self.name)
         self.logind = self.logind.rebooted()

@@ -27,7 +27,9 @@ from unmoor.sim.node import kubelet_status
 from unmoor.sim.node.volume_manager import VolumeManager
 
 REJECTION_DELAY_S = 1.0
-"""Without a delay, a controller that replaces rejected pods would livelock virtual time."""
+"""The delay before a pod is rejected. Without it, a controller would replace rejected pods
+endlessly while virtual time stands still.
+"""
 
 
 class KubeletOperations(Protocol):
@@ -63,7 +65,9 @@ class _Kill(msgspec.Struct):
 
 
 class KubeletShutdown:
-    """The kubelet ports of one node's shutdown manager."""
+    """What the shutdown manager of one node asks of its kubelet: killing pods and reporting
+    status.
+    """
 
     def __init__(self, kubelets: KubeletOperations, name: str) -> None:
         self.on_kill: Callable[[str, str], None] = lambda _namespace, _name: None
@@ -111,7 +115,9 @@ class KubeletShutdown:
             self._ctx.record_event(event)
 
     async def mounted(self, pods: Sequence[Pod]) -> protocol.Mounts:
-        """A volume counts as mounted until it has left the node's ``volumesInUse``."""
+        """Return each pod's mounted volumes. A volume counts until it has left the node's
+        ``volumesInUse``.
+        """
         return {pod.uid: self._kubelets.mounts.mounted(pod) for pod in pods}
 
     async def flush(self) -> None:
@@ -120,7 +126,9 @@ class KubeletShutdown:
             await kill.done.wait()
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
-        """Return when the pod's final status is written. A second kill can only shorten it."""
+        """Kill the pod and wait for its final status. A second call can only shorten its grace
+        period.
+        """
         current = self._ctx.store.get(PODS, pod.name, pod.namespace)
         if current is None or current.uid != pod.uid:
             return

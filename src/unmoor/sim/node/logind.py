@@ -1,8 +1,8 @@
 """A simulated systemd-logind and its client.
 
-On a shutdown request it emits the signal, waits until every delay lock is closed or the limit has
-passed, and lets the machine go down. Contract tests run against both this and the real logind.
-Block locks, sleep and sessions are not simulated.
+On a shutdown request it emits ``PrepareForShutdown``, waits until every delay lock is closed or
+``InhibitDelayMaxSec`` has passed, and lets the machine go down. Contract tests run against both
+this and the real logind. Block locks, sleep and sessions are not simulated.
 """
 
 from __future__ import annotations
@@ -25,9 +25,13 @@ class SimulatedLogind:
         """``limit_s`` is ``InhibitDelayMaxSec``."""
         self.limit_s = limit_s
         self.drop_in_s: float | None = None
-        """The value in the client's drop-in."""
+        """The ``InhibitDelayMaxSec`` in the configuration drop-in file that the client wrote, if
+        any.
+        """
         self.is_limit_fixed = False
-        """Another drop-in sorts after the client's, and wins."""
+        """Whether another drop-in file takes precedence, so that the client cannot change the
+        limit.
+        """
         self.reload_s = 0.0
         self.locks: set[int] = set()
         self.is_preparing = False
@@ -67,7 +71,9 @@ class SimulatedLogind:
             client.disconnect()
 
     def lock(self) -> int:
-        """Take a delay lock. Like a file descriptor, it is the lowest free number."""
+        """Take a delay lock and return its number, which is the lowest free one, like a file
+        descriptor.
+        """
         if self.is_preparing:
             raise LogindError("The operation inhibition has been requested for is already running")
         lock = next(number for number in count(3) if number not in self.locks)

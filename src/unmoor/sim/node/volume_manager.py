@@ -32,7 +32,9 @@ class VolumeManager:
     def __init__(
         self, ctx: ControllerContext, enqueue: Callable[[Key], None], unmount_s: Seconds
     ) -> None:
-        """Pods that are already running are adopted."""
+        """Start with no mounts. The volumes of pods that already run count as mounted from the
+        first sync.
+        """
         self.is_enabled = True
         """Disable it in a cluster without an attach/detach controller."""
         self._ctx = ctx
@@ -75,7 +77,9 @@ class VolumeManager:
         self._mounts.pop(node_name, None)
 
     async def sync(self, name: str, moment: Moment) -> float | None:
-        """Unmount, report, then mount; return when the next unmount ends."""
+        """Finish due unmounts, write ``volumesInUse``, then mount the attached volumes. Return when
+        the next unmount ends.
+        """
         store = self._ctx.store
         node = store.node(name)
         if node is None or not self.is_enabled or not is_controller_attach_enabled(node):

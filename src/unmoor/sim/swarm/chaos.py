@@ -1,8 +1,8 @@
 """Chaos for a swarm run: failures of instances, the API server and unmoor's processes.
 
-There are three processes. The first runs nearly always, the second joins briefly as a standby, and
-the third runs briefly without leader election. Event times are drawn in advance. ``recover`` ends
-all faults and leaves one healthy process.
+There are three unmoor processes. The first runs nearly always, the second joins briefly as a
+standby, and the third runs briefly without leader election. Event times are drawn in advance.
+``recover`` ends all faults and leaves one healthy process.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from unmoor.sim.invariants.safety import InvariantChecker
 from unmoor.sim.swarm.scenario import CLUSTER, SwarmScenario
 
 LEASE = LeaseTimes(duration_s=60.0, renew_deadline_s=40.0, retry_s=10.0)
-"""Four times the defaults, to keep long simulations fast."""
+"""Leader election times of about four times the defaults, to keep long simulations fast."""
 WARM_UP_S = 60.0
 CRASH_POINT_TIMEOUT_S = 300.0
-"""How long an armed crash point waits for its write."""
+"""A crash planned for one of the next writes is called off if that write takes longer than this."""
 
 CloudFactory = Callable[[Api], Cloud]
 
@@ -66,7 +66,7 @@ class ChaosReplica:
         )
 
     async def start(self) -> None:
-        """Start the process with its crash point disarmed, unless it is running."""
+        """Start the process unless it is running, and cancel any crash that was planned for it."""
         if not self.process.is_running:
             self.crash_point.disarm()
             await self.process.start()

@@ -1,7 +1,8 @@
 """Swarm coverage: which command phases and faults the runs have exercised.
 
-An invariant proves nothing about states that were never reached. The expected points derive from
-the method contracts and the fault lists, so additions to either are covered automatically.
+An invariant proves nothing about states that were never reached. A coverage point is one such
+state, for example a command phase or an injected fault. The expected points derive from ``METHODS``
+and the fault lists, so additions to either are included automatically.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ REPLACE_PHASES = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "
 
 
 def expected_points(*, shutdowns: bool = False) -> list[str]:
-    """Return the points that enough runs, or enough shutdown runs, must reach."""
+    """Return the coverage points that a large set of runs, or of shutdown runs, must reach."""
     if shutdowns:
         return [*(f"outcomes {point}" for point in OUTCOMES), *OUTAGES, *FAULTS]
     points: list[str] = []

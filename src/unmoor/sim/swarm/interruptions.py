@@ -1,6 +1,6 @@
 """Interruptions in a swarm run: the notices, queue faults and invariants.
 
-They use their own random generators, so that no other draw of a seed changes.
+They use their own random generators, so they do not change the rest of a seed's scenario.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ COVERAGE_POINTS = (*EVENTS, "queue error", "duplicate message", "late message", 
 """What ``--coverage`` reports."""
 FAULT_RATE = 0.1
 LAST_CHECKS_S = 15
-"""A PDB that blocks a pod this close to termination excuses it: evictions back off for 10 s."""
+"""A pod may stay on a reclaimed spot node if a PDB blocks its eviction within this many seconds of
+the termination, because evictions back off for 10 s.
+"""
 _DELETING = frozenset(
     {InterruptionKind.SPOT_WARNING, InterruptionKind.SCHEDULED_CHANGE, InterruptionKind.TERMINATING}
 )
@@ -84,12 +86,12 @@ class InterruptionInjector:
         else:
             await self._env.machines.power_off(name)
 
-    # The port.
+    # The ``Interruptions`` port, which unmoor calls.
 
     async def receive(
         self, queue: str, *, wait_s: float, visibility_s: float
     ) -> tuple[Interruption, ...]:
-        """Receive; the response may be late, or lost."""
+        """Receive notices from the queue; the response may be late or lost."""
         notices = await self._queue.receive(queue, wait_s=wait_s, visibility_s=visibility_s)
         self._unacknowledged.update(notice.id for notice in notices)
         if self._should_fail("queue error"):
@@ -99,7 +101,10 @@ class InterruptionInjector:
         return notices
 
     async def acknowledge(self, notice: Interruption) -> None:
-        """Check that the notice has had its effect, then delete it, or fail to."""
+        """Check that the Machines of the notice were deleted, then delete its message.
+
+        The deletion sometimes fails, so that the message is delivered again.
+        """
         for name in notice.instance_ids if notice.kind in _DELETING else ():
             for machine in self._surviving_machines(name, self._checker.tolerances.staleness_s):
                 message = f"{notice.id} was acknowledged before its Machine was deleted"
@@ -129,7 +134,9 @@ class InterruptionInjector:
                 yield "interrupted-machines-go", f"instance {name} was interrupted", machine
 
     async def check_drain(self) -> None:
-        """Send a spot warning to the busiest node; only a PDB may keep a pod there to the end."""
+        """Send a spot warning to the busiest node, and check that every pod that no PDB blocks is
+        evicted in time.
+        """
         truth, clock = self._truth, self._env.clock
         nodes = [name_of(n) for n in truth.all("Node") if truth.is_managed_node(n)]
         node = max(nodes, key=lambda name: len(truth.pods_on(name)), default="")

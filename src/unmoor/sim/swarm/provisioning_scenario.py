@@ -22,8 +22,8 @@ from unmoor.sim.fixtures import Manifest
 ONE_IN = 3
 """One seed in this many has a provisioning scenario."""
 GREEN = "green"
-"""An extra Provisioner: preferred, narrow and always limited, since some pods cannot run on its
-machines.
+"""The name of an extra Provisioner with a higher weight and only two zones. It always has limits,
+because some pods cannot run on its machines.
 """
 LOGS = "logs"
 """An extra DaemonSet."""
@@ -51,7 +51,11 @@ class CapacityShortage(msgspec.Struct, frozen=True):
 
 
 class ProvisioningScenario(msgspec.Struct, frozen=True, kw_only=True):
-    """``constraints`` is by app name. If ``boot_s`` is None, the default applies."""
+    """What a seed adds to stress provisioning.
+
+    ``constraints`` maps an app's name to keys of ``POD_SPEC_MUTATORS``. If ``boot_s`` is None,
+    nodes take the default time to boot.
+    """
 
     constraints: dict[str, tuple[str, ...]] = {}
     provisioners: tuple[Manifest, ...] = ()
@@ -101,7 +105,9 @@ def generate_provisioning_scenario(
 
 
 def _draw_constraints(rng: Random) -> Iterator[str]:
-    """At most one of each kind, since two topology constraints could conflict."""
+    """Draw at most one topology constraint, since two could conflict, one size and one host
+    port.
+    """
     topology, size, port = (
         rng.choice(sorted(mutators))
         for mutators in (TOPOLOGY_MUTATORS, SIZE_MUTATORS, PORT_MUTATORS)
@@ -167,7 +173,10 @@ def _spread(key: str, when: str) -> PodSpecMutator:
 
 
 def _pod_affinity(kind: str, key: str, *, required: bool, target_app: str = "") -> PodSpecMutator:
-    """``kind`` is podAffinity or podAntiAffinity; an empty ``target_app`` selects itself."""
+    """Return a mutator that adds a ``podAffinity`` or ``podAntiAffinity`` term, as ``kind`` says.
+
+    The term selects the pods of ``target_app``, or by default those of the pod's own app.
+    """
 
     def mutate(spec: JSON, app: str) -> None:
         term = {"labelSelector": {"matchLabels": {"app": target_app or app}}, "topologyKey": key}
@@ -214,7 +223,9 @@ PORT_MUTATORS: dict[str, PodSpecMutator] = {
     "with a host port": lambda spec, _app: _set_host_port(spec, PORT)
 }
 POD_SPEC_MUTATORS = {**TOPOLOGY_MUTATORS, **SIZE_MUTATORS, **PORT_MUTATORS}
-"""Drawn in sorted order: a new name that sorts differently changes every seed."""
+"""Mutators are drawn from their sorted names, so adding or renaming one can change the scenario of
+any seed.
+"""
 
 
 class ShortageInjector:

@@ -53,9 +53,9 @@ LIVENESS_LIMIT_S = 3600.0
 in between, with a margin.
 """
 QUIET_S = 240.0
-"""unmoor is quiescent after writing only Leases and Events for this long."""
+"""unmoor counts as idle once it has written nothing but Leases and Events for this long."""
 BASE_WATCH_LAG_S = 15.0
-"""Watch lag without latency faults: a failed watch is retried within 10 s."""
+"""How far a watch can lag when no delays are injected. A failed watch is retried within 10 s."""
 MAX_TRACE_RECORDS = 60
 SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
 """Infrequent heartbeats keep long simulations fast."""
@@ -75,7 +75,7 @@ class SeedResult(msgspec.Struct, frozen=True):
     methods: tuple[str, ...] = ()
     """The methods that started a command."""
     coverage: dict[str, int] = {}
-    """Hit counts of the coverage points."""
+    """How often the run reached each coverage point, such as a command phase or a fault."""
 
 
 def run_seed(
@@ -379,7 +379,9 @@ def _with_boot_time(boot_s: tuple[float, float]) -> SimDelays:
 
 
 def _watch_lag_s(scenario: SwarmScenario) -> float:
-    """Return the longest time until a pod's binding can affect an instance termination."""
+    """Return how long after a pod is bound unmoor may still terminate its instance without having
+    seen the pod.
+    """
     api, cloud = scenario.api, scenario.cloud
     lag_s = BASE_WATCH_LAG_S + (api.slow_s[1] if api.slow != NEVER else 0.0)
     return lag_s + (cloud.slow_s[1] if cloud.slow != NEVER else 0.0)
@@ -404,7 +406,7 @@ def _cooldown_s(scenario: SwarmScenario) -> float:
 
 
 def _is_relevant(record: StepRecord, keys: frozenset[str]) -> bool:
-    """Return whether the record has one of the keys, affects one, or crashed."""
+    """Return whether the step reconciled one of ``keys``, had an effect on one, or crashed."""
     if not keys or record.key in keys or record.crash:
         return True
     descriptions = [describe_effect(outcome.effect) for outcome in record.outcomes]

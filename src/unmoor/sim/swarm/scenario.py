@@ -35,7 +35,7 @@ def _is_oversized(seed: int) -> bool:
 
 
 def oversized_types(seed: int, choices: Sequence[str]) -> tuple[str, ...]:
-    """Return the oversized instance types for such a scenario, and () for any other."""
+    """Return oversized instance types if the seed starts with oversized machines, otherwise ()."""
     return tuple(name for name in OVERSIZED_TYPES if name in choices) if _is_oversized(seed) else ()
 
 
@@ -165,7 +165,9 @@ FAULT_KINDS = (
     *CHAOS_EVENTS,
 )
 CONSISTENCY_FAULTS = ("cloud invisible", "cloud keeps_token", "cloud token_pending")
-"""Eventual consistency faults. They are drawn together, from their own generator."""
+"""Faults of an eventually consistent cloud. A seed has all of them or none, as decided by a
+separate random generator.
+"""
 
 RATES: dict[str, tuple[Ratio, ...]] = {
     "watch_cut": ((1, 100), (1, 30)),
@@ -200,7 +202,9 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     action_interval_s: float
     """Mean time between user actions."""
     provisioning: ProvisioningScenario
-    """Already applied to ``provisioners`` and ``apps``."""
+    """Extra provisioning stress. Its objects and constraints are already included in
+    ``provisioners`` and ``apps``.
+    """
 
     def describe(self) -> Iterator[str]:
         provisioners = ", ".join(
@@ -229,7 +233,11 @@ def _describe_provisioner(body: JSON) -> str:
 
 
 def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
-    """Draw a seed's scenario from the ``types`` in SWARM_INSTANCE_TYPES, or from all if none is."""
+    """Draw a seed's scenario.
+
+    It uses those of ``types`` that are in ``SWARM_INSTANCE_TYPES``, or all of them if there are no
+    such types.
+    """
     rng = Random(f"swarm/{seed}")
     choices = sorted(SWARM_INSTANCE_TYPES.intersection(types)) or sorted(types)
     default_types = tuple(sorted(rng.sample(choices, min(2, len(choices)))))
@@ -283,7 +291,7 @@ def _draw_rate(rng: Random, name: str) -> Ratio:
 
 
 def _draw_provisioners(rng: Random) -> tuple[Manifest, ...]:
-    """Usually one has an emptiness TTL, often both, rarely neither."""
+    """Draw two Provisioners. Usually one or both have an emptiness TTL."""
     ttls = rng.choice(((30, None), (60, None), (300, None), (30, 120), (0, 300), (None, None)))
     specs: list[JSON] = [{} if ttl_s is None else {"ttlSecondsAfterEmpty": ttl_s} for ttl_s in ttls]
     return (fixtures.provisioner("red", **specs[0]), fixtures.provisioner("blue", **specs[1]))
@@ -369,7 +377,7 @@ def _draw_pdbs(rng: Random, apps: Sequence[Manifest]) -> Iterator[Manifest]:
 
 
 def _draw_settings(rng: Random) -> dict[str, str]:
-    """Intervals are longer than the defaults, to keep long simulations fast."""
+    """Draw unmoor's settings, with longer intervals than the defaults to keep simulations fast."""
     data = {
         "aws.clusterName": CLUSTER,
         "timing.drainPollInterval": rng.choice(("5s", "10s")),
@@ -425,7 +433,7 @@ BASE_ACTIONS = (
     "annotate a deadline",
 )
 USER_ACTIONS = (*BASE_ACTIONS, EDIT_PROVISIONER)
-"""Drawn in sorted order: a new name that sorts differently changes every seed."""
+"""All user actions. Adding to or reordering ``BASE_ACTIONS`` changes the scenario of every seed."""
 
 
 def _draw_drift_edits(seed: int) -> tuple[tuple[str, int], ...]:

@@ -1,8 +1,8 @@
 """Simulated user actions: deleting, cordoning, scaling and editing, sensibly or not.
 
-Each action is one or two requests, as kubectl would send them, and does nothing if it has no
-target. Users never touch fields that only unmoor writes. When the faults end, they remove what only
-a user can: unsatisfiable PDBs and their own finalizers.
+Each action sends the requests that kubectl would, and does nothing if it has no target. Users never
+touch fields that only unmoor writes. When fault injection ends, they remove the obstacles that
+unmoor cannot: PDBs and their own finalizers.
 """
 
 from __future__ import annotations
@@ -38,12 +38,14 @@ DEADLINES_S = {"3m": 180.0, "8m": 480.0, "10m": 600.0}
 
 
 class UserClient:
-    """A user's kubectl, and a record of what was applied. API errors are raised."""
+    """A simulated user's kubectl, which remembers the user's cordons. API errors are raised."""
 
     def __init__(
         self, api: Api, clock: Clock, scenario: SwarmScenario, tolerances: InvariantTolerances
     ) -> None:
-        """``tolerances`` is widened when the user changes deadlines or eviction rounds."""
+        """``tolerances`` tells the invariant checks what to allow. It is updated when the user sets
+        ``unmoor.drainDeadline`` or lowers ``unmoor.returningPodsThreshold``.
+        """
         self.api = api
         self.clock = clock
         self.scenario = scenario
@@ -132,7 +134,9 @@ def machine_name(node: JSON) -> str:
 MAX_MACHINES = 9
 INTERFERENCE_POLL_S = 2.0
 MAX_INTERFERENCE_POLLS = 300
-"""Wait at most ten minutes for a command."""
+"""``interfere`` polls at most this many times (ten minutes in all) for a disruption command to
+select its node.
+"""
 EMPTY_TTL = "ttlSecondsAfterEmpty"
 
 # Nodes and machines.
@@ -253,8 +257,8 @@ async def edit_settings(user: UserClient) -> None:
     user.allow_deadline(change.get("unmoor.drainDeadline"))
     rounds = change.get("unmoor.returningPodsThreshold")
     if rounds:
-        user.tolerances.returning_pod_rounds = min(
-            user.tolerances.returning_pod_rounds, int(rounds)
+        user.tolerances.returning_pods_threshold = min(
+            user.tolerances.returning_pods_threshold, int(rounds)
         )
     await _patch_settings(user, change)
 
@@ -272,7 +276,10 @@ async def delete_command(user: UserClient) -> None:
 
 
 async def interfere(user: UserClient) -> None:
-    """Create an empty node, wait for a command to annotate it, then race with the command."""
+    """Create an empty node, wait until a disruption command selects it, then disturb that command.
+
+    The user uncordons the node, deletes the command, protects the node or binds a pod to it.
+    """
     with_ttl = user.provisioners_with(EMPTY_TTL)
     if not with_ttl:
         return
@@ -391,7 +398,9 @@ ACTION_HANDLERS: dict[str, Callable[[UserClient], Awaitable[None]]] = {
 
 EXPIRATION_TTL = "ttlSecondsUntilExpired"
 RECOVERY_EXPIRATION_TTL_S = 86_400
-"""Longer than any run: a cluster whose nodes keep expiring never converges."""
+"""The expiration TTL that is set when fault injection ends. It is longer than any run, because a
+cluster whose nodes keep expiring never converges.
+"""
 
 
 class RandomUser(UserClient):

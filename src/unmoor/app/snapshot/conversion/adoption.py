@@ -34,7 +34,10 @@ DISRUPTION_TAINTS = {
     "karpenter.sh/disruption": "by-karpenter",
     "ToBeDeletedByClusterAutoscaler": "by-cluster-autoscaler",
 }
-"""Taints of nodes that another controller is removing, with a name for that disruption."""
+"""Taints of nodes that another controller is removing.
+
+Each maps to the value that the node's disruption annotation gets.
+"""
 
 
 def overwrite(store: Store, obj: Object) -> None:
@@ -43,7 +46,9 @@ def overwrite(store: Store, obj: Object) -> None:
 
 
 def with_node_labels(provisioner: Provisioner, labels: Mapping[str, str]) -> Provisioner:
-    """Set the node labels; those that v1alpha5 restricts go into an annotation."""
+    """Set the labels of the Provisioner's nodes; those that v1alpha5 forbids go into an
+    annotation.
+    """
     allowed = {key: value for key, value in labels.items() if not names.check_restricted_label(key)}
     restricted = ",".join(f"{key}={labels[key]}" for key in sorted(labels.keys() - allowed.keys()))
     allowed.pop(names.PROVISIONER_NAME, None)

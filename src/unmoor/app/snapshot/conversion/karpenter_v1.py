@@ -68,7 +68,10 @@ def _pool_name(obj: Object) -> str:
 
 
 def _provisioner_name(inventory: Inventory, pool: str) -> str:
-    """During a migration a Provisioner and a NodePool are often both called "default"."""
+    """Return the name of a NodePool's Provisioner, with a suffix if the name is already taken.
+
+    During a migration, a Provisioner and a NodePool are often both called "default".
+    """
     return f"{pool}.nodepool" if ("", pool) in inventory.objects["Provisioner"] else pool
 
 
@@ -198,7 +201,7 @@ def _convert_template_ref(ref: TemplateRef) -> TemplateRef:
 
 
 def _convert_requirement(req: NodeSelectorRequirement) -> NodeSelectorRequirement:
-    """v1alpha5 has no Gte and Lte."""
+    """Rewrite Gte and Lte, which v1alpha5 lacks, as Gt, Lt or Exists."""
     bound = requirement.parse_int(req.values[0]) if len(req.values) == 1 else None
     if bound is not None and req.operator == requirement.LESS_OR_EQUAL:
         return NodeSelectorRequirement(req.key, requirement.LESS, (str(bound + 1),))
@@ -214,7 +217,7 @@ def _is_restricted(req: NodeSelectorRequirement) -> bool:
 
 
 def _is_unmodelled(key: str, types: Sequence[InstanceType]) -> bool:
-    """True for a label that a cloud provider sets and that the engine does not derive."""
+    """Return True for a cloud provider's label whose value on a new node unmoor cannot predict."""
     domain = names.label_domain(key)
     is_provider_label = domain.startswith("karpenter.") and domain != names.KARPENTER_GROUP
     is_provider_label = is_provider_label or key.startswith(names.AUTO_MODE_LABEL_PREFIX)
@@ -229,7 +232,10 @@ def _types_known_to_satisfy(
     parsed: Requirement,
     types: Sequence[InstanceType],
 ) -> tuple[str, ...]:
-    """Use a type's own label if it has one, else the labels of the pool's nodes of that type."""
+    """Return the names of the instance types that are known to satisfy ``parsed``.
+
+    A type is judged by its own label if it has one, else by the pool's nodes of that type.
+    """
     nodes = (node for node in inventory.objects["Node"].values() if _pool_name(node) == pool.name)
     labelled = (node.metadata.labels for node in nodes)
     matching_types = {
@@ -252,7 +258,11 @@ def _types_known_to_satisfy(
 def _convert_requirements(
     inventory: Inventory, pool: karpenter_v1.NodePool, types: Sequence[InstanceType]
 ) -> tuple[tuple[NodeSelectorRequirement, ...], dict[str, str]]:
-    """A key that v1alpha5 does not allow becomes a list of instance types, or a node label."""
+    """Return a NodePool's requirements in v1alpha5 form, and the labels that they give new nodes.
+
+    A requirement on a key that v1alpha5 does not allow becomes a list of instance types, or a
+    label.
+    """
     kept, labels = [], {}
     implied_labels = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
     for req in map(_convert_requirement, pool.spec.template.spec.requirements):
@@ -344,7 +354,10 @@ def _convert_node_class(node_class: karpenter_v1.EC2NodeClass) -> AWSNodeTemplat
 def _convert_selector(
     terms: Sequence[karpenter_v1.SelectorTerm], resolved: Iterable[str]
 ) -> dict[str, str]:
-    """A v1alpha1 selector has no OR, so several terms become the IDs that they resolved to."""
+    """Convert selector terms to a v1alpha1 selector.
+
+    That selector has no OR, so several terms become the list of IDs that they resolved to.
+    """
     if not terms:
         return {}
     ids = sorted({*resolved, *(term.id for term in terms)} - {""})

@@ -72,7 +72,10 @@ def annotate(
 
 
 def annotate_unread(inventory: Inventory, provisioner: Provisioner) -> Provisioner:
-    """Trust a managed cluster's node template if that kind was not in the input."""
+    """If the input has no node templates at all, assume that the Provisioner's template is usable.
+
+    This applies to clusters that unmoor manages.
+    """
     if _was_read(inventory, kinds.NODE_TEMPLATES.kind) or provisioner.spec.provider is not None:
         return provisioner
     return _with_imported(provisioner, ImportedNodeClass(is_trusted=True))
@@ -170,7 +173,10 @@ def _from_auto_mode(inventory: Inventory, name: str) -> ImportedNodeClass:
 
 
 def _missing_problem(inventory: Inventory, kind: str, name: str) -> str:
-    """A class that cannot be decoded is reported as skipped, and planned with defaults."""
+    """Return a "does not exist" message if the node class is known to be missing, else "".
+
+    A class that cannot be decoded is not missing: it is reported as skipped, and defaults apply.
+    """
     is_broken = any((b.ref.kind, b.ref.name) == (kind, name) for b in inventory.broken)
     is_missing = _was_read(inventory, kind) and not is_broken
     return f"{kind.lower()}/{name} does not exist" if is_missing else ""
@@ -200,7 +206,10 @@ def _selection_from_status(status: AWSNodeTemplateStatus) -> Selection | None:
 def _restrict_to_node_zones(
     inventory: Inventory, view: View, imported: ImportedNodeClass
 ) -> ImportedNodeClass:
-    """A class with unknown subnets gets the zones of the nodes, not those of other classes."""
+    """Limit a node class whose subnets are unknown to the zones that have nodes.
+
+    Otherwise it would also get the zones of other classes' subnets.
+    """
     other_zones = {subnet.zone for subnet in list_subnets(inventory)} - {""}
     if not other_zones:
         return imported
@@ -215,7 +224,10 @@ def _has_snapshot(converted: NodeClass) -> bool:
 
 
 def _smallest_disk(nodes: Sequence[Node], types: Mapping[str, InstanceType]) -> int:
-    """Ignore nodes with an instance store, whose storage may not be the root volume's size."""
+    """Return the smallest ephemeral storage of the nodes, or 0 if it is unknown.
+
+    Nodes with an instance store are ignored, since their storage may not be the root volume.
+    """
     sizes = []
     for node in nodes:
         itype = types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
@@ -227,7 +239,11 @@ def _smallest_disk(nodes: Sequence[Node], types: Mapping[str, InstanceType]) -> 
 def _measure_allocatable(
     view: View, converted: NodeClass, nodes: Sequence[Node], types: Mapping[str, InstanceType]
 ) -> dict[str, dict[str, int]]:
-    """A resource that the class configures is only corrected downwards, by undrifted nodes."""
+    """Return the allocatable resources that the pool's nodes report, by instance type.
+
+    A resource that the node class configures keeps its computed value, unless a node that has not
+    drifted reports less.
+    """
     by_type = instance_types.group_by_type([node for node in nodes if node.is_initialized])
     listed = tuple(types[name] for name in by_type if name in types)
     configured, measured = _configured_resources(converted), {}

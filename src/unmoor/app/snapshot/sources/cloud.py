@@ -40,9 +40,9 @@ class RegionCatalog(msgspec.Struct, frozen=True):
 
 
 class CloudCatalogReader:
-    """Lists each region once, with the caller's credentials and the default settings.
+    """Lists a region's instance types once, with the user's credentials and default settings.
 
-    The cluster's own settings are not used: a dump must not choose a role to assume.
+    The cluster's own settings are not used, so that a dump cannot choose which IAM role is assumed.
     """
 
     def __init__(self, name: str) -> None:
@@ -55,7 +55,10 @@ class CloudCatalogReader:
             raise click.BadParameter(str(error), param_hint="--cloud") from None
 
     def read(self, nodes: Sequence[Node], progress: Callable[[str], None]) -> RegionCatalog:
-        """List the most common region of the nodes, or the provider's default. Raises Failure."""
+        """Return the catalog of the nodes' most common region, or of the provider's default region.
+
+        Raises Failure.
+        """
         regions = Counter(filter(None, (node.metadata.labels.get(names.REGION) for node in nodes)))
         region = max(regions, key=regions.__getitem__, default="")
         if region not in self._by_region:
@@ -74,7 +77,8 @@ class CloudCatalogReader:
         subject = f"instance types and prices of {region or 'the default region'}"
         started_s = monotonic_s()
         with capture_logs() as lines:
-            # A thread, because `unmoor apply` already runs an event loop; a daemon, for Ctrl-C.
+            # Use a thread, because `unmoor apply` already runs an event loop. It is a daemon thread
+            # so that Ctrl-C does not wait for it.
             threading.Thread(target=run, daemon=True).start()
             while not wait([result], PROGRESS_INTERVAL_S).done:
                 progress(f"reading {subject} from {self._name}: {monotonic_s() - started_s:.0f}s")

@@ -19,7 +19,7 @@ from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
 
 PAGE_SIZE = 500
 MAX_RETRIES = 3
-"""Per page for throttling, server errors and timeouts; per list for an expired token."""
+"""The retry limit per page for transient errors, and per list for an expired continue token."""
 MAX_RETRY_DELAY_S = 10.0
 RBAC_MANIFEST = "deploy/rbac-reader.yaml"
 _TRANSIENT_CODES = {410, 429, 500, 502, 503, 504}
@@ -57,7 +57,10 @@ async def read_cluster(
 async def _list_any_version(
     api: Api, clock: Clock, resource: Resource[Any], inventory: Inventory, limit: int
 ) -> tuple[str, list[msgspec.Raw]]:
-    """A custom kind that is not installed has no objects."""
+    """List a kind in the first API version that is served; return that version and the items.
+
+    A custom kind whose CRD is not installed has no items.
+    """
     for version in (
         karpenter_v1.VERSIONS if resource in karpenter_v1.RESOURCES else (resource.version,)
     ):

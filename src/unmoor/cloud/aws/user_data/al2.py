@@ -9,7 +9,9 @@ from unmoor.cloud.aws.user_data.config import JoinConfig, drop_unset
 
 
 def render(config: JoinConfig, user_data: str) -> str:
-    """Run the user's parts first. Without endpoint or CA the node looks up both in EKS."""
+    """Put the user's parts before the bootstrap script, which asks EKS for a missing endpoint or
+    CA.
+    """
     config.require("name")
     cluster = config.cluster
     options = {

@@ -53,7 +53,7 @@ def _ensure_table(document: dict[str, Any], *path: str) -> dict[str, Any]:
 
 
 def _kubernetes_settings(config: JoinConfig) -> dict[str, object]:
-    """Bottlerocket has no podsPerCore."""
+    """Return ``settings.kubernetes``. It omits podsPerCore, which Bottlerocket does not support."""
     kubelet = config.kubelet
     taints: dict[str, list[str]] = {}
     for taint in config.taints:

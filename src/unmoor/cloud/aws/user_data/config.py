@@ -14,7 +14,7 @@ from unmoor.model.karpenter.node_class import RAID0, NodeClass
 
 _RESERVED_DOMAINS = (".kubernetes.io", ".k8s.io")
 _DNS_ADDRESS_OFFSET = 10
-"""EKS gives the cluster's DNS Service this address of the Service range."""
+"""EKS gives the cluster's DNS Service the address at this offset in the Service CIDR."""
 _CLUSTER_FIELDS = {
     "name": ("name", "set aws.clusterName"),
     "endpoint": ("endpoint", "set aws.clusterEndpoint, or allow eks:DescribeCluster"),
@@ -28,7 +28,10 @@ class UserDataError(Exception):
 
 
 class JoinConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """``kubelet`` has the final ``max_pods`` and ``cluster_dns``. Labels and taints are sorted."""
+    """The settings with which a node joins the cluster. Labels and taints are sorted.
+
+    ``kubelet`` already holds the final ``max_pods`` and ``cluster_dns``.
+    """
 
     family: str
     cluster: ClusterInfo
@@ -57,7 +60,7 @@ def build_config(
     kubelet = node_class.kubelet
     return JoinConfig(
         family=node_class.ami_family,
-        # Tools wrap base64 in lines.
+        # Remove the line breaks that some tools put into base64.
         cluster=msgspec.structs.replace(cluster, ca_bundle="".join(cluster.ca_bundle.split())),
         labels={key: labels[key] for key in sorted(labels) if not _is_reserved(key)},
         taints=tuple(sorted(merge((), taints), key=lambda taint: taint.identity)),
@@ -73,18 +76,21 @@ def as_strings(values: Mapping[str, object]) -> dict[str, str]:
 
 
 def drop_unset(values: Mapping[str, object]) -> dict[str, object]:
-    """Remove None and empty collections. Zero and false are settings."""
+    """Remove None, empty strings and empty collections, but keep zero and False."""
     return {key: value for key, value in values.items() if value not in (None, "", {}, [])}
 
 
 def _is_reserved(label: str) -> bool:
-    """A kubelet may not set most labels of these domains; registration adds them to the Node."""
+    """Check for a Kubernetes label domain, in which a kubelet may not set most labels.
+
+    unmoor adds these labels to the Node when it registers.
+    """
     domain, slash, _ = label.partition("/")
     return bool(slash) and f".{domain}".endswith(_RESERVED_DOMAINS)
 
 
 def _default_dns(cluster: ClusterInfo) -> tuple[str, ...]:
-    """Without an address, the AL2 and Windows scripts guess one from the VPC's range."""
+    """Return the cluster's DNS address, which the AL2 and Windows scripts would otherwise guess."""
     if cluster.dns_ip:
         return (cluster.dns_ip,)
     try:

@@ -50,7 +50,7 @@ def split(user_data: str, *, allow_node_config: bool) -> list[str]:
 def make_part(content_type: str, body: str) -> str:
     if body.isascii() or content_type == NODE_CONFIG:
         return f"Content-Type: {content_type}\n\n{body}"
-    # cloud-init corrupts other characters unless the part is encoded.
+    # cloud-init corrupts non-ASCII characters unless the part is base64-encoded.
     return (
         f'Content-Type: {content_type}; charset="utf-8"\nContent-Transfer-Encoding: base64\n\n'
         + base64.encodebytes(body.encode()).decode()

@@ -15,7 +15,9 @@ _SINGLE_QUOTE = re.compile("['\u2018-\u201b]")
 
 
 def render(config: JoinConfig, user_data: str) -> str:
-    """Run the user's script first. Without endpoint or CA the node looks up both in EKS."""
+    """Put the user's script before the bootstrap script, which asks EKS for a missing endpoint or
+    CA.
+    """
     config.require("name")
     if config.uses_raid0:
         raise UserDataError("spec.instanceStorePolicy RAID0 does not work on Windows; remove it")
@@ -46,5 +48,5 @@ def _quote(text: str) -> str:
     literal = "'" + _SINGLE_QUOTE.sub(r"\g<0>\g<0>", text) + "'"
     if not _TAG.search(literal):
         return literal
-    # The launch agent looks for the tags before PowerShell sees any quotes.
+    # The launch agent finds <powershell> tags even inside quotes, so split them in two.
     return "(" + _TAG.sub(lambda tag: f"<' + '{tag[0][1:]}", literal) + ")"

@@ -1,10 +1,11 @@
 """CEL validation rules of CRDs (``x-kubernetes-validations``).
 
-A rule is compiled once and evaluated on each write. The CEL library is untyped, so errors that
-kube-apiserver finds from the schema (unknown fields, type mismatches, cost) appear at evaluation or
-not at all. A CRD is rejected if it uses Kubernetes functions other than those for quantities,
-``optionalOldSelf``, optional fields (``.?``) or escaped names (``__namespace__``). String size is
-counted in bytes.
+A rule is compiled once and evaluated on each write. The CEL library does no type checking, so
+errors that kube-apiserver finds when a CRD is created (unknown fields, type mismatches, excessive
+cost) appear only at evaluation, or not at all. String size is counted in bytes.
+
+A CRD is rejected if it uses ``optionalOldSelf``, optional fields (``.?``), escaped names
+(``__namespace__``), or any Kubernetes CEL function other than those for quantities.
 """
 
 from __future__ import annotations
@@ -205,7 +206,9 @@ class CelRule:
 
 
 def compile_rules(schema: JSON) -> tuple[CelRule, ...]:
-    """Compile a schema node's rules. Raises CelError, but never for an accepted CRD."""
+    """Compile a schema node's rules. An invalid rule raises CelError, but a CRD that passed
+    validation has none.
+    """
     return tuple(CelRule(rule) for rule in schema.get(VALIDATIONS_KEY) or ())
 
 
@@ -215,7 +218,12 @@ def compile_rules(schema: JSON) -> tuple[CelRule, ...]:
 def validate_rule_definitions(
     schema: JSON, field_path: str, uncorrelatable_path: str
 ) -> Iterator[StatusCause]:
-    """``uncorrelatable_path`` is the enclosing list without map keys, or "" if there is none."""
+    """Yield the errors in the CEL rules that a schema node defines.
+
+    ``uncorrelatable_path`` is the path of an enclosing list without map keys, or empty if there is
+    none. The items of such a list cannot be matched to their old values, so rules inside it may not
+    use ``oldSelf``.
+    """
     for index, rule in enumerate(schema.get(VALIDATIONS_KEY) or ()):
         rule_path = f"{field_path}.{VALIDATIONS_KEY}[{index}]"
         if not (rule.get("rule") or "").strip():

@@ -1,7 +1,8 @@
-"""CRD controller: accepts names, serves custom kinds and finalizes deleted CRDs.
+"""Checks CRDs for name conflicts, serves their kinds, and cleans up after deleted CRDs.
 
-kube-apiserver does this asynchronously; here it runs within the triggering write. Only the storage
-version is served, and there are no conversion webhooks. Kind names must be unique across groups.
+kube-apiserver does this asynchronously; here it happens during the write to the CRD. Only the
+storage version is served, and there are no conversion webhooks. Kind names must be unique across
+groups.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _NAME_FIELDS = ("plural", "singular", "shortNames", "kind", "listKind")
 
 
 class CrdController:
-    """Keeps the served tables in sync with the server's CRDs."""
+    """Adds, changes and removes served kinds as CRDs are written."""
 
     def __init__(
         self,

@@ -1,9 +1,9 @@
 """Structural schemas of CRDs: pruning, defaulting and validation.
 
 As in kube-apiserver, unknown fields are dropped silently and wrong types are rejected, so a field
-missing from a CRD is lost in a simulation too. Validation ratchets: an update may keep an invalid
-value that it does not change. Keywords are compiled to checks once, when the schema is loaded.
-``metadata`` is validated elsewhere.
+missing from a CRD is lost in a simulation too. An update may keep an invalid value that it does not
+change (validation ratcheting). Schema keywords are compiled to checks once, when the schema is
+loaded. ``metadata`` is validated elsewhere.
 """
 
 from __future__ import annotations
@@ -251,7 +251,9 @@ class StructuralSchema:
         self._node = _SchemaNode(root, evaluates_cel=evaluates_cel)
 
     def prune(self, obj: JSON) -> JSON:
-        """Drop unknown fields and disallowed nulls, and apply defaults; ``obj`` if unchanged."""
+        """Drop unknown fields and disallowed nulls, and apply defaults. Return ``obj`` itself if
+        nothing changes.
+        """
         node = self._node
         new = obj if node.preserves_unknown else self._prune_root(obj)
         return _default_fields(node, new) if node.has_defaults_below else new
@@ -299,7 +301,10 @@ class StructuralSchema:
         return sorted(causes, key=lambda cause: cause.field)
 
     def validate_nulls(self, obj: JSON) -> list[StatusCause]:
-        """Reject non-nullable nulls without a default, for writes that skip pruning."""
+        """Return an error for each null in a field that is not nullable and has no default.
+
+        A server-side apply must reject these nulls, whereas other writes drop them.
+        """
         return [
             cause
             for name, node in (self._node.properties or {}).items()
@@ -403,7 +408,9 @@ def _get_old_field(old: Any, name: str) -> Any:
 
 
 def _find_old_item(node: _SchemaNode, old: Any, item: Any) -> Any:
-    """Find a list item's previous value. Only lists with map keys can be correlated."""
+    """Return a list item's value before the update. Old and new items can be matched only in a list
+    with map keys.
+    """
     if not node.map_keys or not isinstance(old, list) or not isinstance(item, dict):
         return NO_OLD_VALUE
     expected = [item.get(key) for key in node.map_keys]
@@ -434,7 +441,9 @@ def _validate_rules(node: _SchemaNode, value: Any, path: str, old: Any) -> Cause
 
 
 def _restrict_metadata(obj: JSON) -> JSON:
-    """Root-level rules see only ``name`` and ``generateName`` of the metadata."""
+    """Return the object with only the metadata that root-level CEL rules may read: ``name`` and
+    ``generateName``.
+    """
     meta = obj["metadata"]
     visible = {name: meta[name] for name in ("name", "generateName") if name in meta}
     return {**obj, "metadata": visible}

@@ -21,7 +21,9 @@ FieldSet: TypeAlias = frozenset[FieldPath]
 EMPTY_SET: FieldSet = frozenset()
 SELF = "."
 MAX_CACHED_SETS = 500
-"""Field sets with a cached ``fieldsV1`` encoding; pods of one workload share theirs."""
+"""Size of the cache of ``fieldsV1`` encodings. Caching helps because the pods of one workload have
+the same field sets.
+"""
 
 
 class _Absent:
@@ -59,7 +61,7 @@ def index_items(schema: Schema, items: Any) -> dict[str, Any]:
 
 
 def iter_children(schema: Schema, value: Any) -> Iterator[tuple[str, Schema, Any]]:
-    """Yield the path element, schema and value of each child of a granular map or list."""
+    """Yield the path element, schema and value of each child of a map or list."""
     if isinstance(value, dict):
         for name, child in value.items():
             yield "f:" + name, schema.child(name) or ANY, child
@@ -69,7 +71,9 @@ def iter_children(schema: Schema, value: Any) -> Iterator[tuple[str, Schema, Any
 
 
 def is_leaf(schema: Schema, value: Any) -> bool:
-    """Check whether the value is owned as a whole."""
+    """Check whether a field manager owns the value as a whole, rather than its fields or items
+    separately.
+    """
     if schema.is_atomic:
         return True
     if isinstance(value, dict):
@@ -81,7 +85,7 @@ def is_leaf(schema: Schema, value: Any) -> bool:
 
 
 def to_field_set(schema: Schema, value: JSON) -> FieldSet:
-    """Return the fields of an object, as an applier would own them."""
+    """Return the fields that a manager would own after applying ``value``."""
     field_set: set[FieldPath] = set()
     _collect(schema, value, (), field_set)
     return frozenset(field_set)
@@ -174,7 +178,7 @@ def _collect_subtree(schema: Schema, value: Any, path: FieldPath, paths: set[Fie
 
 
 def with_named_ancestors(schema: Schema, paths: Iterable[FieldPath]) -> FieldSet:
-    """Add to the set every declared field that is an ancestor of a member."""
+    """Return ``paths`` plus each of their ancestors that the schema declares as a named field."""
     field_set: set[FieldPath] = set()
     for path in paths:
         field_set.add(path)

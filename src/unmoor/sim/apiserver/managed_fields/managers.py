@@ -31,7 +31,9 @@ APPLY, UPDATE = "Apply", "Update"
 BEFORE_FIRST_APPLY = "before-first-apply"
 ANCIENT_CHANGES = "ancient-changes"
 MAX_UPDATE_MANAGERS = 10
-"""Update entries kept separately; older ones are merged into one."""
+"""Limit on the managedFields entries with operation Update. Beyond it, the oldest are merged into
+an ``ancient-changes`` entry.
+"""
 
 _META = ("creationTimestamp", "generation", "managedFields", "name", "namespace")
 _UNOWNED: FieldSet = frozenset(
@@ -185,7 +187,9 @@ class FieldManager:
 
     @property
     def zero_object(self) -> JSON:
-        """The kind's Go zero value, in which non-pointer structs already exist."""
+        """The empty object against which a new one is compared. Like Go's zero value, it already
+        contains the structs that are not pointers.
+        """
         return self.schema.zero_value if self.schema.name else {}
 
     def apply(
@@ -193,7 +197,8 @@ class FieldManager:
     ) -> tuple[JSON, ManagedFields]:
         """Return the object and managed fields after an apply. Raises ApplyConflictError.
 
-        A container whose fields were all removed becomes null; the caller handles it.
+        A map or list whose contents were all removed becomes null, which the caller must drop or
+        reject.
         """
         managed = dict(managed)
         if not managed and live:
@@ -202,7 +207,8 @@ class FieldManager:
         previous = managed.get(self.identity)
         paths = to_field_set(self.schema, config)
         tracked = self._filter_tracked(paths)
-        # Untracked fields such as the name must also survive pruning.
+        # For now, also own fields that never have an owner, such as the name, so that ``_prune``
+        # keeps them.
         managed[self.identity] = OwnedFields(frozenset(filter(self.is_tracked, paths)), self.now)
         new = merge_config(self.schema, live, config)
         if previous is not None and previous.paths:

@@ -28,7 +28,9 @@ def merge_config(schema: Schema, live: Any, config: Any) -> Any:
 
 
 def _merge_list(schema: Schema, live: list[Any], config: list[Any]) -> list[Any]:
-    """Merge in configuration order; live-only items keep their position."""
+    """Merge two lists in the order of ``config``. Items that are only in ``live`` keep their
+    position.
+    """
     item_schema = schema.element or ANY
     live_items, config_items = index_items(schema, live), index_items(schema, config)
     pending = list(live_items)

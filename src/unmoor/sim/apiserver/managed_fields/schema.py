@@ -152,7 +152,9 @@ class Schema:
 
     @cached_property
     def zero_value(self) -> JSON:
-        """The Go zero value, in which non-pointer structs already exist."""
+        """The JSON form of this type's Go zero value, which already contains the structs that are
+        not pointers.
+        """
         zero: JSON = {}
         required = self.raw.get("required") or ()
         for name, field in self.fields.items():
@@ -190,7 +192,9 @@ class SchemaRegistry:
 
 
 ANY = Schema({}, SchemaRegistry({}, is_typed=False))
-"""An untyped value: maps are granular and lists are atomic."""
+"""The schema of an untyped value. Each key of a map has its own owner, and a list is owned as a
+whole.
+"""
 
 
 def build_custom_schema(root: JSON, meta: Schema) -> Schema:

@@ -16,23 +16,23 @@ from unmoor.sim.apiserver.json_patch import get_nested
 
 
 class FieldStep(msgspec.Struct, frozen=True):
-    """``.name``."""
+    """Selects a field, as in ``.name``."""
 
     name: str
 
 
 class IndexStep(msgspec.Struct, frozen=True):
-    """``[3]``."""
+    """Selects one list item, as in ``[3]``."""
 
     index: int
 
 
 class WildcardStep(msgspec.Struct, frozen=True):
-    """``[*]``."""
+    """Selects every item of a list or value of a map, as in ``[*]``."""
 
 
 class FilterStep(msgspec.Struct, frozen=True):
-    """``[?(@.path=="value")]``."""
+    """Selects the list items in which a field has a given value, as in ``[?(@.path=="value")]``."""
 
     path: tuple[str, ...]
     value: str

@@ -1,6 +1,7 @@
-"""Table printers for passive kinds.
+"""Table printers for kinds that are only stored, with no controller acting on them.
 
-As in kube-apiserver, the other passive kinds show only name and creation time.
+Role, ClusterRole and LimitRange have no printer. As in kube-apiserver, they show only name and
+creation time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The fencing plug-in for shutdown runs.
+"""The fencing plug-in for shutdown runs: it reports whether a machine has power, as a BMC would.
 
 Each response was true when it was read, but can be stale when it arrives.
 """
@@ -17,7 +17,10 @@ RESPONSE_DELAYS_S = (0.5, 2.0, 9.0)
 
 
 class FaultyFencing:
-    """Injects delays, failures and races with power-ons, until ``faults_disabled`` is set."""
+    """Reports power states unreliably until ``faults_disabled`` is set.
+
+    A response can be late or fail, and a machine can be powered on just after it was read as off.
+    """
 
     def __init__(self, chaos: ChaosRunner, power_on: Callable[[str], Awaitable[None]]) -> None:
         """``power_on`` starts an instance by name. Faults are counted in ``chaos.counts``."""
@@ -26,7 +29,7 @@ class FaultyFencing:
         self._rng = Random(f"fencing/{chaos.scenario.seed}")
 
     async def power_state(self, target: FencingTarget) -> PowerState:
-        """Read the machine's Instance. Raises Unreachable."""
+        """Return the power state of the machine's Instance. May raise an injected Unreachable."""
         truth = self._chaos.checker.truth
         instance_phase = get_phase(truth.get("Instance", target.name))
         if self._should_inject("fencing failed", 8):

@@ -1,8 +1,8 @@
-"""Additional safety invariants for node shutdown, and the ground truth they need.
+"""Additional safety invariants for node shutdown, and the true machine state that they need.
 
-Kubernetes force deletes pods and detaches volumes because of unmoor's taint, so writes by all
-clients are checked. Damage that a user or Kubernetes' own timeout does to a live machine is counted
-separately.
+unmoor's out-of-service taint makes Kubernetes force delete pods and detach volumes, so the writes
+of all clients are checked. Damage that a user or Kubernetes' own timeout does to a live machine is
+counted, but is not a violation.
 
 A pod may be running, and a volume mounted, until the machine loses power or the kubelet reports
 otherwise. A machine that is rebooting or being terminated counts as alive, because no outside
@@ -48,7 +48,9 @@ class MachineGroundTruth:
         self.mounted: defaultdict[str, set[str]] = defaultdict(set)
         """Names of PersistentVolumes."""
         self.needed_until: dict[tuple[str, str], float] = {}
-        """By (node, volume): when a pod that ran with it last finished or was removed."""
+        """By (node, volume): when a pod on that node that used the volume last finished or was
+        removed.
+        """
         self.off_until: dict[str, float] = {}
         """When the cloud last reported the machine off; infinity while it still does."""
         self.managed_taints: dict[str, list[JSON]] = {}
@@ -146,10 +148,12 @@ def _volumes_in_use(node: JSON) -> set[str]:
 
 
 AGENT_PREFIX = "agent of "
-"""Followed by the node name, an agent's identity in the audit log."""
+"""This prefix and the node's name identify a shutdown agent in the audit log."""
 FORCE_DETACH_S = 360.0
 MAX_PROOF_AGE_S = Timing().power_state_ttl_s
-"""A proof can be this old, because no lock spans the cloud and the API server."""
+"""unmoor may taint a node on a "powered off" reading that is this old, because reading the cloud
+and writing the taint cannot be one atomic step.
+"""
 SHUTDOWN_MESSAGES = ("imminent node shutdown.", "the node is shutting down.")
 
 
@@ -173,7 +177,7 @@ class ShutdownInvariantChecker(InvariantChecker):
         self._last_node: dict[str, str] = {}
 
     def count(self, outcome: str) -> None:
-        """Count a hit of one of the scenario's ``OUTCOMES``."""
+        """Count one occurrence of an entry of ``OUTCOMES``, for the coverage report."""
         self.history.coverage[f"outcomes {outcome}"] += 1
 
     def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:

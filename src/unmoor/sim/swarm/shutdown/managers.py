@@ -1,7 +1,9 @@
 """Installs a shutdown manager on a node and checks that it kills pods in priority order.
 
-When the kill of a pod starts, every pod of a lower bucket has stopped, or its kill has started and
-its bucket's period has passed since the signal. An agent's kill starts with its first request.
+A bucket is the pods of one ``shutdownGracePeriodByPodPriority`` entry. A pod may be killed only if
+every pod in a lower bucket has stopped, or is being killed and has used up its bucket's grace
+period, counted from the shutdown signal. For unmoor's agent, the kill begins with its first write
+to the pod.
 """
 
 from __future__ import annotations
@@ -26,14 +28,14 @@ from unmoor.sim.swarm.shutdown.invariants import (
 from unmoor.sim.swarm.shutdown.scenario import CRITICAL, PRIORITY_TABLES
 
 MAX_DOWNTIME_S = 20.0
-"""The longest outage of a manager or its bus."""
+"""The longest time for which a shutdown manager or its system bus is taken down."""
 
 
 class MonitoredShutdownManager:
     """One node's shutdown manager: in its kubelet, or an agent subject to API faults."""
 
     def __init__(self, chaos: ChaosRunner, checker: ShutdownInvariantChecker, name: str) -> None:
-        """Draw its mode and priority table, and start it."""
+        """Start the manager, randomly in the kubelet or as an agent, with random grace periods."""
         env, rng = chaos.env, Random(f"manager/{chaos.scenario.seed}/{name}")
         self.host = env.host(name)
         self.mode = rng.choice(("a kubelet", "an agent"))
@@ -61,10 +63,10 @@ class MonitoredShutdownManager:
         self._healed_at = math.inf if is_cut else now_s
 
     def record_signal(self) -> None:
-        """Call before a shutdown is requested.
+        """Record the time of the shutdown signal. Call this just before requesting a shutdown.
 
-        A manager that missed a cancel continues the earlier shutdown, so one that follows closely
-        is measured from the earlier signal.
+        A manager that missed a cancellation continues the earlier shutdown, so a shutdown that
+        closely follows another is timed from the earlier signal.
         """
         now_s = self._truth.time_s()
         if now_s > self._same_run_until:

@@ -27,7 +27,9 @@ from unmoor.sim.swarm.user_actions import name_ref
 
 LONG_PARTITION_EVERY = 6
 TRIGGER_TIMEOUT_S = 120
-"""How long a power-on waits for its trigger."""
+"""The longest that a machine is kept off while waiting for its node to become unready or
+tainted.
+"""
 
 
 class OutageInjector:
@@ -86,7 +88,7 @@ class OutageInjector:
                 await self._edit_taints(name, manual, [])
 
     def _install_managers(self) -> None:
-        """Most new nodes get a shutdown manager."""
+        """Install a shutdown manager on most of the nodes that are new since the last call."""
         for name in map(name_of, self._truth.all("Node")):
             if name not in self._seen and self._rng.randrange(6):
                 manager = self.managers[name] = MonitoredShutdownManager(
@@ -164,7 +166,9 @@ class OutageInjector:
         self._connect(name)
 
     async def _outlast_force_detach(self) -> None:
-        """Run an uninterrupted partition; random ones rarely reach the force detach timeout."""
+        """Partition a node that has mounted volumes for longer than the force detach timeout, and
+        force delete its pods. Random partitions rarely last that long.
+        """
         await self._env.clock.sleep(60.0)
         mounted, for_s = self._checker.machines.mounted, FORCE_DETACH_S + 60.0
         if name := next((node_name for node_name, volumes in mounted.items() if volumes), None):

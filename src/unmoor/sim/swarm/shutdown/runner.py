@@ -1,9 +1,9 @@
 """Runs one shutdown seed and checks its liveness properties.
 
-Recovery has three parts. First, stopped machines stay off, and the automation must taint their
-nodes and free their stateful pods. Then all are powered on: stateful pods must run, locks must be
-held, and no taint or condition may remain. Finally one machine loses power for good, in case the
-first part had none.
+Recovery has three parts. First, stopped machines stay off, and unmoor must taint their nodes so
+that their stateful pods can move. Then all machines are powered on: stateful pods must run,
+inhibitor locks must be held, and no shutdown taint or condition may remain. Finally one machine
+loses power for good, so that failover is tested even if no machine was off in the first part.
 """
 
 from __future__ import annotations
@@ -38,9 +38,13 @@ from unmoor.sim.swarm.shutdown.outages import OutageInjector
 HALTED_S = 90.0
 """Any shutdown in progress has finished after this long."""
 MAX_UNLOCKED_S = 90.0
-"""Enough for a manager's restart, a loss of the bus, and the back-off after both."""
+"""How long a running node may lack its inhibitor lock. This is enough for a restart of the shutdown
+manager, a loss of the system bus, and the backoff after both.
+"""
 FAILOVER_LIMIT_S = 900.0
-"""Enough for a hung watch to time out, a 5 minute toleration, and the backoffs."""
+"""How long stateful pods may take to leave a stopped machine. This is enough for a hung watch to
+time out, a 5 minute toleration, and the backoffs.
+"""
 
 
 def run_shutdown_seed(
@@ -90,7 +94,11 @@ class _ShutdownRun(SwarmRun):
         }
 
     async def _watch_locks(self) -> None:
-        """Check throughout the run: a reboot would hide a lock that was never retaken."""
+        """Report running nodes that lack their inhibitor lock for too long.
+
+        This is checked throughout the run, because a later reboot would hide a lock that was never
+        retaken.
+        """
         since: dict[str, float] = {}
         while True:
             await self._env.clock.sleep(CHECK_INTERVAL_S)
@@ -116,7 +124,7 @@ class _ShutdownRun(SwarmRun):
         nodes = self._managed_nodes()
         if nodes and self._is_automated and not self._checker.violations:
             name = max(nodes, key=lambda node: len(self._stateful_pods(node)))
-            # all manual taints are gone, so the automation applies
+            # The users' taints are all gone, so unmoor is responsible for every node again.
             self._outages.overridden.clear()
             await self._outages.power_off(name)
             await self._until(lambda: self._is_stopped(name), HALTED_S)
@@ -147,7 +155,10 @@ class _ShutdownRun(SwarmRun):
             self._checker.report(invariant, message, ref)
 
     def _failover_gaps(self) -> Iterator[tuple[str, str, Ref]]:
-        """Yield what is pending for stopped machines, unless a user has taken over (R75)."""
+        """Yield each stopped machine's missing taint and remaining stateful pods.
+
+        A node is skipped if a user has added or removed its out-of-service taint (R75).
+        """
         for name in filter(self._is_stopped, self._managed_nodes()):
             if name in self._outages.overridden:
                 continue
@@ -179,7 +190,11 @@ class _ShutdownRun(SwarmRun):
                 yield "the-lock-is-held-again", f"node {name} has {locks} inhibitor locks", ref
 
     def _stateful_pod_gaps(self) -> Iterator[tuple[str, str, Ref]]:
-        """Unschedulable pods are left to ``pods-find-a-place``, which accounts for limits."""
+        """Yield the StatefulSet pods that are not Ready.
+
+        Unschedulable ones are left to the ``pods-find-a-place`` check, which accounts for
+        Provisioner limits.
+        """
         for owner in self._truth.all("StatefulSet"):
             for ordinal in range(owner["spec"]["replicas"]):
                 name = f"{name_of(owner)}-{ordinal}"

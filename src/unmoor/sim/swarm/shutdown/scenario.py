@@ -30,7 +30,9 @@ PRIORITY_TABLES = (
     {0: 15, 1000: 10, 100_000: 10, CRITICAL: 5},
     {500: 30, 5000: 5, 10_000: 20},
 )
-"""Seconds by a bucket's lowest priority. The first is configured as two periods."""
+"""Each table maps a pod priority to its shutdown grace period in seconds. The first table is
+configured through ``shutdownGracePeriod`` and ``shutdownGracePeriodCriticalPods``.
+"""
 USER_ACTIONS = (
     "delete a node",
     "delete a machine",
@@ -71,7 +73,9 @@ OUTCOMES = (
     "later phase in an agent",
     "pod cleaned up",
 )
-"""Coverage points. Those with "live" are unsafe, but not caused by unmoor."""
+"""The outcomes that the coverage report counts. Those that start with "live" are unsafe, but are
+not caused by unmoor.
+"""
 
 
 def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
@@ -102,12 +106,14 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
 
 
 def has_fencing(seed: int) -> bool:
-    """Return True for every second seed."""
+    """Return whether the seed's run has a fencing plug-in; every second one does."""
     return seed % 2 == 1
 
 
 def needs_fencing(seed: int) -> bool:
-    """Return True for half the fencing seeds: the cloud fails reads of stopped machines."""
+    """Return whether the cloud fails to read stopped machines, so that only fencing can tell that
+    they are off. This holds for half of the seeds that have fencing.
+    """
     return seed % 4 == 1
 
 
