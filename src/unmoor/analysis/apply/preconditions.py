@@ -98,7 +98,7 @@ def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node
             continue
         if node.uid == ref.uid:
             nodes.append(node)
-        elif ref.uid not in removed:  # address-based node names are reused
+        elif ref.uid not in removed:  # a new node can reuse an IP-based name
             raise PreconditionError(
                 f"node {ref.name} was recreated: its UID is {node.uid}, not {ref.uid}"
             )
@@ -130,8 +130,8 @@ def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disr
 
 
 def _resolve_node_refs(view: View, plan: PlanDocument, position: int) -> Iterator[DisruptedNode]:
-    """Yield the command's nodes, with each ``replacement-N`` resolved to the node that was
-    launched.
+    """Yield the command's nodes. A plan calls a node that an earlier command launches
+    ``replacement-N``; this resolves that placeholder to the real node.
 
     The Disruptions of earlier commands record those launches, so no other state is needed.
     """

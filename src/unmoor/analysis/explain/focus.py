@@ -1,7 +1,8 @@
 """A disruption context in which the methods evaluate only selected nodes.
 
-Budgets, destinations and pending pods are still those of the whole cluster, so each verdict is the
-same as the controller's. With one candidate, multi-node consolidation has nothing to do.
+Budgets, pending pods and the nodes that pods can move to still cover the whole cluster, so each
+verdict is the same as the controller's. With one candidate, multi-node consolidation has nothing
+to do.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ class FocusedContext(DisruptionContext):
         return cache
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
-        """Return a message that only names the pods. ``explain`` lists the rejected nodes
-        separately.
+        """Return a message that only names the pods. ``explain`` separately lists the nodes that
+        they do not fit on.
         """
         return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
 

@@ -34,6 +34,7 @@ class GateSpec(NamedTuple):
     reasons: tuple[Reason, ...]
 
 
+# The trigger gate checks whether a method applies to the node, for example because it drifted.
 TRIGGER, PDBS, NODE_BUDGET = "trigger", "PDBs", "disruption budget"
 PLACEMENT, SAVING = "placement", "savings"
 

@@ -283,7 +283,7 @@ def _pending_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verd
 
 
 def _evicted_pod_verdicts(pod: Pod, result: ProvisioningResult) -> Iterator[Verdict]:
-    """Report a pod that has no place to move to. It is still running, so no event is published."""
+    """Report a pod that fits on no other node. It is still running, so no event is published."""
     for verdict in _unschedulable_verdicts(pod, result):
         yield msgspec.structs.replace(verdict, event="", is_warning=False)
 

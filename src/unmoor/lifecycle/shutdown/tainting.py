@@ -27,13 +27,15 @@ from unmoor.policy.shutdown.out_of_service_taint import TAINT, TaintRecord
 WORKLOAD_KINDS = (REPLICA_SETS.kind, STATEFUL_SETS.kind)
 BACKOFF_RATIO = 0.02
 MAX_INTERVAL_FACTOR = 6
-"""The power state is queried every BACKOFF_RATIO times the length of the outage so far, but every 1
-to 6 ``timing.powerPollInterval``.
+"""The interval between power state queries is BACKOFF_RATIO times the length of the outage so
+far, clamped to between 1 and MAX_INTERVAL_FACTOR times ``timing.powerPollInterval``.
 """
 
 
 def query_power_state(view: View, node: Node, since: float, moment: Moment) -> Step[Any]:
-    """Query each power state source that is due. Results before ``since`` are stale."""
+    """Query the cloud and the fencing plug-in for the power state, when each is due. ``since``
+    is the monotonic start of the outage; earlier results are stale.
+    """
     poll_s = view.settings.timing.power_poll_interval_s
     every_s = min(max(poll_s, (moment.mono - since) * BACKOFF_RATIO), MAX_INTERVAL_FACTOR * poll_s)
     effects, wake_at = [], moment.after(every_s)

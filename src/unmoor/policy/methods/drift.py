@@ -3,7 +3,8 @@
 Nodes are never updated in place. Replacement is blocked in three cases:
 
 - More of a provisioner's machines have drifted than ``unmoor.maxDriftedRatio`` allows.
-- A replacement drifted in the same way. Similar nodes wait, and one is retried later (R54).
+- A recent replacement has the same drift as the node that it replaced. Nodes with that drift
+  wait for a backoff, and then one is retried (R54).
 - A selector of the node template matches nothing, so no machine can be launched.
 """
 

@@ -1,9 +1,9 @@
 """Drain planning: which pods to evict next, drain deadlines, and PDB lookups.
 
-A drain proceeds in tiers: workloads, then system-cluster-critical, then system-node-critical pods
-(R19). A tier starts when every pod of the previous one is gone or stuck. A pod is evicted early
-only if its grace period would no longer fit before the deadline. With a deadline, the longest grace
-period in a tier goes first.
+A drain proceeds in tiers: workloads, then system-cluster-critical, then system-node-critical
+pods (R19). A tier starts when every pod of the previous one is gone or stuck. A pod is evicted
+ahead of its tier if its grace period would otherwise not fit before the deadline. With a
+deadline, the longest grace period in a tier goes first.
 
 PDB checks here are advisory; the Eviction API decides.
 """
@@ -60,8 +60,8 @@ class DrainDeadline(msgspec.Struct, frozen=True):
     def with_min_duration(self, min_s: float, started_at: float, moment: Moment) -> DrainDeadline:
         """Return a deadline that expires no sooner than ``min_s`` after ``started_at`` (monotonic).
 
-        A shorter deadline keeps its own length. Pods are force-deleted at the deadline, so a skewed
-        wall clock must not make it expire immediately.
+        If ``length_s`` is less than ``min_s``, it is the minimum instead. Pods are force-deleted
+        at the deadline, so a skewed wall clock must not make it expire immediately.
         """
         if self.at is None or self.length_s is None:
             return self
@@ -126,7 +126,9 @@ class DrainPlan(msgspec.Struct, frozen=True):
     stuck: tuple[Pod, ...] = ()
     """Stuck terminating pods, which are no longer waited for (T078)."""
     waiting_for: EvictionPriority | None = None
-    """The owner whose pods must be rescheduled before some of these are evicted."""
+    """The workload that must be rescheduled first; until then, some of this node's pods are not
+    evicted.
+    """
 
 
 def get_tier(pod: Pod) -> int:
@@ -173,8 +175,8 @@ def plan_drain(
 def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None) -> bool:
     """Return whether the deadline is too near for these pods to be evicted in a particular order.
 
-    Waiting for their turn may take ``timing.workloadRecoveryTimeout``. The same time again must
-    remain for PDBs, plus the longest grace period.
+    Ordered eviction needs one ``timing.workloadRecoveryTimeout`` for earlier workloads to
+    recover, another for PDBs, and the longest grace period.
     """
     if left_s is None:
         return False

@@ -91,7 +91,9 @@ MayAct: TypeAlias = Callable[[], bool]
 """Returns False when another replica may be the leader. No effect is started then."""
 
 MAX_CONCURRENT_REQUESTS = 100
-"""The limit on API requests from all steps together. Fencing calls have a separate, equal limit."""
+"""The limit on API requests from all steps together. Calls to the fencing plug-in have a
+separate, equal limit.
+"""
 MAX_CONCURRENT_CLOUD_CALLS = 200
 """The limit on cloud reads and terminations. A provider can merge these into batches."""
 MAX_CONCURRENT_LAUNCHES = 50

@@ -58,7 +58,9 @@ class WatchStream:
         *,
         pace: float = 1.0,
     ) -> None:
-        """Stream events until the timeout, the end of the watch or a client disconnect."""
+        """Stream events until the timeout, the end of the watch or a client disconnect. ``pace``
+        is the event loop seconds that pass per second of the client.
+        """
         timeout_s = self._options.timeout_s
         if timeout_s is None or timeout_s <= 0:
             timeout_s = DEFAULT_TIMEOUT_S

@@ -1,12 +1,12 @@
 """Additional safety invariants for node shutdown, and the true machine state that they need.
 
-unmoor's out-of-service taint makes Kubernetes force delete pods and detach volumes, so the writes
-of all clients are checked. Damage that a user or Kubernetes' own timeout does to a live machine is
-counted, but is not a violation.
+unmoor's out-of-service taint makes Kubernetes force delete pods and detach volumes, so the
+writes of all clients are checked. If a user, or Kubernetes' forced detach, takes a pod or volume
+from a running machine, that is counted, but is not a violation.
 
 A pod may be running, and a volume mounted, until the machine loses power or the kubelet reports
-otherwise. A machine that is rebooting or being terminated counts as alive, because no outside
-observer can know better.
+otherwise. A machine that is rebooting or being terminated counts as alive, because nothing
+outside the machine can tell whether its pods have stopped.
 """
 
 from __future__ import annotations
@@ -252,7 +252,7 @@ class ShutdownInvariantChecker(InvariantChecker):
             self.report("no-live-pod-is-force-deleted", message, NODES.ref(name))
 
     def _cause_of_detach(self, name: str, volume: str) -> str:
-        """Return the cause, other than unmoor, that excuses detaching a mounted volume, or ""."""
+        """Return why detaching a mounted volume is not unmoor's fault, or "" if it is."""
         node, now_s = self.truth.get("Node", name), self.truth.time_s()
         if self.machines.manual_taints(node):
             return "a person's taint"
