@@ -219,7 +219,7 @@ def rules_lines() -> Iterator[str]:
     kind. An older object may violate a rule: the invalid field may stay unchanged while others are
     updated, and unmoor reports it and does not disrupt its nodes.
     """
-    for definition in definitions.all_crds():
+    for definition in definitions.known_crds():
         kind = definition["spec"]["names"]["kind"]
         (version,) = definition["spec"]["versions"]
         rows = list(collect_rules(version["schema"]["openAPIV3Schema"], ""))

@@ -291,6 +291,12 @@ RESTRICTED_LABELS: frozenset[str] = frozenset((HOSTNAME, EMPTINESS_TIMESTAMP))
 RESTRICTED_TAG_PREFIX = "kubernetes.io/cluster/"
 RESTRICTED_TAGS: frozenset[str] = frozenset((PROVISIONER_NAME, KARPENTER_MANAGED_BY))
 """Tags that identify managed instances, so users may not set them."""
+EKS_CLUSTER_TAG = "eks:eks-cluster-name"
+NODE_CLAIM_TAG = "karpenter.sh/nodeclaim"
+V1_RESTRICTED_TAGS: frozenset[str] = frozenset(
+    (NODE_POOL, EC2_NODE_CLASS, NODE_CLAIM_TAG, EKS_CLUSTER_TAG)
+)
+"""Like ``RESTRICTED_TAGS``, for an EC2NodeClass."""
 
 MAX_NAME_CHARS = 63
 MAX_PREFIX_CHARS = 253

@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from tests.support.controlplane import ControlPlane, ControlPlaneError, eventually
+from tests.support.model import v1_manifests
 from unmoor.model.crds import definitions
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.provisioner import Provisioner
@@ -144,3 +145,25 @@ def test_simulated_instance_preserves_unknown_fields(plane: ControlPlane) -> Non
     )
 
     assert plane.get("instances.sim.unmoor.dev", "i-1")["spec"] == spec
+
+
+def test_v1_crds_keep_default_and_validate_fields(plane: ControlPlane) -> None:
+    crds = definitions.karpenter_crds("v1")
+    plane.create(*crds)
+    for crd in crds:
+        established = functools.partial(is_established, plane, crd["metadata"]["name"])
+        eventually("the definition is established", established)
+
+    def create(obj):
+        plane.create(obj)
+        return plane.get(obj["kind"], obj["metadata"]["name"])
+
+    def patch(obj, body, subresource):
+        target = (obj["kind"], obj["metadata"]["name"])
+        flags = ("--type=merge", f"--subresource={subresource}", f"--patch={json.dumps(body)}")
+        plane.kubectl("patch", *target, *flags)
+        return plane.get(*target)
+
+    v1_manifests.check_server(create, patch, ControlPlaneError)
+    row = plane.kubectl("get", "nodepool", "complete", "--no-headers").stdout.split()
+    assert row[:4] == ["complete", "default", "3", "True"]

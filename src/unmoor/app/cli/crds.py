@@ -9,18 +9,39 @@ from unmoor.app.render.json_output import print_json
 
 
 @click.command(
-    cls=CliCommand, examples=("unmoor crds | kubectl apply -f -", "unmoor crds -o json > crds.json")
+    cls=CliCommand,
+    examples=(
+        "unmoor crds --mode beside | kubectl apply -f -",
+        "unmoor crds --api v1 | kubectl apply -f -",
+        "unmoor crds -o json > crds.json",
+    ),
+)
+@click.option(
+    "--api",
+    type=click.Choice(("v1alpha5", "v1")),
+    default="v1alpha5",
+    show_default=True,
+    help="Karpenter's API version. v1: NodePool, NodeClaim and EC2NodeClass. v1alpha5: "
+    "Provisioner, Machine and AWSNodeTemplate.",
+)
+@click.option(
+    "--mode",
+    type=click.Choice(("standalone", "beside")),
+    default="standalone",
+    show_default=True,
+    help="How unmoor will run. beside: print only the Disruption CRD, since Karpenter installs "
+    "its own.",
 )
 @output_option
-def crds(output: str) -> None:
+def crds(api: str, mode: str, output: str) -> None:
     """Print the CustomResourceDefinitions that unmoor needs, ready to apply.
 
     Text output is YAML documents; JSON output is one List.
     """
-    from unmoor.model.crds.definitions import all_crds  # noqa: PLC0415  # keeps --help fast
+    from unmoor.model.crds import definitions  # noqa: PLC0415  # keeps --help fast
 
-    definitions = all_crds()
+    items = (definitions.disruption_crd(),) if mode == "beside" else definitions.all_crds(api)
     if output == "json":
-        print_json({"apiVersion": "v1", "kind": "List", "items": list(definitions)})
+        print_json({"apiVersion": "v1", "kind": "List", "items": list(items)})
     else:
-        print_yaml(definitions)
+        print_yaml(items)

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
-from unmoor.model.crds import schema, validation_rules
+from unmoor.model.crds import karpenter_v1, schema, validation_rules
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason
 from unmoor.model.karpenter.provisioner import ACTIVE, MAX_TTL_S
 
-CONDITION_PATH = '.status.conditions[?(@.type=="%s")].status'
+KARPENTER_APIS = ("v1alpha5", "v1")
 
 
 def provisioner_crd() -> JSON:
@@ -68,7 +68,7 @@ def provisioner_crd() -> JSON:
         columns=[
             schema.column("Template", ".spec.providerRef.name"),
             schema.column("Weight", ".spec.weight", kind="integer", wide=True),
-            schema.column("Active", CONDITION_PATH % ACTIVE),
+            schema.column("Active", schema.condition_path(ACTIVE)),
             schema.column("Age", ".metadata.creationTimestamp", kind="date"),
         ],
     )
@@ -104,7 +104,7 @@ def machine_crd() -> JSON:
             schema.column("Type", schema.label_path(names.INSTANCE_TYPE)),
             schema.column("Zone", schema.label_path(names.ZONE)),
             schema.column("Node", ".status.nodeName"),
-            schema.column("Ready", CONDITION_PATH % "Ready"),
+            schema.column("Ready", schema.condition_path("Ready")),
             schema.column("Age", ".metadata.creationTimestamp", kind="date"),
             schema.column("Capacity", schema.label_path(names.CAPACITY_TYPE), wide=True),
             schema.column("Provisioner", schema.label_path(names.PROVISIONER_NAME), wide=True),
@@ -118,33 +118,14 @@ def machine_crd() -> JSON:
 
 
 def node_template_crd() -> JSON:
-    volume = schema.object_type(
-        deleteOnTermination=schema.boolean(),
-        encrypted=schema.boolean(),
-        iops=schema.integer(),
-        kmsKeyID=schema.string(),
-        snapshotID=schema.string(),
-        throughput=schema.integer(),
-        volumeSize=schema.quantity(),
-        volumeType=schema.string(),
-    )
     spec = schema.object_type(
         amiFamily=schema.string("AMI family; AL2 when unset."),
         userData=schema.string("User data passed to the instance at boot."),
         context=schema.string("Context field of the EC2 Fleet request."),
         instanceProfile=schema.string("IAM instance profile."),
         tags=schema.map_type(schema.string(), "Tags of the instance."),
-        metadataOptions=schema.object_type(
-            "Access to the instance metadata service.",
-            httpEndpoint=schema.string(),
-            httpProtocolIPv6=schema.string(),
-            httpPutResponseHopLimit=schema.integer(),
-            httpTokens=schema.string(),
-        ),
-        blockDeviceMappings=schema.array_type(
-            schema.object_type(deviceName=schema.string(), ebs=volume),
-            "Block device mappings of the instance.",
-        ),
+        metadataOptions=schema.metadata_options(),
+        blockDeviceMappings=schema.block_device_mappings(),
         detailedMonitoring=schema.boolean("Enables one-minute CloudWatch monitoring."),
         subnetSelector=schema.map_type(schema.string(), "Subnets by tag, or by aws-ids."),
         securityGroupSelector=schema.map_type(
@@ -311,5 +292,18 @@ def instance_crd() -> JSON:
     )
 
 
-def all_crds() -> tuple[JSON, ...]:
-    return (provisioner_crd(), machine_crd(), node_template_crd(), disruption_crd(), instance_crd())
+def karpenter_crds(api: str) -> tuple[JSON, ...]:
+    """Return the CRDs of pools, claims and node classes in one of ``KARPENTER_APIS``."""
+    if api == "v1":
+        return karpenter_v1.crds()
+    return (provisioner_crd(), machine_crd(), node_template_crd())
+
+
+def all_crds(api: str = "v1alpha5") -> tuple[JSON, ...]:
+    """Return the CRDs that unmoor needs to run without Karpenter."""
+    return (*karpenter_crds(api), disruption_crd(), instance_crd())
+
+
+def known_crds() -> tuple[JSON, ...]:
+    """Return the CRDs of every API version."""
+    return (*all_crds(), *karpenter_crds("v1"))

@@ -117,9 +117,39 @@ def kubelet(description: str) -> JSON:
     )
 
 
+def metadata_options() -> JSON:
+    return object_type(
+        "Access to the instance metadata service.",
+        httpEndpoint=string(),
+        httpProtocolIPv6=string(),
+        httpPutResponseHopLimit=integer(),
+        httpTokens=string(),
+    )
+
+
+def block_device_mappings() -> JSON:
+    volume = object_type(
+        deleteOnTermination=boolean(),
+        encrypted=boolean(),
+        iops=integer(),
+        kmsKeyID=string(),
+        snapshotID=string(),
+        throughput=integer(),
+        volumeSize=quantity(),
+        volumeType=string(),
+    )
+    return array_type(
+        object_type(deviceName=string(), ebs=volume), "Block device mappings of the instance."
+    )
+
+
 def column(name: str, path: str, *, kind: str = "string", wide: bool = False) -> JSON:
     result: JSON = {"name": name, "type": kind, "jsonPath": path}
     return result | ({"priority": 1} if wide else {})
+
+
+def condition_path(condition_type: str) -> str:
+    return f'.status.conditions[?(@.type=="{condition_type}")].status'
 
 
 def label_path(key: str, section: str = "labels") -> str:
@@ -134,9 +164,10 @@ def definition(
     schema: JSON,
     columns: list[JSON],
     short_names: tuple[str, ...] = (),
+    categories: tuple[str, ...] = ("unmoor",),
 ) -> JSON:
     group, version = group_version.split("/")
-    plural = f"{kind.lower()}s"
+    plural = kind.lower() + ("es" if kind.endswith("s") else "s")
     version_spec: JSON = {
         "name": version,
         "served": True,
@@ -151,7 +182,7 @@ def definition(
         "listKind": f"{kind}List",
         "plural": plural,
         "singular": kind.lower(),
-        "categories": ["unmoor"],
+        "categories": list(categories),
     }
     if short_names:
         crd_names["shortNames"] = list(short_names)

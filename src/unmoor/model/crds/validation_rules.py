@@ -54,10 +54,10 @@ def add_provisioner_rules(spec: JSON) -> JSON:
     for name in ("taints", "startupTaints"):
         _add_taint_rules(fields[name])
     _add_requirement_rules(fields["requirements"])
-    _add_kubelet_rules(fields["kubeletConfiguration"])
+    add_kubelet_rules(fields["kubeletConfiguration"])
     fields["providerRef"]["properties"]["name"]["minLength"] = 1
-    _add_amount_rules(fields["limits"]["properties"]["resources"])
-    return _set_rules(spec, *_PROVISIONER_RULES)
+    add_amount_rules(fields["limits"]["properties"]["resources"])
+    return set_rules(spec, *_PROVISIONER_RULES)
 
 
 def add_node_template_rules(spec: JSON) -> JSON:
@@ -67,45 +67,40 @@ def add_node_template_rules(spec: JSON) -> JSON:
     for name in node_template.ID_FORMATS:
         _add_selector_rules(fields[name], node_template.ID_FORMATS[name].pattern)
     fields["amiFamily"]["enum"] = list(node_template.AMI_FAMILIES)
-    options = fields["metadataOptions"]["properties"]
-    options["httpEndpoint"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
-    options["httpProtocolIPv6"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
-    options["httpTokens"]["enum"] = list(node_template.HTTP_TOKENS_STATES)
-    hops = options["httpPutResponseHopLimit"]
-    hops |= {"minimum": node_template.MIN_HOP_LIMIT, "maximum": node_template.MAX_HOP_LIMIT}
-    _add_volume_rules(fields["blockDeviceMappings"])
-    _set_rules(fields["tags"], *_TAG_RULES)
-    return _set_rules(spec, *_TEMPLATE_RULES)
+    add_metadata_rules(fields["metadataOptions"])
+    add_volume_rules(fields["blockDeviceMappings"])
+    set_rules(fields["tags"], *_TAG_RULES)
+    return set_rules(spec, *_TEMPLATE_RULES)
 
 
-def _rule(expression: str, problem: str, remedy: str, *, at: str = "") -> JSON:
+def cel_rule(expression: str, problem: str, remedy: str, *, at: str = "") -> JSON:
     """Build a CEL rule; ``at`` is the field path that a failure is reported on."""
     rule: JSON = {"rule": expression, "message": f"{problem}; {remedy}"}
     return rule | {"fieldPath": at} if at else rule
 
 
-def _set_rules(schema: JSON, *rules: JSON) -> JSON:
+def set_rules(schema: JSON, *rules: JSON) -> JSON:
     schema["x-kubernetes-validations"] = [dict(rule) for rule in rules]
     return schema
 
 
-def _cel_string(value: str) -> str:
+def cel_string(value: str) -> str:
     escaped = value.replace("\\", "\\\\").replace("'", "\\'")
     return f"'{escaped}'"
 
 
-def _cel_list(values: tuple[str, ...]) -> str:
-    return f"[{', '.join(_cel_string(value) for value in values)}]"
+def cel_list(values: tuple[str, ...]) -> str:
+    return f"[{', '.join(cel_string(value) for value in values)}]"
 
 
 def _cel_unrestricted(key: str, *, allowed: tuple[str, ...]) -> str:
     """Return the CEL equivalent of ``names.check_restricted_label``."""
     restricted = "|".join(domain.replace(".", r"\.") for domain in names.RESTRICTED_DOMAINS)
     exempt = "|".join(d.replace(".", r"\.") for d in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS))
-    restricted_re = _cel_string(rf"^([^/]*\.)?({restricted})/")
-    exempt_re = _cel_string(f"^({exempt})/")
+    restricted_re = cel_string(rf"^([^/]*\.)?({restricted})/")
+    exempt_re = cel_string(f"^({exempt})/")
     return (
-        f"{key} in {_cel_list(allowed)} || !{key}.matches({restricted_re}) || "
+        f"{key} in {cel_list(allowed)} || !{key}.matches({restricted_re}) || "
         f"{key}.matches({exempt_re})"
     )
 
@@ -114,27 +109,27 @@ def _cel_unrestricted(key: str, *, allowed: tuple[str, ...]) -> str:
 
 _SAME_TAINT = "a.key == b.key && (has(a.effect) ? a.effect : '') == (has(b.effect) ? b.effect : '')"
 _PROVISIONER_RULES = (
-    _rule(
+    cel_rule(
         "!has(self.ttlSecondsAfterEmpty) || !has(self.consolidation)"
         " || !has(self.consolidation.enabled) || !self.consolidation.enabled",
         "conflicts with consolidation.enabled, which also removes empty nodes",
         "remove ttlSecondsAfterEmpty, or set consolidation.enabled to false",
         at=".ttlSecondsAfterEmpty",
     ),
-    _rule(
+    cel_rule(
         "!has(self.provider) || !has(self.providerRef)",
         "expected exactly one of provider and providerRef, got both",
         "remove spec.provider",
         at=".provider",
     ),
-    _rule(
+    cel_rule(
         "has(self.provider) || has(self.providerRef)",
         "missing one of provider and providerRef",
         "reference a node template",
         at=".providerRef",
     ),
     *(
-        _rule(
+        cel_rule(
             f"!has(self.{name}) || self.{name}.all(a, self.{name}.exists_one(b, {_SAME_TAINT}))",
             "duplicate key and effect",
             "remove one of them",
@@ -142,7 +137,7 @@ _PROVISIONER_RULES = (
         )
         for name in ("taints", "startupTaints")
     ),
-    _rule(
+    cel_rule(
         "!has(self.taints) || !has(self.startupTaints)"
         f" || self.taints.all(a, !self.startupTaints.exists(b, {_SAME_TAINT}))",
         "duplicates a key and effect in taints",
@@ -155,19 +150,19 @@ _PROVISIONER_RULES = (
 def _add_label_rules(schema: JSON) -> None:
     schema["maxProperties"] = validation.MAX_LABELS
     schema["additionalProperties"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
-    _set_rules(
+    set_rules(
         schema,
-        _rule(
-            f"!({_cel_string(names.PROVISIONER_NAME)} in self)",
+        cel_rule(
+            f"!({cel_string(names.PROVISIONER_NAME)} in self)",
             f"{names.PROVISIONER_NAME} is set automatically",
             "remove it",
         ),
-        _rule(
-            f"self.all(k, k.matches({_cel_string(QUALIFIED_NAME)}))",
+        cel_rule(
+            f"self.all(k, k.matches({cel_string(QUALIFIED_NAME)}))",
             "a key is not a qualified name, e.g. team or example.com/team",
             "rename the key",
         ),
-        _rule(
+        cel_rule(
             "self.all(k, "
             f"{_cel_unrestricted('k', allowed=tuple(sorted(names.WELL_KNOWN_LABELS)))})",
             f"a label is in a restricted domain ({', '.join(names.RESTRICTED_DOMAINS)})",
@@ -191,27 +186,27 @@ def _add_requirement_rules(schema: JSON) -> None:
     fields["operator"]["enum"] = list(requirement.OPERATORS)
     fields["values"]["items"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
     allowed = tuple(sorted({*names.WELL_KNOWN_LABELS, *names.LABEL_ALIASES}))
-    _set_rules(
+    set_rules(
         schema["items"],
-        _rule(
-            f"self.key != {_cel_string(names.PROVISIONER_NAME)}",
+        cel_rule(
+            f"self.key != {cel_string(names.PROVISIONER_NAME)}",
             "this label is set automatically",
             "remove it",
             at=".key",
         ),
-        _rule(
+        cel_rule(
             _cel_unrestricted("self.key", allowed=allowed),
             f"the label is in a restricted domain ({', '.join(names.RESTRICTED_DOMAINS)})",
             _DOMAIN_REMEDY,
             at=".key",
         ),
-        _rule(
+        cel_rule(
             "self.operator != 'In' || has(self.values) && self.values.size() > 0",
             "In has no values",
             "specify at least one",
             at=".values",
         ),
-        _rule(
+        cel_rule(
             "!(self.operator in ['Gt', 'Lt']) || has(self.values) && self.values.size() == 1"
             f" && self.values[0].matches('^{validation.BOUND_PATTERN}$')",
             f"Gt and Lt require {validation.BOUND_DESCRIPTION}",
@@ -221,37 +216,37 @@ def _add_requirement_rules(schema: JSON) -> None:
     )
 
 
-def _add_amount_rules(schema: JSON) -> None:
+def add_amount_rules(schema: JSON) -> None:
     schema["additionalProperties"] |= {"pattern": AMOUNT, "minimum": 0}
 
 
 # Kubelet
 
 
-def _add_kubelet_rules(schema: JSON) -> None:
+def add_kubelet_rules(schema: JSON) -> None:
     fields = schema["properties"]
     fields["evictionMaxPodGracePeriod"]["minimum"] = 0
     for name in ("kubeReserved", "systemReserved"):
-        _add_amount_rules(fields[name])
-        _set_rules(
+        add_amount_rules(fields[name])
+        set_rules(
             fields[name], _allowed_keys_rule(kubelet.RESERVABLE, "a resource cannot be reserved")
         )
     for name in ("evictionHard", "evictionSoft", "evictionSoftGracePeriod"):
         pattern = DURATION if name == "evictionSoftGracePeriod" else THRESHOLD
         fields[name]["additionalProperties"]["pattern"] = pattern
         signal_rule = _allowed_keys_rule(kubelet.EVICTION_SIGNALS, "unknown eviction signal")
-        _set_rules(fields[name], signal_rule)
-    _set_rules(schema, *_KUBELET_RULES)
+        set_rules(fields[name], signal_rule)
+    set_rules(schema, *_KUBELET_RULES)
 
 
 def _allowed_keys_rule(allowed: tuple[str, ...], problem: str) -> JSON:
-    return _rule(
-        f"self.all(k, k in {_cel_list(allowed)})", problem, f"use only {', '.join(allowed)}"
+    return cel_rule(
+        f"self.all(k, k in {cel_list(allowed)})", problem, f"use only {', '.join(allowed)}"
     )
 
 
 def _subset_rule(name: str, other: str) -> JSON:
-    return _rule(
+    return cel_rule(
         f"!has(self.{name}) || self.{name}.all(k, has(self.{other}) && k in self.{other})",
         f"a signal is missing from {other}",
         "set both, or remove this",
@@ -262,7 +257,7 @@ def _subset_rule(name: str, other: str) -> JSON:
 _KUBELET_RULES = (
     _subset_rule("evictionSoft", "evictionSoftGracePeriod"),
     _subset_rule("evictionSoftGracePeriod", "evictionSoft"),
-    _rule(
+    cel_rule(
         "!has(self.imageGCHighThresholdPercent) || !has(self.imageGCLowThresholdPercent)"
         " || self.imageGCHighThresholdPercent >= self.imageGCLowThresholdPercent",
         "must not be below imageGCLowThresholdPercent",
@@ -287,22 +282,22 @@ _LAUNCH_TEMPLATE_CONFLICTS = {
 Each value is a CEL condition under which the field is allowed anyway, or "" if it never is.
 """
 _TEMPLATE_RULES = (
-    _rule(
+    cel_rule(
         "has(self.launchTemplate)"
         " || has(self.securityGroupSelector) && self.securityGroupSelector.size() > 0",
         "required",
         "select security groups by tag or ID, or set launchTemplate",
         at=".securityGroupSelector",
     ),
-    _rule(
-        f"!has(self.amiFamily) || self.amiFamily != {_cel_string(node_template.CUSTOM_AMI_FAMILY)}"
+    cel_rule(
+        f"!has(self.amiFamily) || self.amiFamily != {cel_string(node_template.CUSTOM_AMI_FAMILY)}"
         " || has(self.amiSelector) && self.amiSelector.size() > 0",
         "amiFamily Custom has no default image",
         "set amiSelector",
         at=".amiSelector",
     ),
     *(
-        _rule(
+        cel_rule(
             f"!has(self.launchTemplate) || !has(self.{name})" + (f" || {exempt}" if exempt else ""),
             "cannot be combined with launchTemplate",
             f"remove {name}, or launchTemplate",
@@ -312,10 +307,10 @@ _TEMPLATE_RULES = (
     ),
 )
 _TAG_RULES = (
-    _rule("!('' in self)", "a key is empty", "specify a key"),
-    _rule(
-        f"{_cel_list(tuple(sorted(names.RESTRICTED_TAGS)))}.all(k, !(k in self))"
-        f" && !self.exists(k, k.startsWith({_cel_string(names.RESTRICTED_TAG_PREFIX)}))",
+    cel_rule("!('' in self)", "a key is empty", "specify a key"),
+    cel_rule(
+        f"{cel_list(tuple(sorted(names.RESTRICTED_TAGS)))}.all(k, !(k in self))"
+        f" && !self.exists(k, k.startsWith({cel_string(names.RESTRICTED_TAG_PREFIX)}))",
         f"a tag is reserved for identifying instances ({', '.join(sorted(names.RESTRICTED_TAGS))}, "
         f"{names.RESTRICTED_TAG_PREFIX}...)",
         "remove it",
@@ -324,30 +319,39 @@ _TAG_RULES = (
 
 
 def _add_selector_rules(schema: JSON, id_re: str) -> None:
-    ids = _cel_list(node_template.ID_FILTERS)
+    ids = cel_list(node_template.ID_FILTERS)
     list_re = rf"^\s*{id_re}\s*(,\s*{id_re}\s*)*$"
-    _set_rules(
+    set_rules(
         schema,
-        _rule(
+        cel_rule(
             "self.all(k, k != '' && self[k] != '')",
             "a key or a value is empty",
             "specify both; '*' selects any value of a tag",
         ),
-        _rule(
+        cel_rule(
             f"self.size() < 2 || {ids}.all(k, !(k in self))",
             "IDs cannot be combined with other keys",
             "use either IDs or other keys",
         ),
-        _rule(
+        cel_rule(
             f"{ids}.all(k, !(k in self) || self[k] == '' || "
-            f"self[k].matches({_cel_string(list_re)}))",
+            f"self[k].matches({cel_string(list_re)}))",
             "invalid ID",
             f"IDs begin with {id_re.partition('[')[0]}",
         ),
     )
 
 
-def _add_volume_rules(schema: JSON) -> None:
+def add_metadata_rules(schema: JSON) -> None:
+    options = schema["properties"]
+    options["httpEndpoint"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
+    options["httpProtocolIPv6"]["enum"] = list(node_template.HTTP_ENDPOINT_STATES)
+    options["httpTokens"]["enum"] = list(node_template.HTTP_TOKENS_STATES)
+    hops = options["httpPutResponseHopLimit"]
+    hops |= {"minimum": node_template.MIN_HOP_LIMIT, "maximum": node_template.MAX_HOP_LIMIT}
+
+
+def add_volume_rules(schema: JSON) -> None:
     schema["maxItems"] = node_template.MAX_BLOCK_DEVICES
     mapping = schema["items"]
     mapping["required"] = ["deviceName", "ebs"]
@@ -357,19 +361,19 @@ def _add_volume_rules(schema: JSON) -> None:
     fields["volumeType"]["enum"] = list(node_template.VOLUME_TYPES)
     fields["volumeSize"] |= {"pattern": AMOUNT, "maxLength": 64}
     min_size, max_size = (
-        f"quantity({_cel_string(size)})"
+        f"quantity({cel_string(size)})"
         for size in (node_template.MIN_VOLUME_SIZE, node_template.MAX_VOLUME_SIZE)
     )
     size = "quantity(string(self.volumeSize))"
-    _set_rules(
+    set_rules(
         volume,
-        _rule(
+        cel_rule(
             "has(self.volumeSize) || has(self.snapshotID) && self.snapshotID != ''",
             "volumeSize or snapshotID is required",
             "set one of them",
             at=".volumeSize",
         ),
-        _rule(
+        cel_rule(
             "!has(self.volumeSize) || !isQuantity(string(self.volumeSize))"
             f" || {size}.compareTo({min_size}) >= 0 && {size}.compareTo({max_size}) <= 0",
             "outside the EBS size range",

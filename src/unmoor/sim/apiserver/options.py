@@ -25,6 +25,8 @@ class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
     """
     evaluates_cel: bool = False
     """Enforce the CEL validation rules of CRDs."""
+    karpenter_api: str = "v1alpha5"
+    """The API version of the pools, claims and node classes that are served by default."""
     installs_crds: bool = False
     """unmoor's CRDs exist as objects from the start."""
     requires_crds: bool = False

@@ -30,7 +30,12 @@ from unmoor.sim.apiserver import (
     selection,
     subresources,
 )
-from unmoor.sim.apiserver.crd.controller import CrdController, configure_table, default_crd
+from unmoor.sim.apiserver.crd.controller import (
+    CrdController,
+    configure_table,
+    default_crd,
+    resource_from_crd,
+)
 from unmoor.sim.apiserver.field_validation import FieldValidator, enable_defaulting
 from unmoor.sim.apiserver.options import DEFAULT_OPTIONS, LENIENT, RequestOptions, ServerFeatures
 from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
@@ -85,7 +90,7 @@ class ApiServer:
         """
         self.features = features
         if resources is None:
-            resources = (SERVED_KINDS if features.serves_passive_kinds else KINDS).values()
+            resources = _default_resources(features)
         self.kinds = tuple(resources)
         """The kinds that the server was constructed with. Unlike ``resources()``, this omits
         CustomResourceDefinition and does not change when a CRD is created or deleted.
@@ -94,8 +99,7 @@ class ApiServer:
         self._snapshots: dict[str, Objects] = {}
         self._snapshot_count = 0
         self._watches: tuple[ServerWatch, ...] = ()
-        bundled_crds = definitions.all_crds()
-        for crd in bundled_crds:
+        for crd in definitions.known_crds():
             spec = default_crd(crd, True)["spec"]
             table = self.store.tables.get(spec["names"]["kind"])
             if table is not None and features.requires_crds:
@@ -112,7 +116,7 @@ class ApiServer:
             body = {"metadata": {"name": name}}
             create.create(self.store, self.store.tables["Namespace"], "", body)
         if features.installs_crds:
-            self._crd_controller.create(bundled_crds)
+            self._crd_controller.create(definitions.all_crds(features.karpenter_api))
 
     @property
     def observers(self) -> list[Observer]:
@@ -382,6 +386,19 @@ def _missing_version_error(resource: Resource[Any], name: str) -> ApiError:
     details = {**errors.build_details(resource, name), "causes": [cause.to_json()]}
     text = f'{errors.qualified_resource(resource)} "{name}" is invalid: {cause}'
     return errors.new_error(422, "Invalid", text, details)
+
+
+def _default_resources(features: ServerFeatures) -> tuple[Resource[Any], ...]:
+    """Return the known kinds, with Karpenter's in the chosen API version only."""
+    resources = dict(SERVED_KINDS if features.serves_passive_kinds else KINDS)
+    for api in definitions.KARPENTER_APIS:
+        for crd in definitions.karpenter_crds(api):
+            resource = resource_from_crd(crd["spec"])
+            if api == features.karpenter_api:
+                resources.setdefault(resource.kind, resource)
+            else:
+                resources.pop(resource.kind, None)
+    return tuple(resources.values())
 
 
 def _storage_key(table: ResourceTable, ref: Ref) -> Key:
