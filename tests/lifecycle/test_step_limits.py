@@ -8,7 +8,7 @@ from tests.support import builders
 from tests.support.builders import condition, disruption, instance, machine, node, pod, provisioner
 from tests.support.lifecycle.environment import FakeEnvironment, FakeReconciler
 from tests.support.lifecycle.reconcilers import DISRUPTION, GARBAGE_COLLECTION, TERMINATION
-from unmoor.lifecycle.disruption.controller import MAX_EVENTS_PER_PASS
+from unmoor.lifecycle.disruption.proposer import MAX_EVENTS_PER_PASS
 from unmoor.lifecycle.effects import Delete, Evict, Observe, Publish, Terminate
 from unmoor.lifecycle.step import MAX_EFFECTS
 from unmoor.model import names

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from datetime import datetime
 
 from unmoor.analysis.plan.schema import ReportStruct
-from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.disruption import Disruption, DisruptionPhase, Stall
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.savings import parse_usd, sum_usd
@@ -39,6 +39,7 @@ class HistoryEntry(ReportStruct):
     pods_moved: int | None
     unplaced_pods: tuple[str, ...]
     message: str
+    stalled: Stall | None = None
 
 
 class HistoryTotals(ReportStruct):
@@ -104,6 +105,7 @@ def build_entry(command: Disruption) -> HistoryEntry:
         pods_moved=pods,
         unplaced_pods=tuple(sorted(status.unschedulable.values())),
         message=status.message,
+        stalled=command.stall,
     )
 
 

@@ -94,6 +94,7 @@ class DisruptionSpec(Struct):
     ``action``: "delete" or "replace".
     ``summary``, ``replacement_summary``: short lists of the nodes and replacements, for display.
     ``is_observed``: the command is only reported, not executed.
+    ``is_concurrent``: its pools allow several commands at once.
     ``saving_per_hour``: in USD, "" if unknown.
     ``moves``: the pods (``namespace/name``) expected on each ``node/NAME`` or ``machine/NAME``,
     truncated to limit the object's size.
@@ -104,6 +105,7 @@ class DisruptionSpec(Struct):
     action: str = ""
     reason: str = ""
     is_observed: bool = field(default=False, name="observed")
+    is_concurrent: bool = field(default=False, name="concurrent")
     summary: str = ""
     nodes: tuple[DisruptedNode, ...] = ()
     replacement_summary: str = ""
@@ -157,6 +159,31 @@ class ActualCosts(Struct):
     replacements: tuple[PricedNode, ...] = ()
 
 
+class StallReason(StrEnum):
+    """What a stalled drain waits for, from the most specific cause to the least."""
+
+    PDB = "PodDisruptionBudget"
+    EVICTION_REJECTED = "EvictionRejected"
+    TERMINATING_POD = "TerminatingPod"
+    POD = "Pod"
+    FINALIZER = "Finalizer"
+    NODE = "Node"
+
+
+class Stall(Struct):
+    """Marks a drain that makes no progress. ``blocker`` names the PDB, pod, finalizer or node.
+
+    ``remaining`` counts the nodes to remove and the pods to evict. The mark is removed when there
+    are fewer.
+    """
+
+    reason: StallReason
+    blocker: str = ""
+    message: str = ""
+    since: datetime | None = None
+    remaining: int = 0
+
+
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
@@ -179,6 +206,7 @@ class DisruptionStatus(Struct):
     started_at: datetime | None = None
     finished_at: datetime | None = None
     actual: ActualCosts | None = None
+    stalled: Stall | None = None
 
 
 class Disruption(Object):
@@ -202,6 +230,12 @@ class Disruption(Object):
     @property
     def is_running(self) -> bool:
         return not (self.phase.is_final or self.is_deleting or self.is_observed)
+
+    @property
+    def stall(self) -> Stall | None:
+        """What blocks the drain, if the command is running and marked as stalled."""
+        is_draining = self.is_running and self.phase is DisruptionPhase.DELETING
+        return self.status.stalled if is_draining else None
 
     @property
     def is_active_observation(self) -> bool:

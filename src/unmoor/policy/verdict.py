@@ -118,6 +118,10 @@ class Reason(StrEnum):
     # A command is waiting or has ended.
     COMMAND_RUNNING = "command-running"
     """A command is running. The message gives its name, and what it is waiting for."""
+    COMMAND_STALLED = "command-stalled"
+    """A command's drain has made no progress for ``timing.drainStallTimeout``. The message gives
+    the blocker.
+    """
     WORKLOADS_RECOVERING = "pods-settling"
     RECOVERY_ABANDONED = "settling-given-up"
     """The command has stopped waiting for some moved pods to become ready. The message says why."""

@@ -68,7 +68,11 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
 
     assert eligible["emptiness"] == 2
     during = {sample.name for sample in env.step(DISRUPTION, "all").metrics}
-    assert during == {"deprovisioning_paused", "deprovisioning_running_commands"}
+    assert during == {
+        "deprovisioning_paused",
+        "deprovisioning_running_commands",
+        "deprovisioning_stalled_commands",
+    }
 
 
 def test_r2_cordon_and_annotation_are_one_patch() -> None:

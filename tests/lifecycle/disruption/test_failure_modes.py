@@ -89,7 +89,7 @@ def test_undeletable_node_does_not_block_others() -> None:
 
 
 def test_drain_blocked_by_pdb_blocks_further_commands() -> None:
-    """Even beyond the nine and a half minutes after which Karpenter moves on (R3)."""
+    """Until it is marked as stalled (R3)."""
     env = small_nodes_env(
         "ab", pod("web-1", "a", "100m"), pod("web-2", "a", "100m"), pod("api-1", "b", "1")
     )
@@ -99,7 +99,7 @@ def test_drain_blocked_by_pdb_blocks_further_commands() -> None:
     for obj in node("c", SMALL):
         env.put(obj)
 
-    env.run(*RECONCILERS, for_s=1200, tick_s=10)
+    env.run(*RECONCILERS, for_s=580, tick_s=10)
 
     assert last_command(env).phase is DisruptionPhase.DELETING
     assert len(env.names("Disruption")) == 1

@@ -267,6 +267,7 @@ UNMOOR_TIMINGS = {
     "replacement_backoff_s": 60,
     "max_replacement_backoff_s": 1800,
     "rejected_write_timeout_s": 60,
+    "drain_stall_timeout_s": 600,
     "soft_taint_ttl_s": 60,
     "not_found_ttl_s": 60,
     "pod_list_ttl_s": 10,

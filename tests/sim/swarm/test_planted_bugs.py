@@ -14,6 +14,7 @@ import pytest
 from tests.support.engine import mutants
 from tests.support.sim import disruption_bugs, planted_bugs, provisioning_bugs, replacement_bugs
 from tests.support.sim.engine_bugs import BuggyEngine
+from unmoor.sim.swarm import stalls
 from unmoor.sim.swarm.chaos import Interceptor
 from unmoor.sim.swarm.runner import SeedResult
 
@@ -40,6 +41,8 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"),
     (disruption_bugs.NodeBudgetIgnored, "budgets-of-nodes-hold"),
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"),
+    (disruption_bugs.StallNotMarked, stalls.INVARIANT),
+    (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
 ]
 """(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
 
@@ -55,10 +58,16 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (provisioning_bugs.NominationsForgotten, "a-pod-gets-one-machine"): 57,
     (replacement_bugs.ReplacementRecreated, "a-machine-is-made-for-a-pod"): 22,
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 40,
+    (disruption_bugs.StallNotMarked, stalls.INVARIANT): 5,
+    (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
 }
 """The seed at which the search for a bug starts."""
 
-SHORT_HOURS: dict[type[Interceptor], float] = {planted_bugs.BatchNeverEnds: 0.2}
+SHORT_HOURS: dict[type[Interceptor], float] = {
+    planted_bugs.BatchNeverEnds: 0.2,
+    disruption_bugs.StallNotMarked: 0.05,
+    disruption_bugs.StalledCommandStillBlocks: 0.05,
+}
 """Shorter runs for bugs that show during recovery anyway."""
 
 

@@ -8,7 +8,7 @@ import msgspec
 
 from tests.support.sim.planted_bugs import CloudWrapper, PatchedView, ReconcilerBug, StepFunction
 from tests.support.sim.replacement_bugs import EffectsBug
-from unmoor.lifecycle.effects import AnyEffect, Patch
+from unmoor.lifecycle.effects import AnyEffect, Create, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -189,3 +189,41 @@ class DeletingCommandAssumedDone(ReconcilerBug):
             if command.phase == "Deleting"
         ]
         return msgspec.structs.replace(result, effects=tuple(deleting)) if deleting else result
+
+
+class StallNotMarked(EffectsBug):
+    """Never marks a command as stalled."""
+
+    def rewrite(self, view: View, effect: AnyEffect) -> AnyEffect | None:
+        del view
+        is_mark = isinstance(effect, Patch) and "stalled" in effect.body.get("status", {})
+        return None if is_mark else effect
+
+
+class StalledCommandStillBlocks(EffectsBug):
+    """Marks a command as stalled, but starts no other meanwhile."""
+
+    def rewrite(self, view: View, effect: AnyEffect) -> AnyEffect | None:
+        is_start = isinstance(effect, Create) and effect.ref.kind == "Disruption"
+        return None if is_start and any(c.stall for c in view.sorted(DISRUPTIONS)) else effect
+
+
+class RunningCommandsIgnored(ReconcilerBug):
+    """Proposes commands as if the running ones moved no pods."""
+
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        def finished(resource: Resource[Any]) -> list[Any]:
+            actual = view.sorted(resource)
+            return [c for c in actual if not c.is_running] if resource is DISRUPTIONS else actual
+
+        result = step(view, key, memory, moment)
+        running = [c for c in view.sorted(DISRUPTIONS) if c.is_running]
+        if len(running) != 1 or running[0].phase == "Pending":
+            return result
+        patched: Any = PatchedView(view, sorted=finished)
+        created = [e for e in step(patched, key, None, moment).effects if isinstance(e, Create)]
+        return msgspec.structs.replace(result, effects=(*result.effects, *created))

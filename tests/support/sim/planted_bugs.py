@@ -367,7 +367,7 @@ class RunningCommandForgotten(ReconcilerBug):
     ) -> Step[Any]:
         def remembered(resource: Resource[Any]) -> list[Any]:
             actual = view.sorted(resource)
-            if resource.kind != "Disruption" or (memory is not None and memory.name):
+            if resource.kind != "Disruption" or (memory is not None and memory.commands):
                 return actual
             return [command for command in actual if command.phase.is_final]
 

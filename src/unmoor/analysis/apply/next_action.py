@@ -22,10 +22,10 @@ from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
+from unmoor.model.kinds import MACHINES, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption import concurrency, workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
 
 TRANSIENT_TIMEOUT_S = 90.0
@@ -150,7 +150,10 @@ def decide_next_action(
 
 def _find_blocking_operation(view: View, nodes: Sequence[Node], mode: ApplyMode) -> str:
     """Return what must finish before the command is validated, or ""."""
-    running = [disruption.name for disruption in view.sorted(DISRUPTIONS) if disruption.is_running]
+    # A plan assumes that its commands run one after another, so only a stalled one is passed.
+    running = [
+        c.name for c in concurrency.list_running(view) if mode is ApplyMode.DIRECT or not c.stall
+    ]
     if nodes and running:
         if mode is ApplyMode.DIRECT:
             raise PreconditionError(

@@ -62,6 +62,8 @@ def explain_disruption(view: View, moment: Moment, command: Disruption) -> Expla
 def _describe_state(command: Disruption) -> str:
     if command.is_observed:
         return "was only observed: nothing was changed"
+    if command.stall:
+        return f"is stalled: {command.stall.message}"
     if command.is_running:
         return f"is {_PHASES[command.phase]}"
     return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"

@@ -16,7 +16,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.terms import PoolTerms, get_terms
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers
+from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers, concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import MIN_SPOT_TO_SPOT_TYPES
 from unmoor.policy.verdict import Reason, Verdict
@@ -174,18 +174,20 @@ def evaluate_gates(
 
 def build_cluster_section(ctx: DisruptionContext) -> GateSection:
     """Return the gates that block every method: a running command and circuit breakers."""
+    blockers = concurrency.find_start_blockers(ctx.view)
+    passed = f"no other disruption is {'in the way' if ctx.other_commands else 'running'}"
     running = [
         GateCheck(
             "concurrency",
             GateResult.REFUSE,
-            f"disruption {disruption.name} is {disruption.phase} and must finish first",
+            blockers[disruption.name],
             str(Reason.COMMAND_RUNNING),
             f"wait, or see unmoor explain disruption/{disruption.name}",
             since=disruption.metadata.creation_timestamp,
         )
         for disruption in ctx.view.sorted(DISRUPTIONS)
-        if disruption.is_running
-    ] or [GateCheck("concurrency", GateResult.PASS, "no other disruption is running")]
+        if disruption.name in blockers
+    ] or [GateCheck("concurrency", GateResult.PASS, passed)]
     breakers = [
         GateCheck(
             "circuit breakers",

@@ -219,6 +219,11 @@ UNMOOR_METRICS = (
         "brake",
     ),
     _gauge("deprovisioning_running_commands", "Disruptions in progress.", "deprovisioner"),
+    _gauge(
+        "deprovisioning_stalled_commands",
+        "Disruptions whose drain makes no progress, by the kind of blocker.",
+        "blocker",
+    ),
     _counter(
         "moved_pods_landed_total",
         "Pods moved by finished commands, by destination: the planned node (`planned`), a likely "

@@ -187,6 +187,8 @@ def format_history(entries: Sequence[HistoryEntry], totals: HistoryTotals) -> It
     yield "PODS: moved (predicted). Savings in USD/h. More: unmoor explain disruption/NAME"
     for entry in entries:
         yield from _wrap(f"{entry.name}: ", entry.message)
+        if entry.stalled:
+            yield from _wrap(f"{entry.name}: ", f"stalled: {entry.stalled.message}")
         if entry.unplaced_pods:
             note = (
                 f"a node launched for {format_names(entry.unplaced_pods)} would not be counted in "

@@ -1,38 +1,44 @@
-"""The disruption controller: continues the running command, or searches for the next.
+"""The disruption controller: runs an orchestrator for each command, and the proposer.
 
-One command runs at a time, and it starts when its ``Disruption`` is created. Observe-mode commands
-never run and block nothing. Every reconcile emits the gauges, so that they return to 0 when a pause
-or a command ends.
+A command starts when its ``Disruption`` is created. Observe-mode commands never run and block
+nothing. The orchestrators and the proposer share one reconcile, so they see the same view and use
+one simulation cache. Every reconcile emits the gauges, so that they return to 0 when a pause or a
+command ends.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle import live_reads
-from unmoor.lifecycle.disruption import cleanup, orchestration
-from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
-from unmoor.lifecycle.disruption.phases import Memory
-from unmoor.lifecycle.disruption.record import build_create_effect
-from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
-from unmoor.lifecycle.machine import disruption_conditions, registration
-from unmoor.lifecycle.provisioning import exclusions
-from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS, NODES, PROVISIONERS
+from unmoor.lifecycle.disruption import cleanup, events, orchestration, phases, proposer
+from unmoor.lifecycle.effects import MetricSample
+from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
+from unmoor.model.disruption import Disruption, StallReason
+from unmoor.model.kinds import NODES, PROVISIONERS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
-from unmoor.policy.disruption import circuit_breakers
-from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.methods import registry as methods_registry
-from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
-from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """The state of the proposer, and of each command's orchestrator by the command's UID.
+
+    While commands run, the proposer searches at the monotonic time ``search_at``, or as soon as the
+    commands that run and are not stalled differ from ``active``.
+    """
+
+    simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
+    search: proposer.Memory | None = None
+    commands: Mapping[str, phases.Memory] = {}
+    active: tuple[str, ...] = ()
+    search_at: float = 0.0
 
 
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
@@ -45,179 +51,58 @@ def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
         yield MetricSample("deprovisioning_paused", {"scope": key}, len(items) - items.count(None))
 
 
-def circuit_breaker_gauges(
-    breakers: Mapping[str, circuit_breakers.OpenBreaker | None],
-) -> Iterator[MetricSample]:
-    for name, cause in breakers.items():
-        yield MetricSample("deprovisioning_braked", {"brake": name}, float(bool(cause)))
-
-
-def running_command_gauges(commands: Iterable[Disruption]) -> Iterator[MetricSample]:
+def command_gauges(commands: Sequence[Disruption]) -> Iterator[MetricSample]:
     runs = Counter(command.spec.method for command in commands)
     for name in (str(method_spec.method) for method_spec in methods_registry.METHODS):
         yield MetricSample("deprovisioning_running_commands", {"deprovisioner": name}, runs[name])
-
-
-CONDITIONS_WAIT_S = 30.0
-"""How long after startup the first command may wait for Machine conditions."""
-MAX_EVENTS_PER_PASS = 100
+    stalls = Counter(c.stall.reason for c in commands if c.stall)
+    for key in StallReason:
+        yield MetricSample("deprovisioning_stalled_commands", {"blocker": str(key)}, stalls[key])
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     del key
-    if memory is not None:
-        memory.simulator.drop_stale_views(view)
-    commands = [command for command in view.sorted(DISRUPTIONS) if command.is_running]
-    metrics = (*pause_gauges(view, moment), *running_command_gauges(commands))
-    cleanup_step = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
-    if commands and not view.identity.is_observing:
-        # Two controller instances may each have created one. The oldest runs first.
-        oldest = min(commands, key=lambda command: command.sort_key)
-        return join(cleanup_step, orchestration.reconcile(view, oldest, memory, moment))
+    state = memory or Memory()
+    state.simulator.drop_stale_views(view)
+    running = concurrency.list_running(view)
+    metrics = (*pause_gauges(view, moment), *command_gauges(running))
+    step: Step[Any] = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
+    commands = [] if view.identity.is_observing else running
+    memories: dict[str, phases.Memory] = {}
+    for command in commands:
+        previous = state.commands.get(command.uid) or phases.Memory(simulator=state.simulator)
+        result = _orchestrate(view, command, previous, moment)
+        if len(step.effects) + len(result.effects) > MAX_EFFECTS:
+            result = Step(wake_at=moment.after(view.settings.timing.disruption_requeue_delay_s))
+        step, memories[command.uid] = join(step, result), result.memory or previous
+    state = msgspec.structs.replace(state, commands=memories)
+    if commands and (len(step.effects) > MAX_EFFECTS // 2 or concurrency.find_start_blockers(view)):
+        return join(step, Step(memory=msgspec.structs.replace(state, search_at=0.0)))
     # Nodes that this step uncordons still carry the disruption annotation in this view, so they
     # cannot become candidates before the next pass.
-    return join(cleanup_step, _run_pass(view, memory or Memory(), moment))
+    return join(step, _propose_if_due(view, commands, state, moment))
 
 
-def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    breakers = circuit_breakers.evaluate_breakers(
-        view, memory.simulator.get_first_pass_time(moment), moment
-    )
-    causes = tuple(breaker.message for breaker in breakers.values() if breaker)
-    causes += circuit_breakers.check_apply_only_mode(view)
-    step = (
-        _report_circuit_breakers(view, causes, memory, moment)
-        if causes
-        else _search(view, memory, moment)
-    )
-    return join(step, Step(metrics=tuple(circuit_breaker_gauges(breakers))))
+def _orchestrate(
+    view: View, command: Disruption, memory: phases.Memory, moment: Moment
+) -> Step[phases.Memory]:
+    """Run the command, unless it must wait: another process may have created it at any time."""
+    if not concurrency.has_started(view, command):
+        for message in concurrency.find_start_blockers(view, command).values():
+            return report_step(events.progress_verdict(command, message))
+    return orchestration.reconcile(view, command, memory, moment)
 
 
-def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    observed = disruption_observe_mode.reconcile(view, memory, moment)
-    if _awaits_conditions(view, memory, moment):
-        due = moment.after(view.settings.timing.disruption_requeue_delay_s)
-        fresh = Memory(simulator=memory.simulator)
-        return join(
-            observed,
-            Step(effects=live_reads.cloud_queries_due(view, moment), memory=fresh, wake_at=due),
-        )
-    result = _propose(view, memory, moment)
-    proposal, command = result.proposal, result.proposal.command
-    verdict_events, page = _next_events(proposal, memory.event_offset)
-    queries = live_reads.cloud_queries_due(view, moment) if result.is_simulated else ()
-    effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
-    # Start no command before the cloud's first response: a higher-priority method may need it to
-    # find a command of its own.
-    awaits_cloud = bool(queries) and (
-        offerings.get_observed_types(view) is None or live_reads.is_discovery_pending(view)
-    )
-    if command is not None and not awaits_cloud:
-        events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
-        effects = (build_create_effect(view, command, moment), *events, *effects)
-    offset = observed.memory.observed_offset if observed.memory is not None else 0
-    step = Step(
-        effects=effects,
-        memory=Memory(event_offset=page, observed_offset=offset, simulator=memory.simulator),
-        verdicts=proposal.verdicts,
-        wake_at=(
-            _next_pass_at(view, moment)
-            if command is None
-            else moment.after(view.settings.timing.disruption_requeue_delay_s)
-        ),
-        metrics=(*_eligible_metrics(proposal), *disruption_observe_mode.observed_gauges(view)),
-    )
-    return join(observed, step)
-
-
-def _next_pass_at(view: View, moment: Moment) -> float:
-    """Align searches with the wall clock, so that ``unmoor plan`` can predict which timers have
-    expired.
-    """
-    return moment.after(moment.until_tick_s(view.settings.timing.disruption_interval_s))
-
-
-def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
-    """Check whether, just after startup, Machine conditions are still being updated.
-
-    Searching before then could let a lower-priority method run first.
-    """
-    is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
-    writes_conditions = not view.identity.is_observing
-    if not (is_starting and writes_conditions):
-        return False
-    is_behind = disruption_conditions.has_stale_conditions(view, moment)
-    return is_behind or any(registration.ready_to_initialize(view))
-
-
-def _eligible_metrics(proposal: Proposal) -> Iterable[MetricSample]:
-    return (
-        MetricSample("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
-        for method, count in proposal.eligible.items()
-    )
-
-
-class _SearchResult(msgspec.Struct, frozen=True):
-    proposal: Proposal
-    is_simulated: bool
-    is_observed: bool
-
-
-def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
-    excluded = exclusions.find_exclusions(view, {}, moment)
-    ctx = DisruptionContext(view, moment, memory.simulator, excluded)
-    proposal = Proposal() if view.identity.is_observing else methods_registry.propose(ctx)
-    if proposal.command is not None or not is_any_observed(view) or is_at_observed_limit(view):
-        return _SearchResult(proposal, ctx.is_simulated, is_observed=False)
-    observe_ctx = DisruptionContext(
-        view,
-        moment,
-        memory.simulator,
-        excluded,
-        is_observing=True,
-        assumed_removed=get_assumed_removed(view),
-    )
-    observed = methods_registry.propose(observe_ctx)
-    is_simulated = ctx.is_simulated or observe_ctx.is_simulated
-    return _SearchResult(_merge_proposals(proposal, observed), is_simulated, is_observed=True)
-
-
-def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
-    """Merge two proposals. If both have a verdict for a node and method, keep that of ``first``."""
-    verdicts = [verdict for verdict in first.verdicts if verdict.reason is not Reason.OBSERVED]
-    covered = {(verdict.subject, verdict.method) for verdict in verdicts}
-    extra = [v for v in second.verdicts if (v.subject, v.method) not in covered]
-    evaluated = (*first.eligible, *second.eligible)
-    return Proposal(
-        command=second.command,
-        verdicts=(*verdicts, *extra),
-        eligible={
-            method: first.eligible.get(method, 0) + second.eligible.get(method, 0)
-            for method in dict.fromkeys(evaluated)
-        },
-    )
-
-
-def _report_circuit_breakers(
-    view: View, causes: tuple[str, ...], memory: Memory, moment: Moment
+def _propose_if_due(
+    view: View, commands: Sequence[Disruption], memory: Memory, moment: Moment
 ) -> Step[Memory]:
-    """Report open circuit breakers on the settings ConfigMap, which holds their thresholds."""
-    verdicts = tuple(
-        Verdict(
-            subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
-            method=Method.LIFECYCLE,
-            reason=Reason.CIRCUIT_BREAKER_OPEN,
-            message=f"disruption is on hold: {cause}",
-            event="DeprovisioningHeld",
-            is_warning=True,
-        )
-        for cause in causes
+    """Search for the next command. Running ones reconcile too often to search every time."""
+    active = tuple(command.uid for command in commands if not command.stall)
+    if commands and active == memory.active and moment.mono < memory.search_at:
+        return Step(memory=memory, wake_at=memory.search_at)
+    previous = memory.search or proposer.Memory(simulator=memory.simulator)
+    step: Step[Any] = proposer.reconcile(view, previous, moment)
+    state = msgspec.structs.replace(
+        memory, search=step.memory, active=active, search_at=step.wake_at or 0.0
     )
-    return join(Step(memory=memory), report_step(*verdicts, wake_at=_next_pass_at(view, moment)))
-
-
-def _next_events(proposal: Proposal, offset: int) -> tuple[tuple[Publish, ...], int]:
-    """Return the next page of events, and the offset of the following page (0 at the end)."""
-    with_event = [verdict for verdict in proposal.verdicts if verdict.event]
-    end = offset + MAX_EVENTS_PER_PASS
-    return publish_all(with_event[offset:end]), end if end < len(with_event) else 0
+    return join(step, Step(memory=state))

@@ -17,6 +17,7 @@ from unmoor.model.disruption import (
     DisruptionPhase,
     ExclusionReason,
     NodeExclusion,
+    Stall,
 )
 from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.karpenter.machine import Machine
@@ -31,6 +32,12 @@ from unmoor.policy.verdict import Reason, Verdict
 
 def progress_verdict(command: Disruption, message: str) -> Verdict:
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
+
+
+def stalled_verdict(command: Disruption, stall: Stall) -> Verdict:
+    message = f"the drain is stalled, and other commands may start: {stall.message}"
+    event = "DeprovisioningStalled"
+    return _command_verdict(command, Reason.COMMAND_STALLED, message, event, is_warning=True)
 
 
 def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload]) -> Verdict:
@@ -195,6 +202,8 @@ def phase_status(command: Disruption, phase: DisruptionPhase, moment: Moment) ->
     status: dict[str, Any] = {"phase": phase}
     if phase is not command.phase:
         status["phaseSince"] = moment.wall
+        if command.status.stalled is not None:
+            status["stalled"] = None
     if command.status.started_at is None:
         status["startedAt"] = moment.wall
     if phase.is_final:

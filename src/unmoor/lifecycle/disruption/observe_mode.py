@@ -12,12 +12,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from datetime import datetime
 from math import isfinite
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
 from unmoor.lifecycle.disruption.events import phase_status
-from unmoor.lifecycle.disruption.phases import Memory
 from unmoor.lifecycle.effects import (
     AnyEffect,
     AssumeConditions,
@@ -40,6 +39,7 @@ from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.orchestration import validation
@@ -51,19 +51,21 @@ MAX_REVALIDATIONS_PER_PASS = 20
 MAX_NODE_EVENTS = 20
 
 
-def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+def reconcile(
+    view: View, simulator: SimulationCache, offset: int, moment: Moment
+) -> tuple[Step[Any], int]:
+    """Revalidate the commands from ``offset`` on. Also return the offset for the next pass."""
     active = sorted(observe_mode.list_active_observed(view), key=_sort_key)
     new = [command for command in active if command.phase is not DisruptionPhase.OBSERVED]
     effects = [_patch_phase(command, DisruptionPhase.OBSERVED, moment) for command in new]
-    start = memory.observed_offset if memory.observed_offset < len(active) else 0
+    start = offset if offset < len(active) else 0
     for i, command in enumerate(active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start):
         if command in new:
             continue
         earlier_nodes = [node.name for earlier in active[:i] for node in earlier.nodes]
-        if cause := _revalidate(view, command, earlier_nodes, memory, moment):
+        if cause := _revalidate(view, command, earlier_nodes, simulator, moment):
             effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause))
-    new_memory = msgspec.structs.replace(memory, observed_offset=start + MAX_REVALIDATIONS_PER_PASS)
-    return Step(effects=tuple(effects), memory=new_memory)
+    return Step(effects=tuple(effects)), start + MAX_REVALIDATIONS_PER_PASS
 
 
 def observed_gauges(view: View) -> tuple[MetricSample, ...]:
@@ -134,7 +136,11 @@ def _sort_key(command: Disruption) -> tuple[datetime, datetime, str]:
 
 
 def _revalidate(
-    view: View, command: Disruption, earlier_nodes: Collection[str], memory: Memory, moment: Moment
+    view: View,
+    command: Disruption,
+    earlier_nodes: Collection[str],
+    simulator: SimulationCache,
+    moment: Moment,
 ) -> str:
     """Return why the command would no longer be proposed, or "" if it still would."""
     candidates: list[Candidate] = []
@@ -148,7 +154,7 @@ def _revalidate(
         candidates.append(result.candidate)
     excluded = exclusions.find_exclusions(view, {}, moment)
     ctx = DisruptionContext(
-        view, moment, memory.simulator, excluded, is_observing=True, assumed_removed=earlier_nodes
+        view, moment, simulator, excluded, is_observing=True, assumed_removed=earlier_nodes
     )
     if validation.can_skip_simulation(command, candidates) or ctx.simulation is None:
         return ""

@@ -1,4 +1,4 @@
-"""Runs a disruption command from its ``Disruption`` object to completion.
+"""The orchestrator: runs one disruption command from its ``Disruption`` object to completion.
 
 The object is created first, so a restart resumes the command. In order:
 
@@ -19,7 +19,7 @@ from typing import Any, assert_never
 
 import msgspec
 
-from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.disruption import events, replacements, stall_marking
 from unmoor.lifecycle.disruption.phases import (
     AwaitingRecovery,
     AwaitingValidation,
@@ -143,7 +143,8 @@ def _reconcile_phase(
             return _finish_or_exclude(command, phase, moment)
         case DeletingNodes():
             state = track_writes(phase, memory, moment)
-            return join(Step(memory=state), _delete_nodes(view, command, phase, moment))
+            progress = stall_marking.reconcile(view, command, state, moment)
+            return join(progress, _delete_nodes(view, command, phase, moment))
         case AwaitingRecovery(owners):
             requeue_at = moment.after(view.settings.timing.drain_poll_interval_s)
             return report_step(events.recovery_verdict(command, owners), wake_at=requeue_at)

@@ -34,7 +34,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriorit
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption import stall, workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Candidate, CandidateResult
@@ -54,23 +54,22 @@ from unmoor.policy.verdict import Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """In-memory state of the disruption controller. Times are monotonic.
+    """In-memory state of one command's orchestrator. Times are monotonic.
 
     Command ``name`` entered ``phase`` at ``phase_started_at``, and was first ready for validation
     at ``ready_at``. The controller has been trying to cordon or delete the nodes ``writing_uids``
-    since ``writing_since``. The next search resumes publishing events at ``event_offset``, and
-    revalidating observe-mode commands at ``observed_offset``. ``simulator`` caches results between
-    searches.
+    since ``writing_since``. The nodes and pods that the drain has left fell to ``fewest_remaining``
+    at ``progressed_at``. ``simulator`` is the cache that all commands share with the proposer.
     """
 
     name: str = ""
     phase: DisruptionPhase = DisruptionPhase.PENDING
     phase_started_at: float = 0.0
     ready_at: float | None = None
-    event_offset: int = 0
     writing_uids: tuple[str, ...] = ()
     writing_since: float = 0.0
-    observed_offset: int = 0
+    fewest_remaining: int | None = None
+    progressed_at: float = 0.0
     simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
 
 
@@ -195,7 +194,7 @@ def determine_phase(view: View, command: Disruption, memory: Memory, moment: Mom
 
 
 def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    nodes = _existing_nodes(view, command)
+    nodes = stall.list_remaining_nodes(view, command)
     if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
         return NodesUncordoned(uncordoned)
     remaining = [node for node in nodes if not node.is_deleting]
@@ -223,7 +222,7 @@ def _while_pending(view: View, command: Disruption, memory: Memory, moment: Mome
 def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
     if not command.nodes:
         return NoCandidatesLeft()
-    nodes = _existing_nodes(view, command)
+    nodes = stall.list_remaining_nodes(view, command)
     if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
         return NodesUncordoned(uncordoned)
     remaining = [node for node in nodes if not node.is_deleting]
@@ -259,14 +258,15 @@ def _start_deleting(
     method_spec = get_method_spec(command)
     is_cost_driven = method_spec is not None and method_spec.is_cost_driven
     request = Drain([node.name for node in nodes], is_cost_driven=is_cost_driven)
-    prediction = predict_drain(_build_context(view, memory, moment), request)
+    prediction = predict_drain(_build_context(view, command, memory, moment), request)
     return Transitioning(DisruptionPhase.DELETING, prediction.evict_first)
 
 
-def _build_context(view: View, memory: Memory, moment: Moment) -> DisruptionContext:
-    return DisruptionContext(
-        view, moment, memory.simulator, exclusions.find_exclusions(view, {}, moment)
-    )
+def _build_context(
+    view: View, command: Disruption, memory: Memory, moment: Moment
+) -> DisruptionContext:
+    excluded = exclusions.find_exclusions(view, {}, moment)
+    return DisruptionContext(view, moment, memory.simulator, excluded).for_command(command)
 
 
 def _validate(
@@ -305,7 +305,7 @@ def _validate(
         return ValidationFailed(
             validation.build_types_unknown_verdict(command, types.problem.message)
         )
-    ctx = _build_context(view, memory, moment)
+    ctx = _build_context(view, command, memory, moment)
     failure = validation.validate_command(ctx, command, nodes)
     if failure is None:
         return None
@@ -357,7 +357,7 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
 def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
     if command.unreplaced_uids and not command.nodes:
         return NoCandidatesLeft()
-    nodes = _existing_nodes(view, command)
+    nodes = stall.list_remaining_nodes(view, command)
     if not nodes:
         return NodesDeleted()
     remaining = tuple(node for node in nodes if not node.is_deleting)
@@ -423,11 +423,6 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     if waited_s >= limit_s:
         return Completing(f"stopped waiting for recovery after {limit_s:g}s: {unrecovered[0]}")
     return AwaitingRecovery(unrecovered)
-
-
-def _existing_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
-    pairs = ((view.node(recorded.name), recorded) for recorded in command.nodes)
-    return tuple(node for node, recorded in pairs if node is not None and node.uid == recorded.uid)
 
 
 def _was_uncordoned(node: Node, command: Disruption) -> bool:

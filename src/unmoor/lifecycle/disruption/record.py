@@ -27,7 +27,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import workload_recovery
+from unmoor.policy.disruption import concurrency, workload_recovery
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 
@@ -54,6 +54,7 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         action="replace" if has_replacements else "delete",
         reason=command.reason,
         is_observed=is_observed,
+        is_concurrent=all(_is_concurrent(view, node) for node in command.nodes),
         summary=command.summary,
         nodes=command.nodes,
         replacement_summary=_summarize_replacements(command.replacements),
@@ -91,6 +92,12 @@ def _is_observed(view: View, command: Command, recorded: DisruptedNode) -> bool:
     if provisioner is None:
         return view.identity.is_observing
     return bool(observe_mode.get_observe_reason(view, command.method, provisioner))
+
+
+def _is_concurrent(view: View, recorded: DisruptedNode) -> bool:
+    node = view.node(recorded.name)
+    pool = view.provisioner(node.provisioner_name) if node is not None else None
+    return pool is not None and concurrency.allows_concurrency(view, pool)
 
 
 def _describe(command: Command, spec: DisruptionSpec) -> str:

@@ -9,7 +9,7 @@ When a command succeeds, a metric counts where its pods were scheduled.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Any
 
@@ -20,9 +20,9 @@ from unmoor.lifecycle.step import Step
 from unmoor.model.core import taint
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.orchestration import placement_accuracy, soft_taint
 from unmoor.policy.orchestration.placement_accuracy import ExpectedPlacements
 
@@ -36,7 +36,7 @@ class Memory(msgspec.Struct, frozen=True):
     ``desired`` maps the name of each node selected for ``command`` to its UID. ``finished_at`` is
     when the last command ended. ``tainted`` holds the UIDs of the nodes that had the taint in the
     last reconcile, and ``untainting`` those that unmoor is removing it from. ``cooldowns`` says
-    until when a node stays untainted. ``expected`` holds the running command's planned pod
+    until when a node stays untainted. ``expected`` holds each running command's planned pod
     placements.
     """
 
@@ -46,7 +46,7 @@ class Memory(msgspec.Struct, frozen=True):
     tainted: tuple[str, ...] = ()
     untainting: tuple[str, ...] = ()
     cooldowns: Mapping[str, float] = {}
-    expected: ExpectedPlacements | None = None
+    expected: tuple[ExpectedPlacements, ...] = ()
 
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
@@ -54,11 +54,12 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     if view.identity.is_observing:
         return Step(memory=memory)
     state = memory or Memory()
-    running = next((command for command in view.sorted(DISRUPTIONS) if command.is_running), None)
+    running = concurrency.list_running(view)
+    latest = next((command for command in reversed(running) if not command.stall), None)
     tainted = soft_taint.list_tainted_nodes(view)
     state = _update_cooldowns(view, state, tainted, moment)
     state, metrics = _track_placements(view, state, running)
-    state = _select_nodes(view, state, running, moment)
+    state = _select_nodes(view, state, latest, moment)
     desired = _desired_nodes(view, state, moment)
     tainted_uids = {node.uid for node in tainted}
     stale = [n for n in tainted if n.uid not in desired and not n.is_deleting]
@@ -139,21 +140,23 @@ def _can_taint(node: Node) -> bool:
 
 
 def _track_placements(
-    view: View, state: Memory, running: Disruption | None
+    view: View, state: Memory, running: Sequence[Disruption]
 ) -> tuple[Memory, tuple[MetricSample, ...]]:
-    expected = state.expected
-    metrics: tuple[MetricSample, ...] = ()
-    if expected is not None and (running is None or running.name != expected.command):
-        finished = view.disruption(expected.command)
-        if finished is not None and finished.phase is DisruptionPhase.SUCCEEDED:
-            metrics = tuple(
-                MetricSample("moved_pods_landed_total", {"where": str(where)}, float(n))
-                for where, n in placement_accuracy.count_placements(view, expected).items()
-            )
-        expected = None
-    if expected is None and running is not None and running.phase in PRE_EVICTION_PHASES:
-        expected = placement_accuracy.record_expected(view, running)
-    return msgspec.structs.replace(state, expected=expected), metrics
+    tracked = {expected.command: expected for expected in state.expected}
+    kept = tuple(
+        tracked.pop(command.name)
+        if command.name in tracked
+        else placement_accuracy.record_expected(view, command)
+        for command in running
+        if command.name in tracked or command.phase in PRE_EVICTION_PHASES
+    )
+    metrics = tuple(
+        MetricSample("moved_pods_landed_total", {"where": str(where)}, float(n))
+        for name, expected in tracked.items()
+        if (finished := view.disruption(name)) and finished.phase is DisruptionPhase.SUCCEEDED
+        for where, n in placement_accuracy.count_placements(view, expected).items()
+    )
+    return msgspec.structs.replace(state, expected=kept), metrics
 
 
 def _add_taint(node: Node) -> Patch:

@@ -174,6 +174,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.int_parser(0),
         "failed or cancelled replacements in a row after which disruption stops; 0: never",
     ] = 5
+    max_concurrent_commands: Annotated[
+        int | None,
+        "unmoor.maxConcurrentCommands",
+        parsers.optional_int_parser(1),
+        "maximum number of commands that run at once, not counting stalled ones; off: as many as "
+        "budgets allow for NodePools, and one for Provisioners",
+    ] = None
     max_disrupted_nodes: Annotated[
         int | None,
         "unmoor.maxDisruptedNodes",

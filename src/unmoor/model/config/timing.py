@@ -52,6 +52,9 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
         float,
         "a replacement pod still Unschedulable this long after the drain is considered not to fit",
     ] = 15.0
+    drain_stall_timeout_s: Annotated[
+        float, "a command whose drain makes no progress for this long lets other commands start"
+    ] = 10 * MINUTE
     soft_taint_ttl_s: Annotated[float, "how long soft taints stay after a command"] = 1 * MINUTE
     rejected_write_timeout_s: Annotated[
         float, "a command drops a node whose updates the API server has rejected for this long"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import karpenter_v1, schema, validation_rules
-from unmoor.model.disruption import DisruptionPhase, ExclusionReason
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason, StallReason
 from unmoor.model.karpenter.provisioner import ACTIVE, MAX_TTL_S
 
 KARPENTER_APIS = ("v1alpha5", "v1")
@@ -189,6 +189,7 @@ def _disruption_spec() -> JSON:
         action=schema.string("Whether the nodes are deleted, or replaced first."),
         reason=schema.string("Human-readable reason."),
         observed=schema.boolean("If true, the command is recorded but not executed."),
+        concurrent=schema.boolean("If true, its pools allow several commands at once."),
         summary=schema.string("Abbreviated list of the nodes, for display."),
         nodes=schema.array_type(node, "The nodes to remove, with their UIDs."),
         replacementSummary=schema.string("Abbreviated list of the replacements, for display."),
@@ -244,6 +245,15 @@ def _disruption_status() -> JSON:
             "Owners whose pods are evicted first, in ascending order of turn.",
         ),
         actual=actual,
+        stalled=schema.object_type(
+            "Set while the drain makes no progress. Other commands may start meanwhile.",
+            required=("reason",),
+            reason=schema.string("Kind of blocker.") | {"enum": [r.value for r in StallReason]},
+            blocker=schema.string("Name of the PDB, pod, finalizer or node."),
+            message=schema.string("Human-readable explanation."),
+            since=schema.time("When the command was marked as stalled."),
+            remaining=schema.integer("Number of nodes to remove and pods to evict."),
+        ),
         startedAt=schema.time("When its nodes were first marked for disruption."),
         finishedAt=schema.time("When it finished."),
     )

@@ -1,7 +1,8 @@
 """Applies disruption budgets and concurrency limits to candidates.
 
 It also filters candidates by observe mode: a disruption pass covers either the nodes that are
-really disrupted or those that are only observed, never both.
+really disrupted or those that are only observed, never both. Nodes that a running command claims
+are filtered too.
 
 A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
 NotReady consume them, whatever the cause. The concurrency limits in the settings count the same
@@ -53,7 +54,7 @@ def select_within_budgets(
     ``reason`` is a reason that budgets can list, such as ``Drifted``. The ``already_selected``
     nodes may join the same command, so they consume budgets first.
     """
-    scan, eligible = _filter_by_mode(ctx, scan, ordered)
+    scan, eligible = _filter_available(ctx, scan, ordered)
     if not _is_limited(ctx, eligible):
         return scan, eligible
     tracker = _BudgetTracker(ctx, already_selected)
@@ -77,7 +78,7 @@ def filter_individually_allowed(
 
     No budget is consumed, so a node that cannot be removed does not block another.
     """
-    scan, eligible = _filter_by_mode(ctx, scan, ordered)
+    scan, eligible = _filter_available(ctx, scan, ordered)
     if not _is_limited(ctx, eligible):
         return scan, eligible
     tracker = _BudgetTracker(ctx)
@@ -96,9 +97,10 @@ def find_over_budget(
     method: Method,
     get_reason: Callable[[Candidate], str],
 ) -> tuple[Verdict, ...]:
-    """Return a verdict for each node of a command that budgets no longer allow."""
-    if not _is_limited(ctx, nodes):
-        return ()
+    """Return verdicts for the command's nodes that budgets or other commands no longer allow."""
+    claimed = tuple(filter(None, (ctx.claims.check(candidate, method) for candidate in nodes)))
+    if claimed or not _is_limited(ctx, nodes):
+        return claimed
     tracker, blocked = _BudgetTracker(ctx, running=command.name), []
     for candidate in nodes:
         if verdict := tracker.check(candidate, method, get_reason(candidate)):
@@ -188,11 +190,13 @@ def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
     return any(budgets.has_budgets(candidate.provisioner) for candidate in ordered)
 
 
-def _filter_by_mode(
+def _filter_available(
     ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
 ) -> tuple[CandidateScan, tuple[Candidate, ...]]:
     excluded = {
-        c.node.uid: verdict for c in ordered if (verdict := _check_mode(ctx, scan, c)) is not None
+        c.node.uid: verdict
+        for c in ordered
+        if (verdict := _check_mode(ctx, scan, c) or ctx.claims.check(c, scan.method))
     }
     eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
     return scan.with_verdicts(excluded) if excluded else scan, eligible

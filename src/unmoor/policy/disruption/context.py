@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING
 
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
+from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import concurrency
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.simulation import (
     SchedulingOutcome,
@@ -22,7 +24,7 @@ from unmoor.policy.disruption.simulation import (
     SimulationCache,
     compute_throttle,
 )
-from unmoor.policy.provisioning import offerings, pending_pods
+from unmoor.policy.provisioning import offerings, pending_pods, reservations
 
 if TYPE_CHECKING:
     from unmoor.policy.disruption.types import WorkloadCooldown
@@ -70,6 +72,23 @@ class DisruptionContext:
         """Cached total price and eviction cost per provisioner, for balanced consolidation."""
         self.cooldowns: tuple[WorkloadCooldown, ...] | None = None
         """Cached workload cooldowns."""
+        self._command: Disruption | None = None
+
+    def for_command(self, command: Disruption) -> DisruptionContext:
+        """Make this unused context validate a running command, which does not compete with
+        itself.
+        """
+        self._command = command
+        return self
+
+    @cached_property
+    def other_commands(self) -> list[Disruption]:
+        """The running commands whose claims and reservations this pass must respect."""
+        return concurrency.list_running(self.view, before=self._command)
+
+    @cached_property
+    def claims(self) -> concurrency.CommandClaims:
+        return concurrency.CommandClaims(self.view, self.other_commands, self.moment)
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
         """Return why the outcome's pods are unschedulable.
@@ -118,5 +137,8 @@ class DisruptionContext:
             observed_types.result, offerings.get_unavailable_offerings(self.view, self.moment)
         )
         pending = pending_pods.get_pending_pods(self.view, self.moment)
-        simulation = self._simulator.get_simulation(self.view, types, pending, self._exclusions)
+        moves = reservations.find_pending_moves(self.view, self.other_commands)
+        simulation = self._simulator.get_simulation(
+            self.view, types, pending, self._exclusions, moves
+        )
         return simulation.with_removed(self.assumed_removed) if self.assumed_removed else simulation

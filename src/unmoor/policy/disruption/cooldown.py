@@ -112,7 +112,7 @@ def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
     cooldown_s = settings.workload_move_cooldown_s
     is_strict = settings.workload_move_cooldown_on_delete
     for command in ctx.view.sorted(DISRUPTIONS):
-        finished_at = command.status.finished_at
+        finished_at = command.stall.since if command.stall else command.status.finished_at
         if finished_at is None or not ctx.moment.is_recent(finished_at, cooldown_s):
             continue
         if workload_recovery.has_moved_pods(ctx.view, command):

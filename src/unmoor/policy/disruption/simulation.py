@@ -1,8 +1,8 @@
 """Scheduling simulations for the disruption methods.
 
-Pending pods and pods on deleted nodes are placed first, and their capacity is not available to
-others. Pods are never moved to nodes that are uninitialized, NotReady or cordoned, nor to in-flight
-machines.
+Pending pods, pods on deleted nodes and pods that running commands move are placed first, and their
+capacity is not available to others. Pods are never moved to nodes that are uninitialized, NotReady
+or cordoned, nor to in-flight machines.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.provisioning import nomination
 from unmoor.policy.provisioning.pending_pods import PendingPods
+from unmoor.policy.provisioning.reservations import PendingMoves
 
 if TYPE_CHECKING:
     from unmoor.engine.removal.simulator import RemovalSimulator
@@ -335,35 +336,52 @@ class SimulationCache:
         instance_types: tuple[InstanceType, ...],
         pending: PendingPods = PendingPods(),
         exclusions: Exclusions = Exclusions(),
+        moves: PendingMoves = PendingMoves(),
     ) -> SchedulingSimulation:
-        """Return the simulation for this view, with the ``pending`` pods placed first.
+        """Return the simulation for this view, with ``pending`` and ``moves`` placed first.
 
         Unavailable offerings in ``instance_types`` must already be marked.
         """
-        displaced = [pod.key for pod in pending.displaced]
+        known = {pod.key for pod in pending.pods}
+        moving = (pod for pod in moves.pods if pod.key not in known)
+        pending = PendingPods(pending.unschedulable, (*pending.displaced, *moving))
+        displaced = [pod.key for pod in pending.displaced if pod.node_name]
         state = self._builder.build(
             view, instance_types, rescheduling=displaced, exclusions=exclusions
         )
+        state = _close_nodes(state, moves.sources)
         if pending.pods:
             nominations = nomination.get_nominations(view, state, pending.pods)
+            nominations = moves.get_nominations(state) | nominations
             state = msgspec.structs.replace(state, nominations=nominations)
         last, self._last = self._last, None  # If this fails midway, the state is not reused.
-        if last is None or not last.inputs.matches(state, pending.pods):
+        if (
+            last is None
+            or last.closed != moves.replacements
+            or not last.inputs.matches(state, pending.pods)
+        ):
             cached_loads = {} if last is None else last.simulation.cached_loads
             what_if = self._update_with_pending(
-                state, pending, None if last is None else last.what_if
+                state, pending, None if last is None else last.what_if, moves.replacements
             )
             simulation = SchedulingSimulation(
                 what_if, {it.name: it for it in instance_types}, cached_loads=cached_loads
             )
         else:
             what_if, simulation = last.what_if, last.simulation
-        self._last = _CachedSimulation(SolveInputs(state, pending.pods), what_if, simulation)
+        self._last = _CachedSimulation(
+            SolveInputs(state, pending.pods), what_if, simulation, moves.replacements
+        )
         return simulation
 
     def _update_with_pending(
-        self, state: ClusterState, pending: PendingPods, previous: RemovalSimulator | None
+        self,
+        state: ClusterState,
+        pending: PendingPods,
+        previous: RemovalSimulator | None,
+        closed: Collection[str],
     ) -> RemovalSimulator:
+        """Place the pending pods. After that, the ``closed`` nodes accept no others."""
         solver, self._pending_what_if = self._pending_what_if, None
         if pending.pods:
             solver = _create_or_update(
@@ -372,7 +390,9 @@ class SimulationCache:
             state = _with_nominated_pods(state, pending.pods, solver.place_pending(pending.pods))
             self._pending_what_if = solver
         return _create_or_update(
-            previous, _exclude_unready(state), solver.usage_cache if solver else self._usage_cache
+            previous,
+            _exclude_unready(_close_nodes(state, closed)),
+            solver.usage_cache if solver else self._usage_cache,
         )
 
 
@@ -380,6 +400,7 @@ class _CachedSimulation(NamedTuple):
     inputs: SolveInputs
     what_if: RemovalSimulator
     simulation: SchedulingSimulation
+    closed: frozenset[str]
 
 
 def _create_or_update(
@@ -408,6 +429,17 @@ def _with_nominated_pods(
             nominated.setdefault(placements[pod.key], []).append(pod)
     state_nodes = tuple(
         msgspec.structs.replace(n, pods=(*n.pods, *nominated[n.name])) if n.name in nominated else n
+        for n in state.nodes
+    )
+    return msgspec.structs.replace(state, nodes=state_nodes)
+
+
+def _close_nodes(state: ClusterState, names: Collection[str]) -> ClusterState:
+    """Return the state in which these nodes accept no pods."""
+    if not names:
+        return state
+    state_nodes = tuple(
+        msgspec.structs.replace(n, is_marked_for_deletion=True) if n.name in names else n
         for n in state.nodes
     )
     return msgspec.structs.replace(state, nodes=state_nodes)

@@ -1,7 +1,7 @@
 """The disruption methods in priority order (R8).
 
 The order is expiration, drift, emptiness, consolidation. The first method with a command wins, and
-the next pass starts from the top when that command is done.
+the next pass starts from the top.
 """
 
 from __future__ import annotations
@@ -173,12 +173,18 @@ def revalidate_node(
 def revalidate_budgets(
     view: View, disruption: Disruption, nodes: Sequence[Candidate], moment: Moment
 ) -> tuple[Verdict, ...]:
-    """Return a verdict for each node of a running command that budgets no longer allow."""
+    """Return a verdict for each node of a running command that budgets or the claims of other
+    commands no longer allow.
+    """
     spec = get_method_spec(disruption)
     if spec is None:
         return ()
     return budget_accounting.find_over_budget(
-        DisruptionContext(view, moment), disruption, nodes, spec.method, spec.budget_reason
+        DisruptionContext(view, moment).for_command(disruption),
+        disruption,
+        nodes,
+        spec.method,
+        spec.budget_reason,
     )
 
 

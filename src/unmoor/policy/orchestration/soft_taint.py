@@ -2,7 +2,7 @@
 that are likely to be disrupted next.
 
 These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates
-that are not destinations of the running command. Protected nodes and nodes in observe mode are
+that are not destinations of a running command. Protected nodes and nodes in observe mode are
 excluded. Nodes that are already tainted are favored, so that taints do not flap.
 """
 
@@ -19,7 +19,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption import candidates, concurrency
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.methods import registry as methods_registry
@@ -41,8 +41,9 @@ effect.
 
 def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
     """Return the nodes likely to be disrupted after this command, most certain first."""
-    disrupting = {ref.name for ref in command.nodes}
-    excluded = disrupting | _get_destinations(command)
+    commands = [command, *concurrency.list_running(view, before=command)]
+    disrupting = {ref.name for running in commands for ref in running.nodes}
+    excluded = disrupting.union(*map(_get_destinations, commands))
     selected: dict[str, Node] = {}
     ctx = DisruptionContext(view, moment)
     for spec in methods_registry.METHODS:

@@ -18,7 +18,7 @@ from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.engine.solver import Solver
 from unmoor.model import names, resources
-from unmoor.model.core.meta import Key, parse_key
+from unmoor.model.core.meta import Key, parse_key, with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
@@ -133,9 +133,7 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         if not self.pods:
             return {}
         nodes = {node.name for node in state.nodes if node.is_node}
-        machines = [machine.name for machine in state.in_flight]
-        machines += [node.name for node in state.nodes if not node.is_node]
-        by_machine = {to_machine_name(name): name for name in machines}
+        by_machine = _name_machines(state)
         return {
             key: target
             for key, machine in self.pods.items()
@@ -225,6 +223,85 @@ class Reservations(msgspec.Struct, frozen=True, kw_only=True):
         return (owner := pod.metadata.controller) is not None and owner.uid in self.owners
 
 
+class PendingMoves(msgspec.Struct, frozen=True):
+    """What a disruption simulation must leave to the running commands.
+
+    ``pods`` still need capacity, and ``targets`` holds their planned ``node/NAME`` or
+    ``machine/NAME``. ``sources`` are the nodes that they leave. ``replacements`` are nodes that
+    accept no other pods, since they may yet be deleted with a cancelled command.
+    """
+
+    pods: tuple[Pod, ...] = ()
+    targets: Mapping[Key, str] = {}
+    sources: frozenset[str] = frozenset()
+    replacements: frozenset[str] = frozenset()
+
+    def get_nominations(self, state: ClusterState) -> dict[Key, str]:
+        """Return each pod's target by its name in ``state``, if it exists."""
+        nodes = {node.name for node in state.nodes if node.is_node}
+        by_machine = _name_machines(state)
+        nominations: dict[Key, str] = {}
+        for key, target in self.targets.items():
+            name = target.partition("/")[2]
+            if target.startswith(MACHINE_PREFIX):
+                if found := _get_node_name(state.view, name, nodes) or by_machine.get(name):
+                    nominations[key] = found
+            elif name in nodes:
+                nominations[key] = name
+        return nominations
+
+
+def find_pending_moves(view: View, commands: Sequence[Disruption]) -> PendingMoves:
+    pods = {pod.key: pod for command in commands for pod in _list_unplaced_pods(view, command)}
+    return PendingMoves(
+        pods=tuple(pods[key] for key in sorted(pods)),
+        targets={
+            key: target
+            for command in commands
+            for target, moved in command.spec.moves.items()
+            for key in map(parse_key, moved)
+            if key in pods
+        },
+        sources=frozenset(node.name for c in commands for node in view.nodes_in(c.name)),
+        replacements=frozenset(
+            name
+            for command in commands
+            if command.phase is DisruptionPhase.LAUNCHING
+            for name in list_replacement_nodes(view, command)
+        ),
+    )
+
+
+def _list_unplaced_pods(view: View, command: Disruption) -> Iterator[Pod]:
+    """Yield the pods that a command has yet to evict, and the evicted ones that have no node yet.
+
+    A terminating pod stands in for its successor until its owner has created that.
+    """
+    sources = {node.name for node in view.nodes_in(command.name)}
+    for pod in (pod for name in sorted(sources) for pod in view.pods_on(name)):
+        if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting or pod.is_unmanaged):
+            yield pod
+    for owner in command.moved:
+        owned = [pod for pod in view.pods_owned_by(owner.uid) if not pod.is_terminal]
+        live = [pod for pod in owned if not pod.is_deleting]
+        yield from (pod for pod in live if not (pod.node_name or pod.is_gated))
+        evicted = [pod for pod in owned if pod.is_deleting and pod.node_name in sources]
+        for pod in evicted[: max(owner.ready - len(live), 0)]:
+            yield with_meta(pod, deletion_timestamp=None)
+
+
+def list_replacement_nodes(view: View, command: Disruption) -> list[str]:
+    machines = filter(None, (view.machine(spec.name) for spec in command.spec.replacements))
+    return [node.name for m in machines for node in view.nodes_by_provider_id(m.provider_id)]
+
+
+def _name_machines(state: ClusterState) -> dict[str, str]:
+    """Map the name of each Machine without a node to its name in the state."""
+    machines = [machine.name for machine in state.in_flight]
+    machines += [node.name for node in state.nodes if not node.is_node]
+    return {to_machine_name(name): name for name in machines}
+
+
 def _list_moves(view: View, command: Disruption) -> Iterator[tuple[Key, str]]:
     """Yield pods with their replacements. Pods on a deleted node count as displaced instead."""
     if command.phase not in {DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING}:
@@ -252,7 +329,7 @@ def _is_draining(view: View, command: Disruption, moment: Moment) -> bool:
             command.status.finished_at, view.settings.timing.unschedulable_timeout_s
         )
     is_draining = command.phase in {DisruptionPhase.DELETING, DisruptionPhase.WORKLOAD_RECOVERY}
-    return command.is_running and is_draining
+    return command.is_running and is_draining and not command.stall
 
 
 def is_blocked_by_pods(failures: Iterable[FilterFailure]) -> bool:

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
-from unmoor.sim.invariants import command_history
+from unmoor.sim.invariants import command_history, concurrency
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     created_at,
@@ -430,4 +430,6 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         BudgetInvariant(history),
         CooldownInvariant(history),
         CostInvariant(history),
+        concurrency.CommandLimitInvariant(history),
+        concurrency.ReservationInvariant(history),
     )

@@ -48,6 +48,8 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     """
     cooldown_s: float = 1800.0
     """The shortest workload cooldown ever set."""
+    max_concurrent_commands: int | None = None
+    """The value of ``unmoor.maxConcurrentCommands``, if it is set."""
     returning_pods_threshold: int = 3
     """How often the pods of one owner may return to a draining node before the drain stops waiting
     for them (R1).

@@ -29,7 +29,6 @@ from unmoor.sim.invariants.ground_truth import (
     deleted_at,
     finalizers,
     get_annotations,
-    is_active,
     is_deleting,
     is_terminating,
     is_workload,
@@ -455,18 +454,6 @@ def _limits_hold(
         yield from checker.limits.check_updated(entry.old, entry.obj)
 
 
-def _one_active_command(
-    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
-) -> Iterator[str]:
-    """One command is active at a time, unless another process has only just started one."""
-    for other in checker.truth.all("Disruption") if entry.type == "ADDED" else ():
-        is_unseen = checker.truth.is_unseen_command(
-            other, write.writer, checker.tolerances.staleness_s
-        )
-        if uid_of(other) != uid_of(entry.obj) and is_active(other) and not is_unseen:
-            yield f"command {name_of(other)} is still active"
-
-
 def _method_is_enabled(
     checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
 ) -> Iterator[str]:
@@ -506,9 +493,6 @@ _CHECKS_BY_KIND: dict[str, tuple[tuple[str, SafetyCheck], ...]] = {
         ("a-machine-is-made-for-want-of-room", _no_spare_capacity),
         ("limits-hold", _limits_hold),
     ),
-    "Disruption": (
-        ("one-command-at-a-time", _one_active_command),
-        ("a-command-is-asked-for", _method_is_enabled),
-    ),
+    "Disruption": (("a-command-is-asked-for", _method_is_enabled),),
 }
 """In addition, "nothing-that-is-not-ours" is checked on every write."""

@@ -31,12 +31,13 @@ from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm import interruptions
+from unmoor.sim.swarm import interruptions, stalls
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
     APPS_NAMESPACE,
     CLUSTER,
+    CONCURRENCY_SETTING,
     COOLDOWNS_S,
     FOREIGN_CLUSTER,
     SwarmScenario,
@@ -102,6 +103,7 @@ class SwarmRun:
 
     _server_features = LENIENT
     _may_interrupt = True
+    _may_stall = True
 
     def __init__(
         self,
@@ -135,6 +137,7 @@ class SwarmRun:
             staleness_s=_staleness_s(scenario),
             cooldown_s=_cooldown_s(scenario),
             invisible_s=_invisible_s(scenario),
+            max_concurrent_commands=int(scenario.settings.get(CONCURRENCY_SETTING, 0)) or None,
         )
         self._checker = self._new_checker()
         kubectl = DirectApi(self._env.server, manager="kubectl")
@@ -155,6 +158,11 @@ class SwarmRun:
             )
             for replica in self._chaos.replicas:
                 replica.process.interruptions = self._interruptions
+        self._stalls: stalls.StallInjector | None = None
+        if self._may_stall and stalls.has_stalls(scenario.seed):
+            self._stalls = stalls.StallInjector(self._user, self._checker, scenario.seed)
+            settings = self._scenario.settings | stalls.SETTINGS
+            self._scenario = msgspec.structs.replace(scenario, settings=settings)
 
     def _time_s(self) -> float:
         return asyncio.get_running_loop().time()
@@ -180,6 +188,7 @@ class SwarmRun:
             "chaos": self._chaos.run(end_s),
             "shortages": self._shortages.run(),
             **({"interruptions": self._interruptions.run(end_s)} if self._interruptions else {}),
+            **({"stalls": self._stalls.run()} if self._stalls else {}),
         }
 
     async def _recover(self) -> None:
@@ -198,6 +207,10 @@ class SwarmRun:
         return {
             **self._chaos.fault_counts(),
             **{f"interruptions {key}": count for key, count in counts if count},
+            **{
+                f"stalls {key}": n
+                for key, n in (self._stalls.counts if self._stalls else {}).items()
+            },
         }
 
     def _trace_header(self, _violation: InvariantViolation) -> Iterable[str]:
@@ -247,6 +260,9 @@ class SwarmRun:
         await self._until_quiet()
         if self._interruptions is not None and self._is_quiet() and not self._checker.violations:
             await self._interruptions.check_drain()
+            await self._until_quiet()
+        if self._stalls is not None and self._is_quiet() and not self._checker.violations:
+            await self._stalls.check_stalled_drain(self._scenario.settings)
             await self._until_quiet()
         for invariant, message, ref in self._liveness_gaps():
             self._checker.report(invariant, message, ref)

@@ -25,6 +25,7 @@ from unmoor.sim.swarm.provisioning_scenario import (
     generate_provisioning_scenario,
 )
 
+CONCURRENCY_SETTING = "unmoor.maxConcurrentCommands"
 OVERSIZED_TYPES = ("c6i.8xlarge", "m5.8xlarge")
 OVERSIZED_ONE_IN = 8
 
@@ -95,6 +96,12 @@ def draw_cooldown_setting(seed: int) -> dict[str, str]:
     rng = Random(f"swarm/respect/{seed}")
     value = "5m" if _is_oversized(seed) else rng.choice((None, None, *COOLDOWNS_S))
     return {} if value is None else {"unmoor.workloadMoveCooldown": value}
+
+
+def _draw_concurrency_setting(seed: int) -> dict[str, str]:
+    """A quarter of the scenarios run several commands at once."""
+    rng = Random(f"swarm/concurrency/{seed}")
+    return {} if rng.randrange(4) else {CONCURRENCY_SETTING: rng.choice(("2", "5"))}
 
 
 def _with_expiration(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
@@ -262,7 +269,9 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
         foreign_nodes=rng.randint(1, 2),
         apps=provisioning.apply(apps),
         pdbs=pdbs,
-        settings=_draw_settings(rng) | draw_cooldown_setting(seed),
+        settings=_draw_settings(rng)
+        | draw_cooldown_setting(seed)
+        | _draw_concurrency_setting(seed),
         faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
         api=ApiFaults(**api),
         cloud=CloudFaults(**cloud, **consistency),

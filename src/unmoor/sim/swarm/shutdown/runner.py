@@ -61,6 +61,7 @@ def run_shutdown_seed(
 
 class _ShutdownRun(SwarmRun):
     _may_interrupt = False
+    _may_stall = False
     _server_features = ServerFeatures(tracks_node_managers=True)
 
     @cached_property

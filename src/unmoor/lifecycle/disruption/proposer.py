@@ -1,0 +1,195 @@
+"""The proposer: searches for the next command and creates its ``Disruption``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.disruption import observe_mode as disruption_observe_mode
+from unmoor.lifecycle.disruption.record import build_create_effect
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
+from unmoor.lifecycle.machine import disruption_conditions, registration
+from unmoor.lifecycle.provisioning import exclusions
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.kinds import CONFIG_MAPS
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import circuit_breakers
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SimulationCache
+from unmoor.policy.disruption.types import Proposal
+from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
+from unmoor.policy.provisioning import offerings
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+
+class Memory(msgspec.Struct, frozen=True):
+    """In-memory state of the proposer.
+
+    The next search resumes publishing events at ``event_offset``, and revalidating observe-mode
+    commands at ``observed_offset``. ``simulator`` caches results between searches.
+    """
+
+    simulator: SimulationCache
+    event_offset: int = 0
+    observed_offset: int = 0
+
+
+def circuit_breaker_gauges(
+    breakers: Mapping[str, circuit_breakers.OpenBreaker | None],
+) -> Iterator[MetricSample]:
+    for name, cause in breakers.items():
+        yield MetricSample("deprovisioning_braked", {"brake": name}, float(bool(cause)))
+
+
+CONDITIONS_WAIT_S = 30.0
+"""How long after startup the first command may wait for Machine conditions."""
+MAX_EVENTS_PER_PASS = 100
+
+
+def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    breakers = circuit_breakers.evaluate_breakers(
+        view, memory.simulator.get_first_pass_time(moment), moment
+    )
+    causes = tuple(breaker.message for breaker in breakers.values() if breaker)
+    causes += circuit_breakers.check_apply_only_mode(view)
+    step = (
+        _report_circuit_breakers(view, causes, memory, moment)
+        if causes
+        else _search(view, memory, moment)
+    )
+    return join(step, Step(metrics=tuple(circuit_breaker_gauges(breakers))))
+
+
+def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    observed, offset = disruption_observe_mode.reconcile(
+        view, memory.simulator, memory.observed_offset, moment
+    )
+    if _awaits_conditions(view, memory, moment):
+        due = moment.after(view.settings.timing.disruption_requeue_delay_s)
+        fresh = Memory(simulator=memory.simulator)
+        return join(
+            observed,
+            Step(effects=live_reads.cloud_queries_due(view, moment), memory=fresh, wake_at=due),
+        )
+    result = _propose(view, memory, moment)
+    proposal, command = result.proposal, result.proposal.command
+    verdict_events, page = _next_events(proposal, memory.event_offset)
+    queries = live_reads.cloud_queries_due(view, moment) if result.is_simulated else ()
+    effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
+    # Start no command before the cloud's first response: a higher-priority method may need it to
+    # find a command of its own.
+    awaits_cloud = bool(queries) and (
+        offerings.get_observed_types(view) is None or live_reads.is_discovery_pending(view)
+    )
+    if command is not None and not awaits_cloud:
+        events = disruption_observe_mode.observed_events(command) if result.is_observed else ()
+        effects = (build_create_effect(view, command, moment), *events, *effects)
+    step = Step(
+        effects=effects,
+        memory=Memory(event_offset=page, observed_offset=offset, simulator=memory.simulator),
+        verdicts=proposal.verdicts,
+        wake_at=(
+            _next_pass_at(view, moment)
+            if command is None
+            else moment.after(view.settings.timing.disruption_requeue_delay_s)
+        ),
+        metrics=(*_eligible_metrics(proposal), *disruption_observe_mode.observed_gauges(view)),
+    )
+    return join(observed, step)
+
+
+def _next_pass_at(view: View, moment: Moment) -> float:
+    """Align searches with the wall clock, so that ``unmoor plan`` can predict which timers have
+    expired.
+    """
+    return moment.after(moment.until_tick_s(view.settings.timing.disruption_interval_s))
+
+
+def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
+    """Check whether, just after startup, Machine conditions are still being updated.
+
+    Searching before then could let a lower-priority method run first.
+    """
+    is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
+    writes_conditions = not view.identity.is_observing
+    if not (is_starting and writes_conditions):
+        return False
+    is_behind = disruption_conditions.has_stale_conditions(view, moment)
+    return is_behind or any(registration.ready_to_initialize(view))
+
+
+def _eligible_metrics(proposal: Proposal) -> Iterable[MetricSample]:
+    return (
+        MetricSample("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
+        for method, count in proposal.eligible.items()
+    )
+
+
+class _SearchResult(msgspec.Struct, frozen=True):
+    proposal: Proposal
+    is_simulated: bool
+    is_observed: bool
+
+
+def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
+    excluded = exclusions.find_exclusions(view, {}, moment)
+    ctx = DisruptionContext(view, moment, memory.simulator, excluded)
+    proposal = Proposal() if view.identity.is_observing else methods_registry.propose(ctx)
+    if proposal.command is not None or not is_any_observed(view) or is_at_observed_limit(view):
+        return _SearchResult(proposal, ctx.is_simulated, is_observed=False)
+    observe_ctx = DisruptionContext(
+        view,
+        moment,
+        memory.simulator,
+        excluded,
+        is_observing=True,
+        assumed_removed=get_assumed_removed(view),
+    )
+    observed = methods_registry.propose(observe_ctx)
+    is_simulated = ctx.is_simulated or observe_ctx.is_simulated
+    return _SearchResult(_merge_proposals(proposal, observed), is_simulated, is_observed=True)
+
+
+def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
+    """Merge two proposals. If both have a verdict for a node and method, keep that of ``first``."""
+    verdicts = [verdict for verdict in first.verdicts if verdict.reason is not Reason.OBSERVED]
+    covered = {(verdict.subject, verdict.method) for verdict in verdicts}
+    extra = [v for v in second.verdicts if (v.subject, v.method) not in covered]
+    evaluated = (*first.eligible, *second.eligible)
+    return Proposal(
+        command=second.command,
+        verdicts=(*verdicts, *extra),
+        eligible={
+            method: first.eligible.get(method, 0) + second.eligible.get(method, 0)
+            for method in dict.fromkeys(evaluated)
+        },
+    )
+
+
+def _report_circuit_breakers(
+    view: View, causes: tuple[str, ...], memory: Memory, moment: Moment
+) -> Step[Memory]:
+    """Report open circuit breakers on the settings ConfigMap, which holds their thresholds."""
+    verdicts = tuple(
+        Verdict(
+            subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
+            method=Method.LIFECYCLE,
+            reason=Reason.CIRCUIT_BREAKER_OPEN,
+            message=f"disruption is on hold: {cause}",
+            event="DeprovisioningHeld",
+            is_warning=True,
+        )
+        for cause in causes
+    )
+    return join(Step(memory=memory), report_step(*verdicts, wake_at=_next_pass_at(view, moment)))
+
+
+def _next_events(proposal: Proposal, offset: int) -> tuple[tuple[Publish, ...], int]:
+    """Return the next page of events, and the offset of the following page (0 at the end)."""
+    with_event = [verdict for verdict in proposal.verdicts if verdict.event]
+    end = offset + MAX_EVENTS_PER_PASS
+    return publish_all(with_event[offset:end]), end if end < len(with_event) else 0

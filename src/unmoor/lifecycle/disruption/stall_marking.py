@@ -1,0 +1,46 @@
+"""Marks a command as stalled when its drain makes no progress, and removes the mark when it does.
+
+The mark changes nothing about the drain itself: it only lets other commands start. It is stored in
+the status and survives a restart. The timer before it is in memory, and starts again.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from unmoor.lifecycle.disruption import events
+from unmoor.lifecycle.disruption.phases import Memory
+from unmoor.lifecycle.effects import Patch, patch_if_unchanged
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.disruption import Disruption, Stall
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import stall
+
+
+def reconcile(view: View, command: Disruption, memory: Memory, moment: Moment) -> Step[Memory]:
+    """Track the progress of a command whose nodes are draining."""
+    remaining, marked = stall.count_remaining(view, command, moment), command.status.stalled
+    # Only a new low is progress, since pods that tolerate the cordon can come and go forever.
+    if memory.fewest_remaining is None or remaining < memory.fewest_remaining:
+        memory = msgspec.structs.replace(
+            memory, fewest_remaining=remaining, progressed_at=moment.mono
+        )
+    if marked is not None and remaining < marked.remaining:
+        return Step(effects=(_patch(command, None, "the drain continues"),), memory=memory)
+    due_at = memory.progressed_at + view.settings.timing.drain_stall_timeout_s
+    if marked is None and moment.mono < due_at:
+        return Step(memory=memory, wake_at=due_at)
+    found = msgspec.structs.replace(
+        stall.diagnose(view, command, moment),
+        since=marked.since if marked else moment.wall,
+        remaining=marked.remaining if marked else memory.fewest_remaining,
+    )
+    if marked is not None and (marked.reason, marked.blocker) == (found.reason, found.blocker):
+        return join(Step(memory=memory), report_step(events.stalled_verdict(command, marked)))
+    return Step(effects=(_patch(command, found, f"stalled: {found.message}"),), memory=memory)
+
+
+def _patch(command: Disruption, stalled: Stall | None, cause: str) -> Patch:
+    body = {"status": {"stalled": msgspec.to_builtins(stalled)}}
+    return patch_if_unchanged(command, body, subresource="status", cause=cause)

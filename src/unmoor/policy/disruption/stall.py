@@ -1,0 +1,81 @@
+"""Measures the progress of a command's drain, and finds what blocks one that makes none."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import Disruption, Stall, StallReason
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy import pods
+from unmoor.policy.termination import drain
+
+_Blocker = tuple[StallReason, str, str]
+"""The reason, the name of the blocking object and a message."""
+
+
+def list_remaining_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
+    pairs = ((view.node(recorded.name), recorded) for recorded in command.nodes)
+    return tuple(node for node, recorded in pairs if node is not None and node.uid == recorded.uid)
+
+
+def count_remaining(view: View, command: Disruption, moment: Moment) -> int:
+    """Count the nodes to remove and the pods to evict. A drain progresses when this falls."""
+    timeouts = pods.get_stuck_timeouts(view)
+    return sum(
+        1 + len(pods.filter_evictable(view.pods_on(node.name), moment, timeouts))
+        for node in list_remaining_nodes(view, command)
+    )
+
+
+def list_awaited_pods(view: View, command: Disruption, moment: Moment) -> list[Pod]:
+    """Return the pods that the drain waits for now, without those of later tiers."""
+    timeouts, awaited = pods.get_stuck_timeouts(view), list[Pod]()
+    for node in list_remaining_nodes(view, command):
+        waiting = pods.filter_awaited(view.pods_on(node.name), moment, timeouts)
+        tier = min(map(drain.get_tier, waiting), default=0)
+        awaited += [pod for pod in waiting if drain.get_tier(pod) == tier]
+    return awaited
+
+
+def diagnose(view: View, command: Disruption, moment: Moment) -> Stall:
+    """Return the most specific blocker of a command that still has nodes."""
+    awaited = list_awaited_pods(view, command, moment)
+    blockers = [_explain_pod(view, pod) for pod in awaited]
+    blockers += [b for n in list_remaining_nodes(view, command) for b in _explain_node(view, n)]
+    order = list(StallReason)
+    reason, name, message = min(blockers, key=lambda blocker: (order.index(blocker[0]), blocker[1]))
+    remaining = count_remaining(view, command, moment)
+    return Stall(reason=reason, blocker=name, message=message, remaining=remaining)
+
+
+def _explain_pod(view: View, pod: Pod) -> _Blocker:
+    name = "/".join(pod.key)
+    if pod.is_deleting:
+        message = f"pod {name} is still terminating; its grace period is {pod.grace_s}s"
+        return StallReason.TERMINATING_POD, name, message
+    pdbs = drain.get_pdbs(view, pod)
+    if drain.is_blocked_by_pdbs(pod, pdbs):
+        return StallReason.PDB, "/".join(pdbs[0].key), drain.describe_pdb_block(pod, pdbs)
+    eviction = view.observation(QueryKind.EVICTION, pod.uid)
+    if eviction is not None and eviction.problem is not None:
+        message = f"the eviction of pod {name} fails: {truncate_text(eviction.problem.message)}"
+        return StallReason.EVICTION_REJECTED, name, message
+    message = f"pod {name} is not evicted yet; see unmoor explain node/{pod.node_name}"
+    return StallReason.POD, name, message
+
+
+def _explain_node(view: View, node: Node) -> Iterator[_Blocker]:
+    for key, problem in view.unreadable_pods_on(node.name):
+        yield StallReason.POD, "/".join(key), pods.describe_unreadable(key, problem)
+    finalizers = node.metadata.finalizers
+    if finalizers and node.is_deleting and names.TERMINATION_FINALIZER not in finalizers:
+        message = f"node {node.name} is kept by the finalizer {finalizers[0]}; check its controller"
+        yield StallReason.FINALIZER, finalizers[0], message
+    message = f"node {node.name} is drained but not gone; see unmoor explain node/{node.name}"
+    yield StallReason.NODE, node.name, message

@@ -1,0 +1,134 @@
+"""Invariants for commands that run at the same time: their number, workloads and capacity.
+
+They read raw objects and share no code with the policy that they check. Each is checked when a
+Disruption is created, against the other commands that its creator must have seen.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from math import inf
+
+from unmoor.model import quantity
+from unmoor.model.core.meta import JSON
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.invariants.command_history import CommandHistory, command_phase
+from unmoor.sim.invariants.ground_truth import (
+    TERMINAL_POD_PHASES,
+    get_status,
+    is_active,
+    is_deleting,
+    name_of,
+    uid_of,
+)
+
+
+class _ConcurrencyInvariant:
+    def __init__(self, history: CommandHistory) -> None:
+        self._history = history
+        self._truth = history.truth
+        self._stalled_until: dict[str, float] = {}
+        """By command UID: when its mark as stalled was last removed."""
+
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        command, staleness_s = entry.obj, self._history.tolerances.staleness_s
+        if command.get("kind") != "Disruption" or entry.type != "ADDED":
+            return
+        others = [
+            other
+            for other in self._truth.all("Disruption")
+            if uid_of(other) != uid_of(command)
+            and is_active(other)
+            and not get_status(other).get("stalled")
+            and self._stalled_until.get(uid_of(other), -inf) < self._truth.time_s() - staleness_s
+            and not self._truth.is_unseen_command(other, writer, staleness_s)
+        ]
+        if others:
+            yield from self._check_new(command, others)
+
+    def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
+        raise NotImplementedError
+
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        del writer
+        if entry.obj.get("kind") == "Disruption" and get_status(entry.old).get("stalled"):
+            self._stalled_until[uid_of(entry.obj)] = self._truth.time_s()
+
+
+class CommandLimitInvariant(_ConcurrencyInvariant):
+    """No more commands are active than ``unmoor.maxConcurrentCommands`` allows, not counting
+    stalled ones. Without that setting, only one at a time disrupts Provisioners' nodes.
+    """
+
+    name = "one-command-at-a-time"
+
+    def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
+        self._history.coverage["commands concurrent"] += 1
+        limit = self._history.tolerances.max_concurrent_commands
+        if limit is None:
+            limit = 1
+            others = [other for other in others if not other["spec"].get("concurrent")]
+            others = others if self._has_provisioner_node(command) else []
+        if len(others) >= limit:
+            yield f"command {name_of(others[0])} is still active, and the limit is {limit}"
+
+    def _has_provisioner_node(self, command: JSON) -> bool:
+        nodes = (self._truth.get("Node", node["name"]) for node in command["spec"]["nodes"])
+        pools = (self._truth.provisioner_for(node) for node in nodes if node is not None)
+        return any(pool is not None and pool["kind"] == "Provisioner" for pool in pools)
+
+
+class ReservationInvariant(_ConcurrencyInvariant):
+    """A command leaves alone the workloads that others move, and the capacity planned for them."""
+
+    name = "no-capacity-is-promised-twice"
+
+    def _check_new(self, command: JSON, others: list[JSON]) -> Iterator[str]:
+        moved = {owner["uid"] for other in others for owner in other["spec"].get("moved") or ()}
+        for owner in command["spec"].get("moved") or ():
+            if owner["uid"] in moved:
+                yield f"another command is still moving {owner['kind']} {owner['name']}"
+        launching = [other for other in others if command_phase(other) == "Launching"]
+        targets = {target for other in launching for target in other["spec"].get("moves") or ()}
+        for node in command["spec"]["nodes"]:
+            if f"node/{node['name']}" in targets:
+                yield f"another command is about to move pods to node {node['name']}"
+        for target in sorted(targets.intersection(command["spec"].get("moves") or ())):
+            node = self._truth.get("Node", target.removeprefix("node/"))
+            if node is not None:
+                yield from self._check_node(node, command, launching)
+
+    def _check_node(self, node: JSON, command: JSON, others: list[JSON]) -> Iterator[str]:
+        """Reservations that no longer fit by themselves are exempt: their pods go elsewhere."""
+        cutoff_s = self._history.knowledge_cutoff_s(command)
+        bound = [
+            pod
+            for pod in self._truth.pods_on(name_of(node))
+            if get_status(pod).get("phase") not in TERMINAL_POD_PHASES
+        ]
+        known = [pod for pod in bound if self._truth.bound_at.get(uid_of(pod), inf) < cutoff_s]
+        reserved = [pod for other in others for pod in self._list_planned(other, node)]
+        planned = list(self._list_planned(command, node))
+        for resource in ("cpu", "memory"):
+            allocatable = quantity.parse(get_status(node)["allocatable"][resource])
+            fits = _sum_requests([*bound, *reserved], resource) <= allocatable
+            if fits and _sum_requests([*known, *reserved, *planned], resource) > allocatable:
+                yield f"the {resource} of node {name_of(node)} is reserved for another command"
+
+    def _list_planned(self, command: JSON, target: JSON) -> Iterator[JSON]:
+        left_out = get_status(command).get("leftOut") or {}
+        sources = {node["name"] for node in command["spec"]["nodes"]}.difference(left_out)
+        for key in (command["spec"].get("moves") or {}).get(f"node/{name_of(target)}", ()):
+            namespace, _, name = key.partition("/")
+            pod = self._truth.get("Pod", name, namespace)
+            if pod is not None and pod["spec"].get("nodeName") in sources and not is_deleting(pod):
+                yield pod
+
+
+def _sum_requests(pods: Iterable[JSON], resource: str) -> int:
+    """Simulated users' pods have no init containers or overhead."""
+    containers = (container for pod in pods for container in pod["spec"]["containers"])
+    requests = (
+        (container.get("resources") or {}).get("requests") or {} for container in containers
+    )
+    return sum(quantity.parse(amounts.get(resource, 0)) for amounts in requests)
