@@ -6,7 +6,7 @@ The `aws` fixture checks the other direction in every test.
 import pytest
 
 from tests.support.aws import events, policy
-from tests.support.aws.account import Account, launch_request
+from tests.support.aws.account import Account, ec2_node_class, launch_request
 from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.aws.launch_templates import UNUSED_TTL_S
 
@@ -17,8 +17,12 @@ async def test_every_allowed_action_is_called_in_the_life_of_a_node(aws, aws_cli
     url = sqs.create_queue(QueueName="shop")["QueueUrl"]
     sqs.send_message(QueueUrl=url, MessageBody=events.rebalance("i-1"))
 
-    async with Account(aws).connect() as cloud:
-        instance = await cloud.create(launch_request(types=["m5.large"]))
+    account = Account(aws)
+    account.add_role("node")
+
+    async with account.connect() as cloud:
+        request = launch_request(types=["m5.large"], node_class=ec2_node_class(role="node"))
+        instance = await cloud.create(request)
         await interruptions.scheduled()
         (notice,) = await interruptions.receive("shop", wait_s=1, visibility_s=20)
         await cloud.terminate(instance.provider_id)

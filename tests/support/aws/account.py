@@ -2,15 +2,18 @@
 
 from contextlib import asynccontextmanager
 
+import msgspec
 from msgspec.structs import replace
 
 from tests.support.aws.fake import ACCOUNT, ZONES
+from tests.support.model import v1_manifests
 from unmoor.cloud import plugins
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.config.settings import AWSSettings, Settings
 from unmoor.model.karpenter.discovery import SelectorTerms
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.ec2_node_class import NodeClass as CoreClass
+from unmoor.model.karpenter.node_class import NodeClass, from_node_class
 
 CLUSTER = "shop"
 VERSION = "1.32"
@@ -60,6 +63,14 @@ class Account:
             for parameter in parameters:
                 self.images[parameter] = self.aws.add_image("eks-node", architecture)
 
+    def add_role(self, name, *profiles):
+        """Create an IAM role and instance profiles that hold it."""
+        iam = self.aws.boto("iam")
+        iam.create_role(RoleName=name, AssumeRolePolicyDocument="{}")
+        for profile in profiles:
+            iam.create_instance_profile(InstanceProfileName=profile)
+            iam.add_role_to_instance_profile(InstanceProfileName=profile, RoleName=name)
+
     @asynccontextmanager
     async def connect(self, **context):
         """Start a provider with empty caches, as a restarted controller does."""
@@ -85,6 +96,15 @@ class Account:
 def node_class(family="AL2023", **fields):
     selectors = SelectorTerms(family=family, subnets=SELECTOR, security_groups=SELECTOR)
     return NodeClass(**{"name": "default", "ami_family": family, "selectors": selectors, **fields})
+
+
+def ec2_node_class(status=None, **spec):
+    """Return the launch settings of an EC2NodeClass that selects this account's resources."""
+    terms = [{"tags": SELECTOR}]
+    identity = {} if "role" in spec else {"role": None, "instanceProfile": "nodes"}
+    spec = {"subnetSelectorTerms": terms, "securityGroupSelectorTerms": terms} | identity | spec
+    manifest = v1_manifests.ec2_node_class(**spec) | {"status": status or {}}
+    return from_node_class(msgspec.convert(manifest, CoreClass))
 
 
 def launch_request(attempt="uid-1", *, types=(), capacity_types=(names.ON_DEMAND,), **fields):

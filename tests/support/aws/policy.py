@@ -151,7 +151,11 @@ def find_denial(call):
 
 @cache
 def _stack_with_role(cluster):
-    return Stack(cluster, AssumeRoleArn=f"arn:aws:iam::{ACCOUNT}:role/any")
+    return Stack(
+        cluster,
+        AssumeRoleArn=f"arn:aws:iam::{ACCOUNT}:role/any",
+        ImageParameterArns=f"arn:aws:ssm:{REGION}::parameter/images/*",
+    )
 
 
 def _requests(action, params, created):
@@ -164,5 +168,9 @@ def _requests(action, params, created):
         yield "ec2:CreateTags", ec2_arn(kind), {"ec2:CreateAction": action.removeprefix("ec2:")}
     if action == "ec2:CreateTags":
         yield action, ec2_arn("instance"), {}
+    if action == "iam:CreateInstanceProfile":
+        path = re.sub(r"^/unmoor/[^/]+/", "/unmoor/any/", params["Path"])
+        name = params["InstanceProfileName"]
+        yield action, f"arn:aws:iam::{ACCOUNT}:instance-profile{path}{name}", {}
     if action == "ssm:GetParameter":
         yield action, f"arn:aws:ssm:{REGION}::parameter{params['Name']}", {}

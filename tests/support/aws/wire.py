@@ -8,7 +8,7 @@ from xml.sax.saxutils import escape
 
 import botocore.session
 
-QUERY_SERVICES = {"ec2", "sts"}
+QUERY_SERVICES = {"ec2", "iam", "sts"}
 SCALARS = {"integer": int, "long": int, "double": float, "boolean": lambda text: text == "true"}
 
 
@@ -80,7 +80,7 @@ def encode_error(service, code, message):
     if service not in QUERY_SERVICES:
         return json.dumps({"__type": code, "message": message}).encode()
     error = f"<Error><Code>{code}</Code><Message>{escape(message)}</Message></Error>"
-    if service == "sts":
+    if service != "ec2":
         return f"<ErrorResponse>{error}</ErrorResponse>".encode()
     return f"<Response><Errors>{error}</Errors></Response>".encode()
 

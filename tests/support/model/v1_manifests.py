@@ -128,7 +128,6 @@ COMPLETE = [
         placementGroupSelector={"name": "a"},
         connectionTracking={"udpTimeout": 30},
         cpuOptions={"nestedVirtualization": "enabled"},
-        fieldOfALaterVersion={"a": 1},
     )
     | {
         "status": {

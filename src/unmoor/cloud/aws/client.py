@@ -107,9 +107,10 @@ class AwsClient:
         while True:
             page = await self.call(action, region=region, **parameters)
             items += page.get(key, ())
-            if not page.get("NextToken"):
+            token = "Marker" if action.startswith("iam:") else "NextToken"
+            if not page.get(token):
                 return items
-            parameters["NextToken"] = page["NextToken"]
+            parameters[token] = page[token]
 
     async def _wait_for_rate_limit(self, operation: str) -> None:
         if operation not in self._buckets:

@@ -1,18 +1,21 @@
-"""Resolves a node template's selectors to subnets, security groups and images, with a cache."""
+"""Resolves a node class's subnets, security groups, images and instance profiles, with a cache."""
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Hashable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeAlias
 
-from unmoor.cloud.aws import filters, images
+import msgspec
+
+from unmoor.cloud.aws import filters, images, instance_profiles
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.karpenter.node_template import AMI, SecurityGroup, Subnet
 from unmoor.model.moment import HOUR
@@ -22,6 +25,7 @@ UNUSED_ENTRY_TTL_S = 24 * HOUR
 LAUNCH_RETRY_S = 10.0
 """After a failed refresh, launches use the last good result this long without another attempt."""
 
+_Terms: TypeAlias = Sequence[Mapping[str, str]]
 _Fetch: TypeAlias = Callable[[], Awaitable[tuple[Any, ...]]]
 
 
@@ -88,25 +92,28 @@ class Discovery:
         self._full_until[subnet_id] = self._clock.now().after(avoid_s)
 
     async def _resolve(self, selectors: SelectorTerms, *, allow_stale: bool) -> Selection:
-        async def get(
-            lookup: Callable[[Any], Awaitable[tuple[Any, ...]]], query: str | Mapping[str, str]
-        ) -> tuple[Any, ...]:
+        async def get(lookup: Callable[[Any], Awaitable[tuple[Any, ...]]], query: Any) -> Any:
             if not query:
                 return ()  # Without a filter, EC2 would return everything in the account.
-            key = (lookup.__name__, query if isinstance(query, str) else frozenset(query.items()))
+            key = (lookup.__name__, msgspec.json.encode(query, order="sorted"))
             return await self._get(key, partial(lookup, query), allow_stale=allow_stale)
 
         if selectors.is_launch_template:
             amis = ()
         elif selectors.images:
-            amis = await get(self._find_selected_images, selectors.images)
+            query = (selectors.image_terms, selectors.reads_image_tags)
+            amis = await get(self._find_selected_images, query)
         else:
             images.check_family(selectors.family)
-            amis = await get(self._find_family_images, selectors.family)
+            amis = await get(self._find_family_images, (selectors.family, selectors.version))
+        groups = [term for term in selectors.security_group_terms if term]
+        default_profile, *role_profiles = await get(self._find_profiles, selectors.role) or ("",)
         return Selection(
-            subnets=await get(self._find_subnets, selectors.subnets),
-            security_groups=await get(self._find_security_groups, selectors.security_groups),
+            subnets=await get(self._find_subnets, [t for t in selectors.subnet_terms if t]),
+            security_groups=await get(self._find_security_groups, groups),
             images=amis,
+            role_profiles=tuple(role_profiles),
+            default_profile=default_profile,
         )
 
     async def _get(self, key: Hashable, fetch: _Fetch, *, allow_stale: bool) -> tuple[Any, ...]:
@@ -147,8 +154,12 @@ class Discovery:
     def _drop_unused(self, now: float) -> None:
         self._cache = {k: e for k, e in self._cache.items() if now < e.used_at + UNUSED_ENTRY_TTL_S}
 
-    async def _find_subnets(self, selector: Mapping[str, str]) -> tuple[Subnet, ...]:
-        items = await filters.describe(self._client, "subnet", selector)
+    async def _describe(self, resource_type: str, terms: _Terms) -> list[JSON]:
+        pages = [await filters.describe(self._client, resource_type, term) for term in terms]
+        return [item for page in pages for item in page]
+
+    async def _find_subnets(self, terms: _Terms) -> tuple[Subnet, ...]:
+        items = await self._describe("subnet", terms)
         free = {item["SubnetId"]: item.get("AvailableIpAddressCount", 0) for item in items}
         subnets = {
             Subnet(
@@ -161,14 +172,26 @@ class Discovery:
         self._free_addresses.update(free)
         return tuple(sorted(subnets, key=lambda subnet: (-free[subnet.id], subnet.id)))
 
-    async def _find_security_groups(self, selector: Mapping[str, str]) -> tuple[SecurityGroup, ...]:
-        items = await filters.describe(self._client, "security-group", selector)
+    async def _find_security_groups(self, terms: _Terms) -> tuple[SecurityGroup, ...]:
+        items = await self._describe("security-group", terms)
         groups = {item["GroupId"]: item.get("GroupName", "") for item in items}
         return tuple(SecurityGroup(id=key, name=name) for key, name in sorted(groups.items()))
 
-    async def _find_selected_images(self, selector: Mapping[str, str]) -> tuple[AMI, ...]:
-        return await images.find_by_selector(self._client, selector, self._clock.now().wall)
+    async def _find_selected_images(self, query: tuple[_Terms, bool]) -> tuple[AMI, ...]:
+        (terms, reads_tags), now = query, self._clock.now().wall
+        return await images.find_by_selectors(self._client, terms, now, reads_tags=reads_tags)
 
-    async def _find_family_images(self, family: str) -> tuple[AMI, ...]:
-        cluster = await self._cluster_info()
-        return await images.find_by_family(self._client, family, cluster.version)
+    async def _find_family_images(self, query: tuple[str, str]) -> tuple[AMI, ...]:
+        (family, release), cluster = query, await self._cluster_info()
+        return await images.find_by_family(self._client, family, cluster.version, release)
+
+    async def _find_profiles(self, role: str) -> tuple[str, ...]:
+        """Return the role's default profile, then its existing ones; () if it does not exist."""
+        existing = await instance_profiles.list_for_role(self._client, role)
+        if existing is None:
+            return ()
+        default = self._settings().aws.default_instance_profile
+        if default not in existing:
+            cluster = await self._cluster_info()
+            default = instance_profiles.build_name(self._client.region, cluster.name, role)
+        return default, *existing

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache
 from math import inf
 
 import msgspec
@@ -18,10 +17,12 @@ from unmoor.engine.scheduling.instance_selection import (
     is_exotic,
 )
 from unmoor.model import names, resources
+from unmoor.model.cloudprovider.node_model import resolve_kubelet
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, OfferingName
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2_node_class import EC2_NODE_CLASS
 from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.runtime.ports import CloudError
@@ -45,6 +46,7 @@ class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
     subnets: Mapping[str, Subnet]
     cluster: ClusterInfo
     aws: AWSSettings
+    instance_profile: str
     has_own_prices: bool = False
 
 
@@ -87,7 +89,7 @@ def _select(inputs: LaunchInputs) -> list[OfferingChoice]:
         raise CloudError(
             "invalid",
             f"no instance type meets the requirements, fits {requests or 'a node'} "
-            f"and has an image and a subnet in awsnodetemplate/{request.node_class.name}; "
+            f"and has an image and a subnet in {request.node_class.subject}; "
             "widen the requirements or the selectors",
         )
     avoided = frozenset(request.avoid)
@@ -122,8 +124,10 @@ def _build(inputs: LaunchInputs, choices: Sequence[OfferingChoice]) -> FleetRequ
         overrides[option.name] = override
         by_template.setdefault(name, []).append(override)
     own_tags = {tags.MACHINE: request.machine, tags.LAUNCH_TOKEN: request.token}
+    if request.node_class.kind == EC2_NODE_CLASS:
+        own_tags[names.NODE_CLAIM_TAG] = request.machine
     instance_tags = {"Name": request.machine} | _shared_tags(inputs) | own_tags
-    _check_tags(instance_tags, request.node_class.name)
+    _check_tags(instance_tags, request.node_class.subject)
     parameters = {
         "Type": "instant",
         "LaunchTemplateConfigs": [
@@ -173,36 +177,38 @@ def _with_templates(
     shared = _shared_settings(inputs)
     images = [(Requirements.from_api(ami.requirements), ami.id) for ami in inputs.selection.images]
 
-    @cache
-    def build(image: str, max_pods: int) -> tuple[str, LaunchTemplate]:
-        text = user_data.render(
-            node_class,
-            inputs.cluster,
-            labels=request.labels | {names.CAPACITY_TYPE: capacity_type},
-            taints=request.taints,
-            max_pods=max_pods,
-        )
-        template = launch_templates.build(shared, image, text, capacity_type)
-        return template.name, template
-
+    built: dict[bytes, tuple[str, LaunchTemplate]] = {}
     for option in choices:
         labels = request.labels | option.type.labels
-        if image := next((ami for requirements, ami in images if requirements.allows(labels)), ""):
-            yield option, *build(image, option.type.capacity[resources.PODS])
+        image = next((ami for requirements, ami in images if requirements.allows(labels)), "")
+        if not image:
+            continue
+        kubelet = resolve_kubelet(option.type, node_class, inputs.aws)
+        max_pods = option.type.capacity[resources.PODS]
+        if (key := msgspec.json.encode((image, kubelet, max_pods))) not in built:
+            text = user_data.render(
+                msgspec.structs.replace(node_class, kubelet=kubelet),
+                inputs.cluster,
+                labels=request.labels | {names.CAPACITY_TYPE: capacity_type},
+                taints=request.taints,
+                max_pods=max_pods,
+            )
+            template = launch_templates.build(shared, image, text, capacity_type)
+            built[key] = template.name, template
+        yield option, *built[key]
 
 
 def _shared_settings(inputs: LaunchInputs) -> SharedSettings:
     node_class = inputs.request.node_class
-    instance_profile = node_class.instance_profile or inputs.aws.default_instance_profile
-    if not instance_profile:
+    if not inputs.instance_profile:
         raise CloudError(
             "invalid",
-            f"awsnodetemplate/{node_class.name}: spec.instanceProfile is not set; set it, or set "
+            f"{node_class.subject}: spec.instanceProfile is not set; set it, or set "
             "aws.defaultInstanceProfile",
         )
     return SharedSettings(
         node_class=node_class,
-        instance_profile=instance_profile,
+        instance_profile=inputs.instance_profile,
         security_groups=[group.id for group in inputs.selection.security_groups],
         tags=_shared_tags(inputs),
         is_ipv6=inputs.cluster.is_ipv6,
@@ -213,11 +219,16 @@ def _shared_tags(inputs: LaunchInputs) -> dict[str, str]:
     """Later sources take precedence, so a user's tag never replaces an ownership tag."""
     request = inputs.request
     user_tags = inputs.aws.tags | request.node_class.tags
-    return user_tags | request.tags | tags.ownership(request.cluster)
+    owner_tags = request.tags | tags.ownership(request.cluster)
+    if request.node_class.kind == EC2_NODE_CLASS:
+        # Karpenter needs these to recognize the instance if the cluster is handed back to it.
+        owner_tags[names.EC2_NODE_CLASS] = request.node_class.name
+        owner_tags[names.EKS_CLUSTER_TAG] = request.cluster
+    return user_tags | owner_tags
 
 
 def _check_tags(instance_tags: Mapping[str, str], node_class: str) -> None:
-    location = f"awsnodetemplate/{node_class}: spec.tags, or aws.tags"
+    location = f"{node_class}: spec.tags, or aws.tags"
     if len(instance_tags) > MAX_TAGS:
         excess = len(instance_tags) - MAX_TAGS
         problem = f"an instance would have {len(instance_tags)} tags, and EC2 allows {MAX_TAGS}"

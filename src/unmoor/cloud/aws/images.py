@@ -1,8 +1,8 @@
-"""Finds the images of an AMI family through SSM, and those of an amiSelector through EC2."""
+"""Finds the images of an AMI family through SSM, and those of selectors through EC2."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
 from unmoor.cloud.aws import filters, tags
@@ -11,12 +11,11 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.cloud.catalog.ec2_specs import ARCHITECTURES
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter.discovery import LATEST, NAME_KEY, OWNERS_KEY, SSM_KEY
 from unmoor.model.karpenter.node_template import AMI
 from unmoor.model.requirement import DOES_NOT_EXIST, EXISTS, IN, NodeSelectorRequirement
 from unmoor.runtime.ports import CloudError
 
-NAME_KEY = "aws::name"
-OWNERS_KEY = "aws::owners"
 DEFAULT_OWNERS = "self,amazon"
 """Restricts a search by name, because any account can publish an image under any name."""
 
@@ -61,6 +60,7 @@ FAMILY_PARAMETERS: Mapping[str, tuple[tuple[str, str, str], ...]] = {
     ),
     "Windows2019": (("amd64", "any", _WINDOWS % "2019"),),
     "Windows2022": (("amd64", "any", _WINDOWS % "2022"),),
+    "Windows2025": (("amd64", "any", _WINDOWS % "2025"),),
 }
 """Architecture, variant and SSM parameter. A family's variants do not overlap, so an instance type
 whose variant is missing gets no image instead of another variant's."""
@@ -75,8 +75,10 @@ def check_family(family: str) -> None:
         )
 
 
-async def find_by_family(client: AwsClient, family: str, version: str) -> tuple[AMI, ...]:
-    """Return the recommended image of each variant that exists for a Kubernetes version."""
+async def find_by_family(
+    client: AwsClient, family: str, version: str, release: str = LATEST
+) -> tuple[AMI, ...]:
+    """Return the image of each variant that a release has for a Kubernetes version."""
     if not version:
         raise CloudError(
             "failed",
@@ -86,9 +88,10 @@ async def find_by_family(client: AwsClient, family: str, version: str) -> tuple[
     variants = FAMILY_PARAMETERS[family]
     image_ids: dict[str, str] = {}
     for parameter in dict.fromkeys(parameter for _, _, parameter in variants):
-        if image_id := await _get_parameter(client, parameter.format(version=version)):
+        name = _pin_release(parameter.format(version=version), version, release)
+        if image_id := await _get_parameter(client, name):
             image_ids[parameter] = image_id
-    if not image_ids and family == "AL2":
+    if not image_ids and family == "AL2" and release == LATEST:
         raise CloudError(
             "invalid",
             f"spec.amiFamily AL2 (the default) has no images for Kubernetes {version}, "
@@ -109,8 +112,22 @@ async def find_by_family(client: AwsClient, family: str, version: str) -> tuple[
     )
 
 
-async def find_by_selector(
-    client: AwsClient, selector: Mapping[str, str], now: datetime
+def _pin_release(parameter: str, version: str, release: str) -> str:
+    """Return the name of a release's SSM parameter, given that of the latest release."""
+    if release == LATEST:
+        return parameter
+    if "/bottlerocket/" in parameter:
+        return parameter.replace("/latest/", f"/{release.removeprefix('v')}/")
+    variant = parameter.partition("/amazon-linux-")[2].partition("/recommended/")[0]
+    if variant.startswith("2023/"):
+        image = f"node-al{variant.replace('/', '-')}"
+    else:
+        image = f"{variant.removeprefix('2')}-node".removeprefix("-")
+    return parameter.replace("/recommended/", f"/amazon-eks-{image}-{version}-{release}/")
+
+
+async def find_by_selectors(
+    client: AwsClient, selectors: Sequence[Mapping[str, str]], now: datetime, *, reads_tags: bool
 ) -> tuple[AMI, ...]:
     """Return the best image for each set of requirements: not deprecated first, then newest."""
 
@@ -120,9 +137,10 @@ async def find_by_selector(
         return is_current, image.get("CreationDate", ""), image.get("Name", ""), image["ImageId"]
 
     best: dict[tuple[NodeSelectorRequirement, ...], AMI] = {}
-    for image in sorted(await _describe(client, selector), key=rank, reverse=True):
+    found = [image for selector in selectors for image in await _describe(client, selector)]
+    for image in sorted(found, key=rank, reverse=True):
         if image.get("Architecture") in ARCHITECTURES:
-            reqs = tuple(_read_requirements(image))
+            reqs = tuple(_read_requirements(image if reads_tags else image | {"Tags": ()}))
             best.setdefault(
                 reqs, AMI(id=image["ImageId"], name=image.get("Name", ""), requirements=reqs)
             )
@@ -141,15 +159,17 @@ async def _get_parameter(client: AwsClient, name: str) -> str:
 
 async def _describe(client: AwsClient, selector: Mapping[str, str]) -> list[JSON]:
     ids_and_tags = dict(selector)
-    name = ids_and_tags.pop(NAME_KEY, None)
+    if parameter := ids_and_tags.pop(SSM_KEY, ""):
+        image_id = await _get_parameter(client, parameter)
+        if not image_id.startswith("ami-"):
+            return []
+        ids_and_tags["aws::ids"] = image_id
     # Tags are private to an account, so a search by tags needs no default owners.
-    owners = ids_and_tags.pop(OWNERS_KEY, "") or ("" if name is None else DEFAULT_OWNERS)
-    extra_filters = [{"Name": "state", "Values": ["available"]}]
-    if name is not None:
-        extra_filters.append({"Name": "name", "Values": [filters.to_pattern(name)]})
+    owners = ids_and_tags.pop(OWNERS_KEY, "") or (DEFAULT_OWNERS if NAME_KEY in selector else "")
+    available = {"Name": "state", "Values": ["available"]}
     parameters = {"Owners": filters.split_list(owners)} if owners else {}
     return await filters.describe(
-        client, "image", ids_and_tags, *extra_filters, IncludeDeprecated=True, **parameters
+        client, "image", ids_and_tags, available, IncludeDeprecated=True, **parameters
     )
 
 

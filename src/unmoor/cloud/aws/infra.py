@@ -15,6 +15,7 @@ CLUSTER_NAME_PATTERN = "[0-9A-Za-z][0-9A-Za-z_-]{0,99}"
 MESSAGE_RETENTION_S = 300
 
 _ROLE_ARN = "arn:aws[a-z-]*:iam::[0-9]{12}:role/[A-Za-z0-9_+=.@/-]+"
+_PARAMETER_ARN = "arn:aws[a-z-]*:ssm:[a-z0-9-]+:[0-9]*:parameter/[A-Za-z0-9_.*/-]+"
 _KUBERNETES_NAME = "[a-z0-9]([a-z0-9.-]*[a-z0-9])?"
 _RULES = {
     "SpotInterruptionRule": ("aws.ec2", "EC2 Spot Instance Interruption Warning"),
@@ -51,6 +52,9 @@ def build_template(cluster_name: str = "") -> JSON:
             "UsesPodIdentity": {"Fn::Equals": [{"Ref": "OidcProvider"}, ""]},
             "HasWindowsNodes": {"Fn::Equals": [{"Ref": "WindowsNodes"}, "true"]},
             "HasExtraNodeRoles": {"Fn::Not": [{"Fn::Equals": [{"Ref": "ExtraNodeRoleArns"}, ""]}]},
+            "HasImageParameters": {
+                "Fn::Not": [{"Fn::Equals": [{"Ref": "ImageParameterArns"}, ""]}]
+            },
             "AssumesRole": {"Fn::Not": [{"Fn::Equals": [{"Ref": "AssumeRoleArn"}, ""]}]},
         },
         "Resources": {
@@ -83,6 +87,10 @@ def _parameters(cluster_name: str) -> JSON:
         "ExtraNodeRoleArns": _parameter(
             "The roles of other instance profiles that nodes use, separated by commas.",
             f"({_ROLE_ARN}(,{_ROLE_ARN})*)?",
+        ),
+        "ImageParameterArns": _parameter(
+            "The SSM parameters that amiSelectorTerms name, separated by commas.",
+            f"({_PARAMETER_ARN}(,{_PARAMETER_ARN})*)?",
         ),
         "AssumeRoleArn": _parameter(
             "The role of the setting aws.assumeRoleARN. Attach ControllerPolicyArns to it.",

@@ -9,6 +9,8 @@ from unmoor.cloud.aws import tags
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 
+PROFILE_PATH_PREFIX = "/unmoor/"
+"""The instance profiles that the controller creates are under this path and the cluster's name."""
 _CLUSTER = {"Ref": "ClusterName"}
 _LAUNCH = ("ec2:CreateFleet", "ec2:RunInstances")
 """EC2 authorizes each instance of a fleet as a RunInstances call."""
@@ -62,6 +64,7 @@ def build_controller_policy() -> JSON:
     return make_document(
         *_read_statements(),
         *_launch_statements(),
+        *_instance_profile_statements(),
         _allow(
             "RemoveOwned",
             ["ec2:DeleteLaunchTemplate", "ec2:TerminateInstances"],
@@ -74,17 +77,23 @@ def build_controller_policy() -> JSON:
 
 
 def build_adoption_policy() -> JSON:
-    """Allow terminating instances that Karpenter v0.30 launched for the cluster.
+    """Allow terminating instances that Karpenter launched for the cluster.
 
-    Instances of managed node groups have the cluster tag too, but no provisioner tag.
+    Instances of managed node groups have the cluster tag too, but no pool tag.
     """
     return make_text_document(
-        _allow(
-            "TerminateAdoptedInstances",
-            ["ec2:TerminateInstances"],
-            _ec2_arn("instance"),
-            StringEquals={"aws:ResourceTag/kubernetes.io/cluster/${ClusterName}": "owned"},
-            StringLike={f"aws:ResourceTag/{names.PROVISIONER_NAME}": "*"},
+        *(
+            _allow(
+                sid,
+                ["ec2:TerminateInstances"],
+                _ec2_arn("instance"),
+                StringEquals={"aws:ResourceTag/kubernetes.io/cluster/${ClusterName}": "owned"},
+                StringLike={f"aws:ResourceTag/{pool_tag}": "*"},
+            )
+            for sid, pool_tag in (
+                ("TerminateAdoptedInstances", names.PROVISIONER_NAME),
+                ("TerminateAdoptedV1Instances", names.NODE_POOL),
+            )
         )
     )
 
@@ -94,12 +103,17 @@ def _read_statements() -> list[JSON]:
         {"Fn::Sub": f"arn:${{AWS::Partition}}:ssm:${{AWS::Region}}::parameter/aws/service/{path}/*"}
         for path in _IMAGE_PARAMETERS
     ]
+    extra_parameters = {"Fn::Split": [",", {"Ref": "ImageParameterArns"}]}
     in_region = {"aws:RequestedRegion": {"Ref": "AWS::Region"}}
     return [
         _allow("DescribeEC2", _DESCRIBE, "*", StringEquals=in_region),
         # The Price List API is served from other regions.
         _allow("ReadPrices", ["pricing:GetProducts"], "*"),
         _allow("ReadImageParameters", ["ssm:GetParameter"], parameters),
+        only_if(
+            "HasImageParameters",
+            _allow("ReadOwnImageParameters", ["ssm:GetParameter"], extra_parameters),
+        ),
         _allow("DescribeCluster", ["eks:DescribeCluster"], CLUSTER_ARN),
     ]
 
@@ -134,6 +148,20 @@ def _launch_statements() -> list[JSON]:
         only_if(
             "HasExtraNodeRoles",
             _allow("PassExtraNodeRoles", ["iam:PassRole"], extra_roles, StringEquals=to_ec2),
+        ),
+    ]
+
+
+def _instance_profile_statements() -> list[JSON]:
+    """Adding a role to a profile also needs iam:PassRole, so only node roles can be added."""
+    iam = "arn:${AWS::Partition}:iam::${AWS::AccountId}"
+    own_profiles = f"{iam}:instance-profile{PROFILE_PATH_PREFIX}${{ClusterName}}/*"
+    return [
+        _allow("ListProfiles", ["iam:ListInstanceProfilesForRole"], {"Fn::Sub": f"{iam}:role/*"}),
+        _allow(
+            "CreateProfiles",
+            ["iam:AddRoleToInstanceProfile", "iam:CreateInstanceProfile"],
+            {"Fn::Sub": own_profiles},
         ),
     ]
 

@@ -16,6 +16,7 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names, quantity
 from unmoor.model.cloudprovider.ec2_capacity import GIB, get_family
 from unmoor.model.core.meta import JSON, without_nulls
+from unmoor.model.karpenter.ec2_node_class import Volume
 from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.model.moment import MINUTE
@@ -51,7 +52,12 @@ class SharedSettings(msgspec.Struct, frozen=True, kw_only=True):
 
 def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str) -> LaunchTemplate:
     node_class, metadata = shared.node_class, shared.node_class.metadata_options
-    interface = {"DeviceIndex": 0, "Groups": list(shared.security_groups)}
+    interface = {
+        "DeviceIndex": 0,
+        "Groups": list(shared.security_groups),
+        "AssociatePublicIpAddress": node_class.associate_public_ip_address,
+        "Ipv6PrefixCount" if shared.is_ipv6 else "Ipv4PrefixCount": node_class.ip_prefix_count,
+    }
     tagged = ["network-interface"] + ["spot-instances-request"] * (capacity_type == names.SPOT)
     data = {
         "ImageId": image,
@@ -99,6 +105,9 @@ def _block_device(mapping: BlockDeviceMapping) -> JSON:
             "KmsKeyId": ebs.kms_key_id,
             "SnapshotId": ebs.snapshot_id,
             "Throughput": ebs.throughput,
+            "VolumeInitializationRate": ebs.volume_initialization_rate
+            if isinstance(ebs, Volume)
+            else None,
             "VolumeSize": size and -(-quantity.parse(size) // (GIB * quantity.NANO)),
             "VolumeType": ebs.volume_type,
         },

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 import structlog
 
 from unmoor.cloud import offering_selection
-from unmoor.cloud.aws import fleet, instances, launch_templates
+from unmoor.cloud.aws import fleet, instance_profiles, instances, launch_templates
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo, ClusterInfoProvider
 from unmoor.cloud.aws.discovery import Discovery
@@ -142,9 +142,16 @@ class AwsCloud:
         if fields := find_empty_selectors(selectors, selection):
             raise CloudError(
                 "invalid",
-                f"awsnodetemplate/{node_class.name}: {', '.join(fields)} matches nothing; "
+                f"{node_class.subject}: {', '.join(fields)} matches nothing; "
                 "correct the selector, or tag the resources",
             )
+        profile = node_class.instance_profile
+        if selectors.role:
+            profile = selection.choose_profile(profile)
+            if profile not in selection.role_profiles:
+                await instance_profiles.create(
+                    self._client, profile, selectors.role, request.cluster
+                )
         needs_cluster = not node_class.launch_template and node_class.ami_family != "Custom"
         settings, book = self._context.settings().aws, self._context.price_book
         types = await self.instance_types()
@@ -162,6 +169,7 @@ class AwsCloud:
             if needs_cluster
             else ClusterInfo(name=request.cluster),
             aws=settings,
+            instance_profile=profile or settings.default_instance_profile,
             has_own_prices=book is not None and bool(book.listed),
         )
         return tuple(fleet.plan_fleets(inputs))

@@ -30,6 +30,8 @@ def from_api(tags: Iterable[Mapping[str, str]]) -> dict[str, str]:
 
 
 def owning_clusters(tags: Mapping[str, str]) -> set[str]:
-    if MANAGED_BY in tags:
-        return {tags[MANAGED_BY]}
+    """Return the clusters in unmoor's tag, else in Karpenter v1's, else in Kubernetes' tags."""
+    for key in (MANAGED_BY, names.EKS_CLUSTER_TAG):
+        if key in tags:
+            return {tags[key]}
     return {key.removeprefix(CLUSTER_PREFIX) for key in tags if key.startswith(CLUSTER_PREFIX)}

@@ -2,9 +2,10 @@
 
 The ConfigMap ``kube-system/unmoor-sim-cloud`` lists them under ``images``, ``subnets`` and
 ``securityGroups``, one per line: the id, then ``key=value`` pairs. These are tags, except ``name``,
-``family`` and ``arch`` of an image, ``zone`` and ``zoneID`` of a subnet, and ``name`` of a group.
-Later images are newer. An empty list gets defaults that match every tag selector: a subnet per
-zone, one group, and an image per family.
+``family``, ``version``, ``ssmParameter`` and ``arch`` of an image, ``zone`` and ``zoneID`` of a
+subnet, and ``name`` of a group. Later images are newer. An empty list gets defaults that match
+every tag selector: a subnet per zone, one group, and an image per family and version. Every role
+exists and has an instance profile of the same name.
 """
 
 from __future__ import annotations
@@ -14,7 +15,14 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.karpenter.discovery import Selection, SelectorTerms
+from unmoor.model.karpenter.discovery import (
+    LATEST,
+    NAME_KEY,
+    OWNERS_KEY,
+    SSM_KEY,
+    Selection,
+    SelectorTerms,
+)
 from unmoor.model.karpenter.node_template import AMI, ID_FILTERS, SecurityGroup, Subnet
 from unmoor.model.requirement import IN, NodeSelectorRequirement
 
@@ -22,8 +30,8 @@ IMAGES = "images"
 SUBNETS = "subnets"
 SECURITY_GROUPS = "securityGroups"
 DEFAULT_GROUP = "sg-default"
-NAME_FILTERS = ("aws::name", "Name")
-IGNORED_FILTERS = frozenset({"aws::owners"})
+ATTRIBUTE_BY_FILTER = {NAME_KEY: "name", "Name": "name", SSM_KEY: "ssmParameter"}
+IGNORED_FILTERS = frozenset({OWNERS_KEY})
 """These filters are ignored because a simulated account has a single owner."""
 ANY = "*"
 
@@ -35,15 +43,15 @@ class AccountResource(msgspec.Struct, frozen=True):
     attributes: dict[str, str] = {}
     matches_any_tag: bool = False
 
-    def matches(self, selector: Mapping[str, str]) -> bool:
-        return all(self._matches_filter(key, value) for key, value in selector.items())
+    def matches(self, terms: Iterable[Mapping[str, str]]) -> bool:
+        return any(all(self._matches_filter(*entry) for entry in term.items()) for term in terms)
 
     def _matches_filter(self, key: str, value: str) -> bool:
         if key in ID_FILTERS:
             return self.id in {resource_id.strip() for resource_id in value.split(",")}
         if self.matches_any_tag or key in IGNORED_FILTERS:
             return True
-        actual = self.attributes.get("name" if key in NAME_FILTERS else key)
+        actual = self.attributes.get(ATTRIBUTE_BY_FILTER.get(key, key))
         return actual is not None and value in {ANY, actual}
 
 
@@ -65,27 +73,31 @@ def discover_resources(
                 zone_id=subnet.attributes.get("zoneID", ""),
             )
             for subnet in subnets
-            if subnet.matches(selectors.subnets)
+            if subnet.matches(selectors.subnet_terms)
         ),
         security_groups=tuple(
             SecurityGroup(id=group.id, name=group.attributes.get("name", ""))
             for group in groups
-            if selectors.security_groups and group.matches(selectors.security_groups)
+            if selectors.security_groups and group.matches(selectors.security_group_terms)
         ),
         images=() if selectors.is_launch_template else tuple(_select_images(data, selectors)),
+        default_profile=selectors.role,
     )
 
 
 def _select_images(data: Mapping[str, str], selectors: SelectorTerms) -> Iterable[AMI]:
     """Yield the images that match the image selector or, without one, the family; newest first."""
+    alias = {"family": selectors.family}
+    if selectors.version != LATEST:
+        alias["version"] = selectors.version
     default = AccountResource(
-        f"ami-{selectors.family.lower()}", {"family": selectors.family}, matches_any_tag=True
+        f"ami-{'-'.join(alias.values()).lower()}", alias, matches_any_tag=True
     )
     for image in reversed(_parse_resources(data, IMAGES) or [default]):
         if (
-            image.matches(selectors.images)
+            image.matches(selectors.image_terms)
             if selectors.images
-            else image.attributes.get("family") == selectors.family
+            else alias.items() <= image.attributes.items()
         ):
             arch = image.attributes.get("arch")
             requirement = NodeSelectorRequirement(key=names.ARCH, operator=IN, values=(arch or "",))

@@ -149,8 +149,7 @@ class CapacityModel:
 
     def compute(self, sheet: DataSheet, disk_bytes: int) -> NodeResources:
         family, eni_pods = self._family, sheet.network.max_pods(self._settings.reserved_enis)
-        by_eni = self._settings.enable_eni_limited_pod_density and family.limits_pods_by_addresses
-        pods = self.limit_pods(eni_pods if by_eni else DEFAULT_MAX_PODS, sheet.vcpus)
+        pods = self.limit_pods(self.default_pods(sheet), sheet.vcpus)
         capacity = {
             CPU: sheet.vcpus * 1000,
             MEMORY: self._memory_mib(sheet) * MIB,
@@ -166,6 +165,13 @@ class CapacityModel:
         overhead = resources.add(kube, self._system_reserved, self._evictions[sizes])
         allocatable = {name: max(n - overhead.get(name, 0), 0) for name, n in capacity.items()}
         return NodeResources(capacity, allocatable)
+
+    def default_pods(self, sheet: DataSheet) -> int:
+        """Return a type's number of pods if the kubelet configuration does not limit it."""
+        settings = self._settings
+        if settings.enable_eni_limited_pod_density and self._family.limits_pods_by_addresses:
+            return sheet.network.max_pods(settings.reserved_enis)
+        return DEFAULT_MAX_PODS
 
     def limit_pods(self, default: int, vcpus: int) -> int:
         """Apply ``maxPods`` and ``podsPerCore`` to a type's default number of pods."""

@@ -11,12 +11,14 @@ from msgspec.structs import replace
 
 from unmoor.model import names, quantity, resources
 from unmoor.model.cloudprovider import ec2_capacity
-from unmoor.model.cloudprovider.ec2_capacity import GIB, CapacityModel, DataSheet
+from unmoor.model.cloudprovider.ec2_capacity import GIB, MIB, CapacityModel, DataSheet
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.ec2_node_class import RAID0
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_class import RAID0, WINDOWS_BUILDS, NodeClass
+from unmoor.model.karpenter.kubelet_expressions import ExpressionError, apply_expressions
+from unmoor.model.karpenter.node_class import WINDOWS_BUILDS, NodeClass
 from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDeviceMapping
 from unmoor.model.requirement import NodeSelectorRequirement, RequirementError, Requirements
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
@@ -33,6 +35,7 @@ class _Inputs(msgspec.Struct, frozen=True, kw_only=True):
 
     ami_family: str
     kubelet: KubeletConfiguration
+    kubelet_expressions: dict[str, str]
     settings: AWSSettings
     disk_bytes: int
     uses_instance_store: bool
@@ -69,11 +72,38 @@ def resolve_types(
     )
 
 
+def resolve_kubelet(
+    instance_type: InstanceType, node_class: NodeClass, settings: AWSSettings
+) -> KubeletConfiguration:
+    """Return the kubelet configuration of one type. Raises ExpressionError."""
+    if not node_class.kubelet_expressions:
+        return node_class.kubelet
+    return _evaluate_kubelet(_build_inputs(node_class, Selection(), settings), instance_type)
+
+
+def _evaluate_kubelet(inputs: _Inputs, base: InstanceType) -> KubeletConfiguration:
+    variables = {
+        "instance_type": base.name,
+        "vcpus": base.capacity.get(CPU, 0) // 1000,
+        "memory_mib": base.capacity.get(MEMORY, 0) // MIB,
+        "max_pods": base.capacity.get(PODS, 0),
+    }
+    if (sheet := base.data_sheet) is not None:
+        model = CapacityModel(inputs.kubelet, inputs.settings, inputs.ami_family)
+        variables |= {
+            "memory_mib": sheet.memory_mib,
+            "max_pods": model.default_pods(sheet),
+            "default_enis": sheet.network.count,
+            "ips_per_eni": sheet.network.addresses_each,
+        }
+    return apply_expressions(inputs.kubelet, inputs.kubelet_expressions, variables)
+
+
 def configured_disk_bytes(node_class: NodeClass) -> int | None:
     """Return the size of the volume behind ephemeral storage, None if no mapping gives one."""
     mappings = node_class.block_device_mappings
     sizes = {mapping.device_name: _volume_bytes(mapping) for mapping in mappings}
-    if size := sizes.get(node_class.imported.root_device):
+    if size := sizes.get(node_class.root_device or node_class.imported.root_device):
         return size
     if node_class.ami_family == CUSTOM_AMI_FAMILY:
         return _volume_bytes(mappings[-1]) if mappings else None
@@ -104,6 +134,7 @@ def _build_inputs(node_class: NodeClass, selection: Selection, aws: AWSSettings)
     return _Inputs(
         ami_family=family,
         kubelet=kubelet,
+        kubelet_expressions=node_class.kubelet_expressions,
         settings=AWSSettings(
             enable_pod_eni=aws.enable_pod_eni or imported.has_pod_eni,
             enable_eni_limited_pod_density=aws.enable_eni_limited_pod_density,
@@ -151,7 +182,14 @@ class _Resolver:
         return resolved
 
     def _apply(self, base: InstanceType) -> InstanceType | None:
-        inputs, node = self._inputs, self._with_amounts(base)
+        inputs, model = self._inputs, self._model
+        if inputs.kubelet_expressions:
+            try:
+                kubelet = _evaluate_kubelet(inputs, base)
+            except ExpressionError:
+                return None
+            model = CapacityModel(kubelet, inputs.settings, inputs.ami_family)
+        node = self._with_amounts(base, model)
         if inputs.is_windows and base.data_sheet is not None:
             if base.arch != "amd64":
                 return None
@@ -177,12 +215,12 @@ class _Resolver:
             for image in self._images
         )
 
-    def _with_amounts(self, base: InstanceType) -> InstanceType:
+    def _with_amounts(self, base: InstanceType, model: CapacityModel) -> InstanceType:
         inputs, sheet = self._inputs, base.data_sheet
         if sheet is None:
-            return self._with_pod_limit(base)
+            return self._with_pod_limit(base, model)
         local_bytes = sheet.instance_store_bytes if inputs.uses_instance_store else 0
-        amounts = self._model.compute(sheet, local_bytes or inputs.disk_bytes)
+        amounts = model.compute(sheet, local_bytes or inputs.disk_bytes)
         added = self._network_resources(sheet)
         if inputs.is_auto_mode:
             added[PODS] = min(amounts.capacity[PODS], AUTO_MODE_MAX_PODS)
@@ -191,10 +229,10 @@ class _Resolver:
             return base
         return replace(base, capacity=capacity, allocatable=allocatable)
 
-    def _with_pod_limit(self, base: InstanceType) -> InstanceType:
+    def _with_pod_limit(self, base: InstanceType, model: CapacityModel) -> InstanceType:
         """A type without a data sheet has fixed amounts, except for the kubelet's pod limit."""
         listed = base.allocatable.get(PODS, 0)
-        pods = self._model.limit_pods(listed, base.capacity.get(CPU, 0) // 1000)
+        pods = model.limit_pods(listed, base.capacity.get(CPU, 0) // 1000)
         if pods == listed:
             return base
         return replace(

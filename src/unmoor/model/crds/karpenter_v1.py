@@ -486,8 +486,7 @@ def _node_class_spec() -> JSON:
         connectionTracking=schema.free_form(unsupported),
         cpuOptions=schema.free_form(unsupported),
     )
-    # A field of a later Karpenter is kept, so that the controller can report it.
-    return set_rules(spec | _KEEP_UNKNOWN, *_CLASS_RULES)
+    return set_rules(spec, *_CLASS_RULES)
 
 
 def ec2_node_class_crd() -> JSON:

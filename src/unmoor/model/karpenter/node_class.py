@@ -7,12 +7,14 @@ first becomes an AWSNodeTemplate plus an ``ImportedNodeClass`` with the remainin
 from __future__ import annotations
 
 from functools import lru_cache
+from typing import Any
 
 import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.karpenter.discovery import Selection, SelectorTerms, template_selectors
+from unmoor.model.karpenter import ec2_node_class, v1alpha1
+from unmoor.model.karpenter.discovery import Selection, SelectorTerms, get_selectors
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.node_template import (
     CUSTOM_AMI_FAMILY,
@@ -24,8 +26,6 @@ from unmoor.model.karpenter.node_template import (
 )
 from unmoor.model.karpenter.provisioner import Provisioner
 
-RAID0 = "RAID0"
-"""The instance store policy that gives pods the local NVMe disks."""
 WINDOWS_BUILDS = {
     "Windows2019": "10.0.17763",
     "Windows2022": "10.0.20348",
@@ -79,13 +79,22 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str = ""
+    kind: str = "AWSNodeTemplate"
     ami_family: str = DEFAULT_AMI_FAMILY
     selectors: SelectorTerms | None = None
     kubelet: KubeletConfiguration = KubeletConfiguration()
+    kubelet_expressions: dict[str, str] = {}
+    """CEL expressions by their path below ``kubelet``, such as ``kubeReserved.cpu``."""
+    kubelet_extras: dict[str, Any] = {}
+    """Further kubelet settings, which are passed on unchanged."""
     block_device_mappings: tuple[BlockDeviceMapping, ...] = ()
+    root_device: str = ""
     instance_store_policy: str = ""
     user_data: str = ""
     instance_profile: str = ""
+    """If the selectors have a role, this is the profile in the status, which may be outdated."""
+    associate_public_ip_address: bool | None = None
+    ip_prefix_count: int | None = None
     tags: dict[str, str] = {}
     metadata_options: MetadataOptions = MetadataOptions()
     detailed_monitoring: bool = False
@@ -99,6 +108,11 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
         return f"NodeClass({self.name!r})"
 
     @property
+    def subject(self) -> str:
+        """The node class as messages name it."""
+        return f"{self.kind.lower()}/{self.name}"
+
+    @property
     def sizing(self) -> str:
         """The settings that decide a node's allocatable resources, as comparable text."""
         kubelet = self.kubelet
@@ -107,6 +121,7 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
             (kubelet.max_pods, kubelet.pods_per_core),
             (kubelet.kube_reserved, kubelet.system_reserved),
             (kubelet.eviction_hard, kubelet.eviction_soft),
+            *self.kubelet_expressions.items(),
         )
         return msgspec.json.encode(settings, order="sorted").decode()
 
@@ -114,24 +129,43 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
 def from_template(
     template: AWSNodeTemplate | None, kubelet: KubeletConfiguration | None
 ) -> NodeClass:
-    kubelet = kubelet or KubeletConfiguration()
     if template is None:
-        return NodeClass(kubelet=kubelet)
-    spec = template.spec
+        return NodeClass(kubelet=kubelet or KubeletConfiguration())
+    return from_node_class(v1alpha1.read_node_class(template), kubelet)
+
+
+def from_node_class(
+    node_class: ec2_node_class.NodeClass, kubelet: KubeletConfiguration | None = None
+) -> NodeClass:
+    """``kubelet`` is the pool's configuration, which API versions before v1 have."""
+    spec = node_class.spec
+    parsed = (
+        ec2_node_class.parse_kubelet(spec)
+        if kubelet is None
+        else ec2_node_class.ParsedKubelet(kubelet)
+    )
+    roots = (mapping.device_name for mapping in spec.block_device_mappings if mapping.root_volume)
     return NodeClass(
-        name=template.name,
-        ami_family=template.ami_family,
-        selectors=template_selectors(template),
-        kubelet=kubelet,
+        name=node_class.name,
+        kind=node_class.kind,
+        ami_family=node_class.ami_family,
+        selectors=get_selectors(node_class),
+        kubelet=parsed.config,
+        kubelet_expressions=parsed.expressions,
+        kubelet_extras=parsed.extras,
         block_device_mappings=spec.block_device_mappings,
+        root_device=next(roots, "") or "",
+        instance_store_policy=spec.instance_store_policy,
         user_data=spec.user_data or "",
-        instance_profile=spec.instance_profile or "",
+        instance_profile=spec.instance_profile or node_class.status.instance_profile,
+        associate_public_ip_address=spec.associate_public_ip_address,
+        ip_prefix_count=spec.ip_prefix_count,
         tags=spec.tags,
-        metadata_options=spec.metadata_options or MetadataOptions(),
+        metadata_options=node_class.metadata_options or MetadataOptions(),
         detailed_monitoring=bool(spec.detailed_monitoring),
         context=spec.context or "",
-        launch_template=spec.launch_template or "",
-        is_windows=template.ami_family in WINDOWS_BUILDS,
+        launch_template=node_class.launch_template or "",
+        is_windows=node_class.ami_family in WINDOWS_BUILDS,
     )
 
 

@@ -138,16 +138,20 @@ def check(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
         problem = "amiFamily Custom has no default image"
         errs.add(f"{path}.amiSelector", "", problem, "set amiSelector")
     if spec.metadata_options is not None:
-        _check_metadata_options(errs, f"{path}.metadataOptions", spec.metadata_options)
+        check_metadata_options(errs, f"{path}.metadataOptions", spec.metadata_options)
     mappings = spec.block_device_mappings
     errs.check_max_items(f"{path}.blockDeviceMappings", len(mappings), MAX_BLOCK_DEVICES)
     for index, mapping in enumerate(mappings):
-        _check_mapping(errs, f"{path}.blockDeviceMappings[{index}]", mapping)
-    for key, value in spec.tags.items():
-        field_path = f"{path}.tags[{key}]"
+        check_mapping(errs, f"{path}.blockDeviceMappings[{index}]", mapping)
+    check_tags(errs, f"{path}.tags", spec.tags, names.RESTRICTED_TAGS)
+
+
+def check_tags(errs: ErrorList, path: str, tags: dict[str, str], reserved: frozenset[str]) -> None:
+    for key, value in tags.items():
+        field_path = f"{path}[{key}]"
         if not key:
             errs.add(field_path, value, "the key is empty", "specify a key")
-        elif names.is_restricted_tag(key):
+        elif key in reserved or key.startswith(names.RESTRICTED_TAG_PREFIX):
             problem = "this tag is reserved for identifying instances"
             errs.add(field_path, value, problem, "remove it")
 
@@ -198,7 +202,7 @@ def _check_launch_template(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec
             errs.add(f"{path}.{name}", "", problem, f"remove {name}, or launchTemplate")
 
 
-def _check_metadata_options(errs: ErrorList, path: str, options: MetadataOptions) -> None:
+def check_metadata_options(errs: ErrorList, path: str, options: MetadataOptions) -> None:
     errs.check_enum(f"{path}.httpEndpoint", options.http_endpoint, HTTP_ENDPOINT_STATES)
     errs.check_enum(f"{path}.httpProtocolIPv6", options.http_protocol_ipv6, HTTP_ENDPOINT_STATES)
     errs.check_enum(f"{path}.httpTokens", options.http_tokens, HTTP_TOKENS_STATES)
@@ -206,7 +210,7 @@ def _check_metadata_options(errs: ErrorList, path: str, options: MetadataOptions
     errs.check_range(f"{path}.httpPutResponseHopLimit", hops, MIN_HOP_LIMIT, MAX_HOP_LIMIT)
 
 
-def _check_mapping(errs: ErrorList, path: str, mapping: BlockDeviceMapping) -> None:
+def check_mapping(errs: ErrorList, path: str, mapping: BlockDeviceMapping) -> None:
     if not mapping.device_name:
         errs.add(f"{path}.deviceName", "", "required", "set it, e.g. to /dev/xvda")
     if mapping.ebs is None:

@@ -23,6 +23,7 @@ _RENDERERS: Mapping[str, Callable[[JoinConfig, str], str]] = {
     "Bottlerocket": bottlerocket.render,
     "Windows2019": windows.render,
     "Windows2022": windows.render,
+    "Windows2025": windows.render,
     CUSTOM_AMI_FAMILY: lambda _config, user_data: user_data,
 }
 
@@ -42,7 +43,7 @@ def render(
         user_data = renderer(config, node_class.user_data)
         _check_size(user_data, node_class.user_data)
     except UserDataError as error:
-        owner = f"awsnodetemplate/{node_class.name}" if node_class.name else "the node template"
+        owner = node_class.subject if node_class.name else "the node template"
         raise CloudError("invalid", f"{owner}: {error}") from None
     return user_data
 

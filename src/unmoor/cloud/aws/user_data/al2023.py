@@ -35,7 +35,7 @@ def render(config: JoinConfig, user_data: str) -> str:
 
 def _kubelet_config(config: JoinConfig) -> dict[str, object]:
     kubelet = config.kubelet
-    return drop_unset(
+    return dict(sorted(config.kubelet_extras.items())) | drop_unset(
         {
             "clusterDNS": list(kubelet.cluster_dns),
             "maxPods": kubelet.max_pods,

@@ -9,8 +9,9 @@ import msgspec
 
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.model.core.taint import Taint, merge
+from unmoor.model.karpenter.ec2_node_class import RAID0
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_class import RAID0, NodeClass
+from unmoor.model.karpenter.node_class import NodeClass
 
 _RESERVED_DOMAINS = (".kubernetes.io", ".k8s.io")
 _DNS_ADDRESS_OFFSET = 10
@@ -38,6 +39,7 @@ class JoinConfig(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str]
     taints: tuple[Taint, ...]
     kubelet: KubeletConfiguration
+    kubelet_extras: Mapping[str, object]
     uses_raid0: bool
 
     def require(self, *fields: str) -> None:
@@ -67,6 +69,7 @@ def build_config(
         kubelet=msgspec.structs.replace(
             kubelet, max_pods=max_pods, cluster_dns=kubelet.cluster_dns or _default_dns(cluster)
         ),
+        kubelet_extras=node_class.kubelet_extras,
         uses_raid0=node_class.instance_store_policy == RAID0,
     )
 

@@ -1,0 +1,61 @@
+"""Converts between an AWSNodeTemplate and the core NodeClass."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec.structs import asdict
+
+from unmoor.model.karpenter.discovery import NAME_KEY, OWNERS_KEY
+from unmoor.model.karpenter.ec2_node_class import (
+    NodeClass,
+    NodeClassSpec,
+    NodeClassStatus,
+    SelectorTerm,
+    Volume,
+    VolumeMapping,
+)
+from unmoor.model.karpenter.node_template import ID_FILTERS, AWSNodeTemplate, AWSNodeTemplateStatus
+
+
+def read_node_class(template: AWSNodeTemplate) -> NodeClass:
+    old = template.spec
+    spec = NodeClassSpec(
+        subnet_selector_terms=_read_selector(old.subnet_selector),
+        security_group_selector_terms=_read_selector(old.security_group_selector),
+        ami_selector_terms=_read_selector(old.ami_selector),
+        ami_family=old.ami_family,
+        instance_profile=old.instance_profile,
+        user_data=old.user_data,
+        context=old.context,
+        tags=old.tags,
+        metadata_options=old.metadata_options,
+        block_device_mappings=tuple(
+            VolumeMapping(m.device_name, None if m.ebs is None else Volume(**asdict(m.ebs)))
+            for m in old.block_device_mappings
+        ),
+        detailed_monitoring=old.detailed_monitoring,
+    )
+    status = NodeClassStatus(**asdict(template.status))
+    return NodeClass(metadata=template.metadata, spec=spec, status=status, template_spec=old)
+
+
+def write_node_class(node_class: NodeClass) -> AWSNodeTemplate:
+    """Return the AWSNodeTemplate that a NodeClass was read from, with its metadata and status."""
+    assert node_class.template_spec is not None
+    status = node_class.status
+    return AWSNodeTemplate(
+        metadata=node_class.metadata,
+        spec=node_class.template_spec,
+        status=AWSNodeTemplateStatus(status.subnets, status.security_groups, status.amis),
+    )
+
+
+def _read_selector(selector: Mapping[str, str]) -> tuple[SelectorTerm, ...]:
+    """Return one term for each ID of a selector, or else one term with its name and tags."""
+    for key in ID_FILTERS:
+        if key in selector:
+            return tuple(SelectorTerm(id=item.strip()) for item in selector[key].split(","))
+    tags = dict(selector)
+    name, owner = tags.pop(NAME_KEY, ""), tags.pop(OWNERS_KEY, "")
+    return (SelectorTerm(tags=tags, name=name, owner=owner),) if selector else ()
