@@ -140,6 +140,8 @@ class Reason(StrEnum):
     PDB_BLOCKED = "budget"
     MULTIPLE_PDBS = "two-budgets"
     EVICTION_REJECTED = "eviction-refused"
+    LAST_REPLICA = "last-replica"
+    LAST_REPLICA_TIMEOUT = "last-replica-timeout"
     RETURNING_PODS = "returning-pods"
     STUCK_POD = "stuck-pod"
     UNREADABLE_POD = "unreadable-pod"

@@ -15,7 +15,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.orchestration import eviction_order
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, last_replica
 from unmoor.policy.verdict import Reason
 
 
@@ -47,6 +47,17 @@ def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
     return GateSection(f"Drain of {node.name}", tuple(_drain_gates(ctx, node)))
 
 
+def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Iterator[GateCheck]:
+    command = last_replica.get_draining_command(view, node)
+    wait_s = view.settings.last_replica_wait_s
+    if command is None or wait_s is None:
+        return
+    for pod in waiting:
+        if workload := last_replica.find_kept_workload(view, pod, command.moved):
+            message = last_replica.describe_wait(pod, workload, wait_s)
+            yield GateCheck("last replica", GateResult.REFUSE, message, str(Reason.LAST_REPLICA))
+
+
 def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     view = ctx.view
     deadline = drain.get_deadline(node, view.settings.drain_deadline_s)
@@ -72,6 +83,7 @@ def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
             yield GateCheck("terminating", GateResult.INFO, "/".join(pod.key), until=pod.stops_by)
         elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
             yield gate
+    yield from _last_replica_gates(view, node, plan.waiting)
     for unreadable in view.unreadable_pods_on(node.name):
         yield GateCheck("pod specs", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
     yield from (GateCheck("stuck", GateResult.INFO, describe_stuck_pod(pod)) for pod in plan.stuck)

@@ -26,7 +26,8 @@ from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.disruption.types import Candidate, Command
 from unmoor.policy.methods.registry import select_methods
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, last_replica
+from unmoor.policy.termination.eviction_waves import is_stateful
 from unmoor.policy.verdict import Method
 
 LAUNCH_S = 60
@@ -80,6 +81,7 @@ def execute_and_describe(
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
     duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
+    duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
     worst_case_saving = compute_saving_usd_per_h(projection, command)
     launched = projection.execute(command, duration_s)
     old, new = (sum_usd(map(projection.get_price, group)) for group in (nodes, launched.values()))
@@ -193,6 +195,24 @@ def _estimate_duration_s(
     drain_s = max(drain_s, view.settings.timing.cordon_propagation_delay_s) + NODE_DELETE_S
     launch_s = LAUNCH_S if command.replacements else 0
     return ceil(delay_s + launch_s + view.settings.load_balancer_wait_s + drain_s)
+
+
+def _estimate_replica_wait_s(view: Projection, nodes: Sequence[str], evicted: Iterable[Pod]) -> int:
+    """Estimate how long the last ready replica of a workload delays the drain.
+
+    It waits for the replacement of another replica, which a StatefulSet creates only once the old
+    pod is gone. If no other replica is ready now, the wait is assumed to time out.
+    """
+    limit_s, waits_s = view.settings.last_replica_wait_s or 0.0, [0.0]
+    by_uid = {pod.uid: pod for pod in evicted}
+    for uid in sorted(last_replica.predict_kept_pods(view, nodes, by_uid.values()) & by_uid.keys()):
+        pod = by_uid[uid]
+        workload = last_replica.get_workload(view, pod)
+        if workload and any(p.is_ready and p.uid != uid for p in workload.list_pods(view)):
+            waits_s.append(POD_START_S + (pod.grace_s if is_stateful(pod) else 0))
+        else:
+            waits_s.append(limit_s)
+    return ceil(min(max(waits_s), limit_s))
 
 
 def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> float:

@@ -115,17 +115,15 @@ class NodeRemover:
         later run can resume waiting for their pods.
         """
         await self._record_moved_owners(node, moved)
-        if moved and (
-            other := direct_mode.find_concurrent_drain(
-                (await self._target.take_snapshot()).store, node
-            )
-        ):
+        view = (await self._target.take_snapshot()).store if moved else None
+        if view is not None and (other := direct_mode.find_concurrent_drain(view, node)):
             await self._record_moved_owners(node, ())
             raise PreconditionError(
                 f"another `unmoor apply` is draining node {other.name}: wait for it to finish",
                 direct_mode.describe_skip_remedy(other),
             )
-        await self._drain(node, machine)
+        wait_s = None if view is None else view.settings.last_replica_wait_s
+        await self._drain(node, machine, moved, wait_s)
         if moved:  # keep the node as a fallback until the moved pods are ready
             await self.wait_for_recovery(moved, direct_mode.describe_skip_remedy(node))
             await self._record_moved_owners(node, ())
@@ -136,8 +134,13 @@ class NodeRemover:
             node, lambda live: self._patch(live, direct_mode.build_moved_patch(live, moved))
         )
 
-    async def _drain(self, node: Node, machine: Machine) -> None:
-        """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes."""
+    async def _drain(
+        self, node: Node, machine: Machine, moved: Sequence[MovedOwner], wait_s: float | None
+    ) -> None:
+        """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes.
+
+        The last ready replica of a workload waits up to ``wait_s`` for another one.
+        """
         api, clock = self._target.api, self._target.clock
         recorder = EventRecorder(api, clock, component="unmoor-apply")
         recorder_task = asyncio.create_task(recorder.run())
@@ -146,6 +149,8 @@ class NodeRemover:
             drainer = NodeDrainer(
                 DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
             )
+            if wait_s is not None:
+                drainer.keep_last_replicas(moved, wait_s)
             result = await drainer.run(deadline_s=None, timeout_s=None)
         finally:
             recorder_task.cancel()

@@ -128,6 +128,11 @@ def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
     yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
     yield f"  price         {before} -> {after}"
     yield f"  spent         {spent} (prices: {format_price_book(prices)})"
+    last_end = timedelta(seconds=stats.last_command_end_seconds)
+    yield (
+        f"  commands      {stats.commands:,}, {stats.unfinished_commands:,} unfinished"
+        + (f"; the last ended at {last_end}" if last_end else "")
+    )
     yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} per pod"
     yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
     yield f"\nViolations: {len(report.violations) or 'none'}"

@@ -1,14 +1,15 @@
 """Runs ``unmoor drain``: the controller's drain step on a view of a single node.
 
-Each node gets its own watches (the node, its pods, all PDBs), store and loop. Nothing is labelled,
-deleted or terminated. A node that is not fully drained stays cordoned: some pods may have moved
-already, and the user must decide how to continue.
+Each node gets its own watches (the node, its pods, all PDBs), store and loop. A voluntary drain
+watches all nodes, pods and their owners instead, to keep one replica of each workload ready.
+Nothing is labelled, deleted or terminated. A node that is not fully drained stays cordoned: some
+pods may have moved already, and the user must decide how to continue.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from datetime import datetime
 from math import inf
 from random import Random
@@ -25,7 +26,9 @@ from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import drain
 from unmoor.lifecycle.termination.events import describe_stuck_pod
 from unmoor.lifecycle.termination.eviction import Memory
-from unmoor.model.kinds import NODES, PDBS, PODS, Resource
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import MovedOwner
+from unmoor.model.kinds import NODES, PDBS, PODS, REPLICA_SETS, STATEFUL_SETS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind
 from unmoor.model.state.snapshot import View
@@ -112,6 +115,7 @@ class NodeDrainer:
         self._on_event = on_event
         self._abort_reason = abort_reason
         self._store = Store()
+        self._moved_owners: tuple[MovedOwner, ...] | None = None
         self._trace = Trace()
         self._deduplicator = Deduplicator()
         self._warnings: dict[DrainWarning, tuple[str, ...]] = {}
@@ -121,6 +125,14 @@ class NodeDrainer:
         )
         self._started = ports.clock.now()
         self._finished: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+
+    def keep_last_replicas(self, moved: Iterable[MovedOwner], wait_s: float) -> None:
+        """Make the drain voluntary: the last ready pod of a workload waits up to ``wait_s``.
+
+        ``moved`` are the owners of the node's pods. Call this before ``run``.
+        """
+        self._moved_owners = tuple(moved)
+        self._store.configure(Settings(last_replica_wait_s=wait_s))
 
     async def run(self, *, deadline_s: float | None, timeout_s: float | None) -> DrainResult:
         """Drain the node; return when it is drained, has failed or has timed out."""
@@ -172,8 +184,11 @@ class NodeDrainer:
             NODES.kind: Query(fields=f"metadata.name={self.node}"),
             PODS.kind: Query(fields=f"spec.nodeName={self.node}"),
         }
+        watched: tuple[Resource[Any], ...] = (NODES, PODS, PDBS)
+        if self._moved_owners is not None:
+            watched, queries = (*watched, REPLICA_SETS, STATEFUL_SETS), {}
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(informer.run((NODES, PODS, PDBS), queries))
+            tasks.create_task(informer.run(watched, queries))
             await informer.wait_synced()
             self._report_warnings()
             self.may_have_written = True
@@ -184,7 +199,7 @@ class NodeDrainer:
             WatchSpec(resource.kind, lambda _view, _old, _new: (self.node,))
             for resource in (NODES, PODS, PDBS)
         )
-        reconcile = drain.manual_drain_step(deadline)
+        reconcile = drain.manual_drain_step(deadline, self._moved_owners)
 
         def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
             if reason := self._abort_reason(view, moment):

@@ -247,6 +247,14 @@ UNMOOR_METRICS = (
         "volumes_force_detached_total",
         "Mounted volumes force-detached from a lost node without the out-of-service taint.",
     ),
+    _counter(
+        "last_replica_waits_total",
+        "Pods whose eviction waited for another replica of their workload to be ready.",
+    ),
+    _counter(
+        "last_replica_timeouts_total",
+        "Waits for another ready replica that ended at `unmoor.lastReplicaWait`.",
+    ),
     _counter("shutdown_pods_deleted_total", "Pods deleted after a node shutdown terminated them."),
 )
 """Metrics with the prefix ``unmoor_``."""

@@ -15,7 +15,7 @@ from unmoor.app.replay.violations import ReplayViolation, ViolationKind, Violati
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
-from unmoor.model.disruption import Disruption
+from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.moment import HOUR
 from unmoor.runtime.trace import StepRecord
 from unmoor.sim.apiserver.storage import WriteRecord
@@ -53,6 +53,8 @@ class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     spent: float | None
     unpriced_nodes: int
     commands: int
+    unfinished_commands: int
+    last_command_end_seconds: int
     evictions: int
     max_evictions_per_pod: int = msgspec.field(name="mostEvictionsOfOnePod")
     pending_pods_before: int
@@ -106,6 +108,7 @@ class _Recorder:
         self._env, self._costs = env, CostTracker()
         self.watcher = ViolationWatcher(env)
         self._commands: dict[str, ReplayedCommand] = {}
+        self._last_command_end_s = 0
         self._crashes: dict[str, None] = {}
         self._prices = {
             (t.name, o.zone, o.capacity_type): o.price_usd_per_h
@@ -147,6 +150,8 @@ class _Recorder:
         disruption = msgspec.convert(entry.obj, Disruption)
         previous = self._commands.get(disruption.uid)
         at_s = previous.at_seconds if previous else round(self._env.clock.now().mono)
+        if disruption.phase.is_final and not (previous and previous.phase == disruption.phase):
+            self._last_command_end_s = round(self._env.clock.now().mono)
         nodes = tuple(node.name for node in disruption.spec.nodes)
         self._commands[disruption.uid] = ReplayedCommand(
             at_s, disruption.action, nodes, disruption.spec.reason, disruption.phase
@@ -169,6 +174,11 @@ class _Recorder:
                 spent=cost.spent_usd,
                 unpriced_nodes=cost.unpriced_spent,
                 commands=len(self._commands),
+                unfinished_commands=sum(
+                    not DisruptionPhase(command.phase).is_final
+                    for command in self._commands.values()
+                ),
+                last_command_end_seconds=self._last_command_end_s,
                 evictions=moves.total(),
                 max_evictions_per_pod=max(moves.values(), default=0),
                 pending_pods_before=len(before.pods_without_node()),

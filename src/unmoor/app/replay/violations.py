@@ -20,7 +20,7 @@ from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, last_replica
 from unmoor.runtime.middleware import ApiCall
 from unmoor.sim.controllers.replay import workload_uid
 
@@ -32,6 +32,7 @@ class ViolationKind(StrEnum):
     PDB = "budgetOverrun"
     BARE_POD = "nakedPodLost"
     WORKLOAD_DOWN = "workloadDown"
+    REPLICATED_WORKLOAD_DOWN = "multiReplicaWorkloadDown"
     GRACE_PERIOD = "graceCutShort"
     UNSCHEDULABLE = "movedPodUnschedulable"
     PREFERENCE = "preferenceGivenUp"
@@ -60,6 +61,8 @@ class ViolationWatcher:
         """
         self.removed: dict[str, tuple[str, ...]] = {}
         """Maps each removed pod's UID to the original pod: itself, or the one that it replaced."""
+        self._replicated: set[tuple[str, ...]] = set()
+        """The workloads that had several replicas when one of their pods was removed."""
         self.violations: dict[tuple[str, ViolationKind], ReplayViolation] = {}
         self._view.subscribe(self._on_change)
 
@@ -98,6 +101,16 @@ class ViolationWatcher:
                 ViolationKind.WORKLOAD_DOWN,
                 f"it was the last ready pod of {owner.kind} {owner.name}",
             )
+        if pod.is_ready and (workload := last_replica.get_workload(view, pod)):
+            remaining = (p for p in workload.list_pods(view) if p.uid not in self.removed)
+            is_down = not any(sibling.is_ready for sibling in remaining)
+            if workload.has_several_replicas(view):
+                self._replicated.add(workload.controller_uids)
+            if is_down and workload.controller_uids in self._replicated:
+                yield (
+                    ViolationKind.REPLICATED_WORKLOAD_DOWN,
+                    f"it was the last ready pod of {workload}",
+                )
 
     def _on_change(self, kind: str, old: Any | None, pod: Any | None) -> None:
         del old

@@ -18,18 +18,19 @@ import msgspec
 from unmoor.lifecycle import event_dedupe, live_reads
 from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, publish_all
 from unmoor.lifecycle.step import Step, join, report_step
-from unmoor.lifecycle.termination import events, eviction
+from unmoor.lifecycle.termination import events, eviction, replica_wait
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
+from unmoor.model.disruption import MovedOwner
 from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import eviction_order
 from unmoor.policy.pods import StuckPodTimeouts
-from unmoor.policy.termination import drain, reclaim
+from unmoor.policy.termination import drain, last_replica, reclaim
 from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -42,6 +43,8 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     method: Method = Method.DRAIN
     excludes_from_load_balancers: bool = False
     deadline: DrainDeadline = DrainDeadline()
+    moved: tuple[MovedOwner, ...] | None = None
+    """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
 
 
 class Cordoning(msgspec.Struct, frozen=True):
@@ -250,6 +253,7 @@ def _to_progress(step: Step[Memory], observed: eviction.EvictionUpdate) -> Drain
         memory=step.memory if step.memory is not None else observed.memory,
         verdicts=(*observed.verdicts, *step.verdicts),
         wake_at=step.wake_at,
+        metrics=step.metrics,
     )
     return DrainProgress(combined)
 
@@ -264,6 +268,12 @@ def _evict(
 ) -> DrainProgress:
     memory, left_s = observed.memory, options.deadline.get_remaining_s(moment.wall)
     plan = _select_evictions(view, node, phase.plan, memory, left_s, moment)
+    wait_step = Step(memory=memory)
+    command = last_replica.get_draining_command(view, node)
+    if (moved := options.moved if command is None else command.moved) is not None:
+        voluntary = replica_wait.VoluntaryDrain(node, options.method, moved, left_s)
+        plan, wait_step = replica_wait.keep_last_replicas(view, voluntary, plan, memory, moment)
+        memory = wait_step.memory or memory
     read_step: Step[Memory] | None = None
     if memory.deadline_passed_at is None and left_s is not None and left_s <= 0:
         # Pods that the watch missed must be deleted too.
@@ -281,6 +291,7 @@ def _evict(
         *events.invalid_deadline_verdicts(node, options.method, options.deadline),
         *(verdict for _, verdict in deletions),
         *blocked,
+        *wait_step.verdicts,
         *events.stuck_pod_verdicts(node, options.method, plan),
     )
     step = Step(
@@ -292,6 +303,7 @@ def _evict(
         memory=evicts.memory,
         verdicts=verdicts,
         wake_at=earliest(evicts.wake_at, moment.after(view.settings.timing.drain_poll_interval_s)),
+        metrics=wait_step.metrics,
     )
     return _to_progress(step if read_step is None else join(step, read_step), observed)
 
@@ -344,9 +356,9 @@ def _drained(verdict: Verdict, observed: eviction.EvictionUpdate) -> DrainProgre
 
 
 def manual_drain_step(
-    deadline: DrainDeadline = DrainDeadline(),
+    deadline: DrainDeadline = DrainDeadline(), moved: tuple[MovedOwner, ...] | None = None
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
-    options = DrainOptions(deadline=deadline)
+    options = DrainOptions(deadline=deadline, moved=moved)
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
         node = view.node(key)

@@ -89,6 +89,10 @@ class Memory(msgspec.Struct, frozen=True):
     """When the wait for volumes began (T05)."""
     returning_retry_at: float = 0.0
     """When returning pods may next be evicted, all at once (R1)."""
+    kept_since: dict[str, float] = {}
+    """By pod UID: when its eviction first waited for another replica to be ready."""
+    wait_timed_out: frozenset[str] = frozenset()
+    """The UIDs of the pods for which the timeout of that wait has been reported."""
     published: dict[Publish, float] = {}
     """When each event was last published."""
 

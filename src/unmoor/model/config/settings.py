@@ -144,6 +144,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.duration_parser(0.0),
         "delay between load balancer exclusion and the first eviction",
     ] = 0.0
+    last_replica_wait_s: Annotated[
+        float | None,
+        "unmoor.lastReplicaWait",
+        parsers.optional_duration_parser(MIN_INTERVAL_S),
+        "how long a command keeps the last ready pod of a workload with several replicas, until "
+        "another one is ready; off: not at all",
+    ] = 300.0
     returning_pods_threshold: Annotated[
         int,
         "unmoor.returningPodsThreshold",

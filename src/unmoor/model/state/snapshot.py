@@ -25,6 +25,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
+from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.karpenter.provisioner import Provisioner
@@ -105,6 +106,11 @@ INDEXES: tuple[Index, ...] = (
     Index("pods_by_nomination", "Pod", lambda pod: _non_empty(pod.nominated_to)),
     Index("pods_without_node", "Pod", _index_unbound),
     Index("pods_by_owner", "Pod", lambda pod: [o.uid for o in pod.metadata.owner_references]),
+    Index(
+        "replica_sets_by_owner",
+        "ReplicaSet",
+        lambda replica_set: [o.uid for o in replica_set.metadata.owner_references],
+    ),
     Index("nodes_by_provider_id", "Node", lambda node: _non_empty(node.spec.provider_id)),
     Index("nodes_by_disruption", "Node", lambda node: _non_empty(node.disruption)),
     Index("machines_by_provider_id", "Machine", lambda machine: _non_empty(machine.provider_id)),
@@ -216,6 +222,9 @@ class View:
 
     def pods_owned_by(self, owner_uid: str) -> tuple[Pod, ...]:
         return self._lookup("pods_by_owner", "Pod", owner_uid)
+
+    def replica_sets_owned_by(self, owner_uid: str) -> tuple[ReplicaSet, ...]:
+        return self._lookup("replica_sets_by_owner", "ReplicaSet", owner_uid)
 
     def nodes_by_provider_id(self, provider_id: str) -> tuple[Node, ...]:
         return self._lookup("nodes_by_provider_id", "Node", provider_id) if provider_id else ()

@@ -3,9 +3,9 @@
 kube-scheduler spreads pods, which fragments free capacity, so a large pod that is evicted late may
 not fit. Consolidation therefore evicts large pods first, on all its nodes, and smaller ones once
 the replacements of the large ones are bound. Sizes are rounded to powers of two to keep the batches
-few. Pods do not wait for a larger pod that is blocked by a PDB, unschedulable or slow, and after a
-timeout they do not wait at all. In a command with few nodes, pods of equal size are evicted node by
-node.
+few. Pods do not wait for a larger pod that is blocked by a PDB, kept as the last ready replica,
+unschedulable or slow, and after a timeout they do not wait at all. In a command with few nodes,
+pods of equal size are evicted node by node.
 
 In every method, the workloads listed in the command's ``status.evictFirst`` come first. Other pods
 wait for theirs even while a PDB blocks them, but not once one of them is unschedulable.
@@ -31,7 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.pods import has_ephemeral_volume, tolerates_cordon
-from unmoor.policy.termination import drain, reclaim
+from unmoor.policy.termination import drain, last_replica, reclaim
 from unmoor.policy.termination.drain import DrainPlan, get_tier
 from unmoor.policy.termination.eviction_waves import (
     MAX_SEQUENTIAL_NODES,
@@ -64,7 +64,11 @@ def apply_eviction_order(
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
     if _is_largest_first(command) and (workloads := [pod for pod in due if not get_tier(pod)]):
         awaited = (p for p in _list_awaited_pods(view, command, moment) if get_group(p) <= group)
-        earlier = (pod for pod in _list_earlier_pods(view, node) if get_group(pod) <= group)
+        earlier = (
+            pod
+            for pod in _list_earlier_pods(view, node)
+            if get_group(pod) <= group and not _is_kept(view, command, pod)
+        )
         largest = _select_largest(workloads, awaited, earlier)
         ready_uids = {
             pod.uid for pod in _defer_behind_stateful_sets(view, command, largest, group, moment)
@@ -237,10 +241,16 @@ def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Itera
                     view, command, owners[owner]
                 )
             is_awaited = (
-                is_expected[owner] if pod.is_deleting else not _is_eviction_rejected(view, pod)
+                is_expected[owner]
+                if pod.is_deleting
+                else not (_is_eviction_rejected(view, pod) or _is_kept(view, command, pod))
             )
             if is_awaited:
                 yield pod
+
+
+def _is_kept(view: View, command: Disruption, pod: Pod) -> bool:
+    return last_replica.find_kept_workload(view, pod, command.moved) is not None
 
 
 def _is_workload(pod: Pod) -> bool:

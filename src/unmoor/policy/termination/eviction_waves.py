@@ -18,7 +18,7 @@ from unmoor.model.disruption import EvictionPriority
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
 from unmoor.policy.pods import has_ephemeral_volume
-from unmoor.policy.termination import drain
+from unmoor.policy.termination import drain, last_replica
 
 MAX_SEQUENTIAL_NODES = 10
 """A command with more nodes evicts pods of equal size from all of them at once, since going node by
@@ -57,8 +57,8 @@ def build_eviction_waves(
     """Group pods into waves, in the order in which they are rescheduled.
 
     Critical pods come last, and owners in ``priorities`` first. Pods that exceed what their PDB
-    allows at once go into later waves. ``node_names`` is in command order. ``is_reversed`` reverses
-    pods whose order is arbitrary.
+    allows at once go into later waves, and so does the last ready replica of a workload.
+    ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
     """
     nodes = {name: index for index, name in enumerate(node_names)}
     get_group = make_group_lookup(priorities)
@@ -74,11 +74,13 @@ def build_eviction_waves(
 
     evicted = Counter[tuple[float, Key]]()
     waves: dict[tuple[int, float, int], list[Pod]] = {}
-    for pod in sorted(pods, key=rank):
+    kept = last_replica.predict_kept_pods(view, node_names, pods)
+    for pod in sorted(pods, key=lambda pod: (pod.uid in kept, rank(pod))):
         group, batch = get_group(pod), 0
         for pdb in drain.get_consumed_pdbs(view, pod):
             batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
             evicted[group, pdb.key] += 1
+        batch = max(batch, int(pod.uid in kept))
         waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
     if is_reversed:
         for (_, _, batch), wave in waves.items():

@@ -16,6 +16,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.invariants import command_history, concurrency
+from unmoor.sim.invariants.availability import LastReplicaInvariant
 from unmoor.sim.invariants.command_history import CommandHistory
 from unmoor.sim.invariants.ground_truth import (
     created_at,
@@ -432,4 +433,5 @@ def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant,
         CostInvariant(history),
         concurrency.CommandLimitInvariant(history),
         concurrency.ReservationInvariant(history),
+        LastReplicaInvariant(history),
     )

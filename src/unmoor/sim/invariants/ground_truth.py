@@ -50,6 +50,8 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
     """The shortest workload cooldown ever set."""
     max_concurrent_commands: int | None = None
     """The value of ``unmoor.maxConcurrentCommands``, if it is set."""
+    last_replica_wait_s: float = 300.0
+    """How long a command keeps the last ready replica of a workload."""
     returning_pods_threshold: int = 3
     """How often the pods of one owner may return to a draining node before the drain stops waiting
     for them (R1).

@@ -1,0 +1,188 @@
+"""Keeps one ready replica of a workload running while commands drain its nodes.
+
+Nodes drain in parallel, and the view may not show an eviction that is in flight. So the replicas on
+the nodes of commands are put in an order that does not depend on the progress of any drain: by
+command, then by node, then by age. A pod may be evicted only if a ready replica comes after it in
+that order, or runs on a node that stays. Two evictions therefore never rely on each other's pod.
+
+The ReplicaSets of one Deployment count as one workload. Jobs, DaemonSets and bare pods are not
+covered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+from typing import TypeAlias
+
+import msgspec
+
+from unmoor.model import kinds
+from unmoor.model.core.meta import OwnerReference
+from unmoor.model.core.node import Node
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.workload import ReplicaSet, StatefulSet
+from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.termination import reclaim
+
+SETTING = "unmoor.lastReplicaWait"
+_BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
+_Position: TypeAlias = tuple[datetime, str, int]
+"""A node's place in the eviction order: its command's age and name, and its index there."""
+
+
+class Workload(msgspec.Struct, frozen=True):
+    """The owner of a set of replicas.
+
+    ``controller_uids`` are the direct owners of its pods, such as a Deployment's ReplicaSets.
+    ``replicas`` is the desired number of pods, or None if the view does not have the owner.
+    """
+
+    kind: str
+    namespace: str
+    name: str
+    controller_uids: tuple[str, ...]
+    replicas: int | None = None
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}"
+
+    def list_pods(self, view: View) -> Iterator[Pod]:
+        """Yield the pods that are neither terminating nor finished."""
+        pods = (pod for uid in self.controller_uids for pod in view.pods_owned_by(uid))
+        return (pod for pod in pods if not (pod.is_deleting or pod.is_terminal))
+
+    def has_several_replicas(self, view: View, moved: Iterable[MovedOwner] = ()) -> bool:
+        """Return whether the workload should have two or more pods.
+
+        The pods of an unknown owner are counted. It may not have replaced an evicted pod yet, so
+        its ready pods before the command, which ``moved`` records, count too.
+        """
+        if self.replicas is not None:
+            return self.replicas > 1
+        had_several = any(o.ready > 1 and o.uid in self.controller_uids for o in moved)
+        return had_several or sum(1 for _ in self.list_pods(view)) > 1
+
+
+def get_workload(view: View, pod: Pod) -> Workload | None:
+    """Return the workload of which the pod is a replica, or None if the pod is not covered."""
+    owner = pod.metadata.controller
+    if owner is None or pod.is_daemon_or_static or _is_builtin(owner, "batch", kinds.JOBS.kind):
+        return None
+    controller: ReplicaSet | StatefulSet | None = None
+    if _is_builtin(owner, "apps", kinds.REPLICA_SETS.kind):
+        controller = view.get(kinds.REPLICA_SETS, owner.name, pod.namespace)
+    elif _is_builtin(owner, "apps", kinds.STATEFUL_SETS.kind):
+        controller = view.get(kinds.STATEFUL_SETS, owner.name, pod.namespace)
+    if controller is None or controller.uid != owner.uid:
+        return Workload(owner.kind, pod.namespace, owner.name, (owner.uid,))
+    parent = controller.metadata.controller
+    if parent is None or isinstance(controller, StatefulSet):
+        replicas = controller.spec.desired
+        return Workload(owner.kind, pod.namespace, owner.name, (owner.uid,), replicas)
+    revisions = view.replica_sets_owned_by(parent.uid)
+    uids = tuple(revision.uid for revision in revisions)
+    replicas = sum(revision.spec.desired for revision in revisions)
+    return Workload(parent.kind, pod.namespace, parent.name, uids, replicas)
+
+
+def _is_builtin(owner: OwnerReference, group: str, kind: str) -> bool:
+    return owner.kind == kind and owner.api_version.partition("/")[0] in {group, ""}
+
+
+def get_draining_command(view: View, node: Node) -> Disruption | None:
+    """Return the command that drains the node, or None if the drain is not voluntary.
+
+    A node that drains before its command has passed validation was deleted by someone else.
+    """
+    command = _get_command(view, node)
+    if command is None or command.phase in _BEFORE_DRAIN:
+        return None
+    return command if reclaim.get_reclaim_time(view, node) is None else None
+
+
+def _get_command(view: View, node: Node) -> Disruption | None:
+    command = view.disruption(node.disruption)
+    if command is None or not command.is_running:
+        return None
+    return command if any(ref.uid == node.uid for ref in command.nodes) else None
+
+
+def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Workload | None:
+    """Return the pod's workload if the pod must keep running until another replica is ready.
+
+    The caller has established that the pod's node is drained voluntarily. ``moved`` are the owners
+    that were recorded before that drain.
+    """
+    if view.settings.last_replica_wait_s is None or pod.is_deleting or not pod.is_ready:
+        return None
+    workload = get_workload(view, pod)
+    if workload is None or _was_evicted(view, pod):
+        return None
+    others = (other for other in workload.list_pods(view) if other.uid != pod.uid)
+    if any(other.is_ready and _outlasts(view, other, pod) for other in others):
+        return None
+    return workload if workload.has_several_replicas(view, moved) else None
+
+
+def _was_evicted(view: View, pod: Pod) -> bool:
+    observation = view.observation(QueryKind.EVICTION, pod.uid)
+    return observation is not None and observation.result is True
+
+
+def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
+    """Return whether ``other`` keeps running after ``pod`` is evicted."""
+    if _was_evicted(view, other):
+        return False
+    if other.node_name == pod.node_name:
+        return _get_age_key(other) > _get_age_key(pod)
+    node = view.node(other.node_name)
+    if node is None or reclaim.get_reclaim_time(view, node) is not None:
+        return False
+    if node.is_deleting and get_draining_command(view, node) is None:
+        return False
+    position, own_position = _get_position(view, node.name), _get_position(view, pod.node_name)
+    return position is None or (own_position is not None and position > own_position)
+
+
+def _get_position(view: View, node_name: str) -> _Position | None:
+    """Return the node's place in the eviction order, or None if no command removes it.
+
+    A newer command comes later, since an older one may already have relied on its pods.
+    """
+    node = view.node(node_name)
+    if node is None or (command := _get_command(view, node)) is None:
+        return None
+    return command.created_at, command.name, [ref.uid for ref in command.spec.nodes].index(node.uid)
+
+
+def _get_age_key(pod: Pod) -> tuple[datetime, str]:
+    return pod.created_at, pod.name
+
+
+def predict_kept_pods(view: View, node_names: Sequence[str], evicted: Iterable[Pod]) -> set[str]:
+    """Return the UIDs of the pods that will wait for a replacement pod if these nodes are drained.
+
+    ``node_names`` is in command order, and ``evicted`` are the pods on those nodes.
+    """
+    if view.settings.last_replica_wait_s is None:
+        return set()
+    positions = {name: index for index, name in enumerate(node_names)}
+    by_owner = {owner.uid: pod for pod in evicted if (owner := pod.metadata.controller)}
+    kept = set()
+    for workload in filter(None, (get_workload(view, pod) for pod in by_owner.values())):
+        if any(p.node_name not in positions and p.is_ready for p in workload.list_pods(view)):
+            continue
+        ready = [pod for pod in workload.list_pods(view) if pod.is_ready]
+        if ready and workload.has_several_replicas(view):
+            kept.add(max(ready, key=lambda p: (positions[p.node_name], _get_age_key(p))).uid)
+    return kept
+
+
+def describe_wait(pod: Pod, workload: Workload, wait_s: float) -> str:
+    return (
+        f"pod {pod.namespace}/{pod.name} keeps running until another replica of {workload} is "
+        f"ready on a node that stays, for at most {wait_s:g}s ({SETTING})"
+    )
