@@ -57,6 +57,23 @@ def test_plan_is_applied_once_and_preview_does_not_write(tmp_path: Path, mode: A
     run_scenario(tmp_path, mode, scenario)
 
 
+@both_modes
+def test_one_replica_stays_ready_without_pdb(tmp_path: Path, mode: ApplyMode) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        ready_counts = set()
+
+        def count_ready(*_: object) -> None:
+            pods = harness.view.all(kinds.PODS).values()
+            ready_counts.add(sum(p.is_ready and not p.is_deleting for p in pods))
+
+        harness.view.subscribe(count_ready)
+        assert (await harness.states(), harness.nodes()) == (["done"], "a")
+        assert min(ready_counts) == 1
+
+    objects = (protected_node("a"), node("b"), pod("web-0", "b"), pod("web-1", "b"))
+    run_scenario(tmp_path, mode, scenario, objects)
+
+
 def change_node_uids(harness: ApplyHarness, *nodes: str) -> None:
     (command,) = harness.plan.commands
     refs = tuple(

@@ -20,6 +20,7 @@ from tests.support.app.node_group_dumps import (
 )
 from unmoor.app.cli import main
 from unmoor.app.replay.run import ReplayReport, ReplayScenario, replay
+from unmoor.app.replay.violations import ViolationKind
 from unmoor.app.replay.world import Restored
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
@@ -48,6 +49,23 @@ def test_pods_move_within_pdb_when_owner_is_missing(tmp_path: Path, owner: str) 
     assert (report.removed_nodes, stats.evictions, violation_kinds(report)) == (("b",), 3, set())
     assert (stats.price_per_hour_before, stats.price_per_hour_after) == (0.192, 0.096)
     assert 0.096 * 0.05 < (stats.spent or 0) < 0.192 * 0.05
+
+
+@pytest.mark.parametrize("owner", ["ReplicaSet", "StatefulSet", "CloneSet"])
+@pytest.mark.parametrize(("wait", "down"), [("5m", 0), ("off", 1)])
+def test_one_replica_stays_ready_without_pdb(
+    tmp_path: Path, owner: str, wait: str, down: int
+) -> None:
+    pods = [pod(f"web-{name}", name, owner=owner) for name in "bc"]
+    nodes = (protected_node("a"), node("b"), node("c"))
+    report = run_replay(tmp_path, *nodes, *pods, settings={"unmoor.lastReplicaWait": wait})
+    assert (report.removed_nodes, report.stats.unfinished_commands) == (("b", "c"), 0)
+    assert report.violation_counts[ViolationKind.REPLICATED_WORKLOAD_DOWN] == down
+
+
+def test_a_command_that_outlasts_the_replay_is_unfinished(tmp_path: Path) -> None:
+    stats = run_replay(tmp_path, *TWO_NODES, settings={"unmoor.loadBalancerWait": "1h"}).stats
+    assert (stats.unfinished_commands, stats.last_command_end_seconds) == (1, 0)
 
 
 def test_restored_cluster_is_stable_without_controller(tmp_path: Path) -> None:

@@ -43,6 +43,7 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"),
     (disruption_bugs.StallNotMarked, stalls.INVARIANT),
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
+    (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"),
 ]
 """(bug, violated invariant). Bugs that the swarm rarely triggers have targeted tests instead."""
 

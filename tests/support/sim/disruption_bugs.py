@@ -227,3 +227,12 @@ class RunningCommandsIgnored(ReconcilerBug):
         patched: Any = PatchedView(view, sorted=finished)
         created = [e for e in step(patched, key, None, moment).effects if isinstance(e, Create)]
         return msgspec.structs.replace(result, effects=(*result.effects, *created))
+
+
+class LastReplicaEvicted(_ViewBug):
+    """Drains without waiting for another replica to be ready."""
+
+    reconciler_names = ("termination",)
+
+    def overrides(self, view: View) -> dict[str, Any]:
+        return {"settings": msgspec.structs.replace(view.settings, last_replica_wait_s=None)}

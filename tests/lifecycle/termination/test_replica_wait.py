@@ -1,0 +1,195 @@
+"""A command keeps one ready replica of a workload until another one is ready."""
+
+from __future__ import annotations
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.support import builders
+from tests.support.builders import IDENTITY, at, machine, moment, node, owner, pod
+from tests.support.policy import priced_cluster
+from unmoor.analysis.explain.eviction import build_drain_section
+from unmoor.lifecycle.effects import Evict, Publish
+from unmoor.lifecycle.termination import controller, drain
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import ObjectMeta
+from unmoor.model.core.workload import ReplicaSet, StatefulSet, WorkloadSpec
+from unmoor.model.disruption import DisruptionPhase, MovedOwner
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.termination import last_replica
+from unmoor.policy.termination.eviction_waves import build_eviction_waves
+
+EXCLUDED = {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}
+PAIR = (pod("web-1", on="a"), pod("web-2", on="b"))
+
+
+def command(name="one", nodes="ab", method="drift", deleted_at=builders.NOW, **status):
+    """Return a command that is draining, and its nodes."""
+    status = {"phase": DisruptionPhase.DELETING, "phase_since": at(0)} | status
+    fields = {"is_cordoned": True, "disruption": name, "deleted_at": deleted_at, "labels": EXCLUDED}
+    return (
+        builders.disruption(name, nodes=tuple(nodes), method=method, **status),
+        *(node(node_name, **fields) for node_name in nodes),
+    )
+
+
+def workload(name, replicas, kind=ReplicaSet, owners=()):
+    uid = f"uid-{kind.__name__}-{name}"
+    metadata = ObjectMeta(name=name, namespace="shop", uid=uid, owner_references=owners)
+    return kind(metadata=metadata, spec=WorkloadSpec(replicas=replicas))
+
+
+def make_view(*objects, observations=None, **settings: Any) -> View:
+    return View.from_objects(
+        node("stays"),
+        *objects,
+        identity=IDENTITY,
+        settings=Settings(**settings),
+        observations=observations or {},
+    )
+
+
+def evictions(step) -> list[str]:
+    return [effect.ref.name for effect in step.effects if isinstance(effect, Evict)]
+
+
+def evicted(*objects, **settings: Any) -> list[str]:
+    """Reconcile both nodes on the same view and without memory, as after a restart."""
+    view = make_view(*objects, **settings)
+    steps = (controller.reconcile(view, name, None, moment(1)) for name in "ab")
+    return sorted(name for step in steps for name in evictions(step))
+
+
+@pytest.mark.parametrize("method", ["drift", "consolidation"])
+@pytest.mark.parametrize("second_on", "ab")
+def test_parallel_drains_evict_only_one_of_two_replicas(method, second_on):
+    assert evicted(*command(method=method), PAIR[0], pod("web-2", on=second_on)) == ["web-1"]
+
+
+@pytest.mark.parametrize(("first", "second"), list(permutations("ab")))
+def test_the_newer_of_two_commands_keeps_its_replica(first, second):
+    commands = (*command("x", first), *command("w", second, created_at=at(1)))
+    assert evicted(*commands, *PAIR) == ["web-1" if first == "a" else "web-2"]
+
+
+@pytest.mark.parametrize(
+    ("other", "is_evicted"),
+    [
+        ((pod("web-3", on="stays"),), True),
+        ((pod("web-3", on="stays", is_ready=False),), False),
+        ((pod("web-3", on="stays", gone_by=at(30)),), False),
+        ((pod("web-3", on="gone"),), False),
+        ((pod("web-3", on="c"), node("c", deleted_at=at(0))), False),
+        ((pod("api-1", on="stays", owners=(owner("ReplicaSet", "api"),)),), False),
+        ((), False),
+    ],
+)
+def test_only_a_ready_replica_that_stays_ends_the_wait(other, is_evicted):
+    assert bool(evicted(*command(), workload("web", 2), PAIR[1], *other)) is is_evicted
+
+
+def test_an_accepted_eviction_counts_before_the_watch_shows_it():
+    accepted = {(QueryKind.EVICTION, PAIR[1].uid): Observation(moment(), True)}
+    assert "web-1" not in evicted(*command(), *PAIR, observations=accepted)
+
+
+def test_the_replica_sets_of_a_deployment_are_one_workload():
+    deployment = (owner("Deployment", "web"),)
+    sets = (workload("web", 1, owners=deployment), workload("new", 1, owners=deployment))
+    new = {"owners": (owner("ReplicaSet", "new"),)}
+    assert evicted(*command(), *sets, PAIR[0], pod("new-1", on="b", **new)) == ["web-1"]
+    assert evicted(*command(), *sets, *PAIR, pod("new-1", on="stays", **new)) == ["web-1", "web-2"]
+
+
+@pytest.mark.parametrize(
+    ("api_version", "kind", "count"),
+    [
+        ("apps/v1", "StatefulSet", 1),
+        ("apps.kruise.io/v1alpha1", "CloneSet", 1),
+        ("example.com/v1", "Job", 1),
+        ("batch/v1", "Job", 2),
+    ],
+)
+def test_owners_are_matched_by_group_and_kind(api_version, kind, count):
+    owners = (replace(owner(kind, "db"), api_version=api_version),)
+    pods = (pod(f"db-{name}", on=name, owners=owners) for name in "ab")
+    assert len(evicted(*command(), *pods)) == count
+
+
+@pytest.mark.parametrize("known", ["spec", "command"])
+def test_the_wait_continues_while_the_evicted_pod_is_not_recreated(known):
+    ref = owner("StatefulSet", "db")
+    last = pod("db-1", on="b", owners=(ref,))
+    if known == "spec":
+        assert evicted(*command(), workload("db", 2, StatefulSet), last) == []
+    else:
+        moved = (MovedOwner(kind=ref.kind, namespace="shop", name="db", uid=ref.uid, ready=2),)
+        assert evicted(*command(moved=moved), last) == []
+
+
+def test_single_replicas_bare_pods_and_unready_pods_do_not_wait():
+    assert evicted(*command(), workload("web", 1), PAIR[0]) == ["web-1"]
+    assert len(evicted(*command(), *(pod(name, on=name, owners=()) for name in "ab"))) == 2
+    assert evicted(*command(), PAIR[0], pod("web-2", on="b", is_ready=False)) == ["web-2"]
+
+
+def test_exemptions():
+    both = ["web-1", "web-2"]
+    assert evicted(*command(), *PAIR, last_replica_wait_s=None) == both
+    assert evicted(*command(), *PAIR, drain_deadline_s=35.0) == both
+    assert evicted(*command(), *PAIR, drain_deadline_s=600.0) == ["web-1"]
+    assert evicted(*command()[1:], *PAIR) == both
+    assert evicted(*command(phase=DisruptionPhase.LAUNCHING), *PAIR) == both
+    reclaimed = machine("m-b", node_name="b", annotations={names.RECLAIM_AT: at(20).isoformat()})
+    assert evicted(*command(), *PAIR, reclaimed) == ["web-2"]
+
+
+def test_the_rule_applies_to_nodes_that_are_not_deleted():
+    view = make_view(*command(deleted_at=None), *PAIR)
+    steps = (drain.manual_drain_step()(view, name, None, moment(1)) for name in "ab")
+    assert [evictions(step) for step in steps] == [["web-1"], []]
+
+
+def test_smaller_pods_do_not_wait_for_a_kept_replica():
+    containers = priced_cluster.pod("web-1", "a", cpu="4").spec.containers
+    large = builders.replace_fields(PAIR[0], spec__containers=containers)
+    small = pod("api-1", on="b", owners=(owner("ReplicaSet", "api"),))
+    assert evicted(*command(method="consolidation"), workload("web", 2), large, small) == ["api-1"]
+
+
+def test_the_wait_is_reported_and_times_out_with_a_warning():
+    view, memory, history = make_view(*command(), workload("web", 2), PAIR[1]), None, []
+    for after_s in (1000, 1299, 1300, 1300.01):
+        step = controller.reconcile(view, "b", memory, moment(after_s))
+        memory = step.memory
+        events = {
+            (effect.reason, effect.is_warning)
+            for effect in step.effects
+            if isinstance(effect, Publish) and "Replica" in effect.reason
+        }
+        history.append((evictions(step), events, [metric.name for metric in step.metrics]))
+    assert history == [
+        ([], {("AwaitingReadyReplica", False)}, ["last_replica_waits_total"]),
+        ([], {("AwaitingReadyReplica", False)}, []),
+        (["web-2"], {("ReadyReplicaTimeout", True)}, ["last_replica_timeouts_total"]),
+        ([], set(), []),
+    ]
+
+
+def test_explain_names_the_pod_its_workload_and_the_setting():
+    view = make_view(*command(), *PAIR)
+    text = str(build_drain_section(DisruptionContext(view, moment(1)), view.node("b")))
+    assert "pod shop/web-2 keeps running until another replica of ReplicaSet shop/web" in text
+    assert last_replica.SETTING in text
+
+
+def test_the_prediction_evicts_the_same_replica_last():
+    view = make_view(*command(), *PAIR)
+    waves = build_eviction_waves(view, ["a", "b"], [p.key for p in PAIR], largest_first=False)
+    assert waves == [[PAIR[0]], [PAIR[1]]]
