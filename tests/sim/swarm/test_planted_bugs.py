@@ -61,6 +61,7 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"): 40,
     (disruption_bugs.StallNotMarked, stalls.INVARIANT): 5,
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
+    (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"): 15,
 }
 """The seed at which the search for a bug starts."""
 
