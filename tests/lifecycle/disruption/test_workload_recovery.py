@@ -43,7 +43,7 @@ def committed_env(*others: Any) -> FakeEnvironment:
 
 
 def test_r3_affected_workloads_are_recorded_with_the_command() -> None:
-    env = committed_env(web(2), pod("web-1"), pod("web-2", on="b"))
+    env = committed_env(web(2), node("b", is_ours=False), pod("web-1"), pod("web-2", on="b"))
     [moved] = only_command(env).spec.moved
     assert (moved.kind, moved.namespace, moved.name, moved.ready) == (
         "ReplicaSet",
@@ -53,7 +53,7 @@ def test_r3_affected_workloads_are_recorded_with_the_command() -> None:
     )
 
     env.run(DISRUPTION, TERMINATION, MACHINE, for_s=60)
-    assert env.names("Node") == []
+    assert env.names("Node") == ["b"]
     assert env.names("Pod") == ["web-2"]
     assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
     assert Reason.WORKLOADS_RECOVERING in verdict_reasons(env)
