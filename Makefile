@@ -138,8 +138,9 @@ performance: $(STAMP) ## Write docs/performance.md from the latest benchmark res
 ##@ Real control plane
 
 .PHONY: controlplane
-controlplane: ## Build a real control plane from source (needs Go; minutes the first time, seconds after)
+controlplane: ## Build a real control plane and Karpenter (needs Go; minutes the first time, seconds after)
 	@hack/controlplane/build.sh
+	@hack/controlplane/karpenter/build.sh
 
 .PHONY: e2e
 e2e: $(STAMP) ## Run the end-to-end tests on that control plane
@@ -153,6 +154,10 @@ endif
 .PHONY: e2e-aws
 e2e-aws: $(STAMP) controlplane ## Run `unmoor run --cloud aws` on that control plane and a fake AWS account
 	@$(PYTEST) -v -m e2e tests/cloud/aws/e2e
+
+.PHONY: e2e-karpenter
+e2e-karpenter: $(STAMP) controlplane ## Run unmoor beside real Karpenter on that control plane
+	@$(PYTEST_E2E) -m ci_karpenter
 
 ##@ Stages of .ci/run and make soak
 

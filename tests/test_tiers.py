@@ -62,6 +62,7 @@ def test_the_table_lists_existing_tests_once_under_known_stages():
         ("analysis/plan/test_plan_validity.py::test_new", set(), "ci_slow"),
         ("analysis/plan/test_plan_validity.py::test_new", {"e2e"}, "ci_e2e"),
         ("analysis/plan/test_plan_validity.py::test_sample_cluster_plan_is_valid", set(), "quick"),
+        ("e2e/karpenter/test_new.py::test_new", {"e2e"}, "ci_karpenter"),
         ("chaos/e2e/test_new.py::test_new", {"e2e"}, "soak_e2e"),
     ],
 )

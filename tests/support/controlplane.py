@@ -56,15 +56,15 @@ class ControlPlaneError(RuntimeError):
     """The control plane failed. The message names the log file."""
 
 
-def binaries_or_skip() -> Path:
+def binaries_or_skip(build: Path = BUILD, what: str = "the real Kubernetes control plane") -> Path:
     """Return the directory of the binaries. Without them, skip the test, or fail in CI."""
-    if subprocess.run([BUILD, "--check"], check=False).returncode != 0:
+    if subprocess.run([build, "--check"], check=False).returncode != 0:
         go = "" if shutil.which("go") else "install Go, which is not on PATH, then "
         tools.skip_or_fail(
-            "the real Kubernetes control plane",
-            f"{go}run hack/controlplane/build.sh (about 5 minutes the first time)",
+            what,
+            f"{go}run {build.relative_to(BUILD.parents[2])} (about 5 minutes the first time)",
         )
-    result = subprocess.run([BUILD, "--where"], check=True, capture_output=True, text=True)
+    result = subprocess.run([build, "--where"], check=True, capture_output=True, text=True)
     return Path(result.stdout.strip())
 
 
@@ -203,6 +203,22 @@ class ControlPlane:
         self.stop_component("kube-apiserver")
         self.start_component("kube-apiserver")
 
+    def spawn(
+        self, command: Sequence[str | Path], log_file: Path, **env: str
+    ) -> subprocess.Popen[bytes]:
+        """Start a program that is killed with the control plane. The caller waits for it."""
+        assert self._watchdog is not None, "start the control plane first"
+        with log_file.open("ab") as log:
+            return subprocess.Popen(
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.directory,
+                env={"HOME": str(self.directory), "PATH": os.defpath, **env},
+                process_group=self._watchdog.pid,
+            )
+
     # Client
 
     def kubectl(
@@ -247,21 +263,9 @@ class ControlPlane:
 
     def _launch(self, component: Component) -> None:
         assert component not in self._running, f"{component} is already running"
-        assert self._watchdog is not None, "start comes before start_component"
-        with self.log_file(component).open("ab") as log:
-            self._running[component] = subprocess.Popen(
-                [
-                    self.binaries / component,
-                    *self._arguments(component),
-                    *self._extra_args.get(component, ()),
-                ],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                cwd=self.directory,
-                env={"HOME": str(self.directory), "PATH": os.defpath},
-                process_group=self._watchdog.pid,
-            )
+        arguments = [*self._arguments(component), *self._extra_args.get(component, ())]
+        command = [self.binaries / component, *arguments]
+        self._running[component] = self.spawn(command, self.log_file(component))
 
     def _await_ready(self, component: Component) -> None:
         process = self._running[component]

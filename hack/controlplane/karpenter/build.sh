@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Builds Karpenter with its kwok provider from the Go module that go.mod beside
+# this file pins, and copies its CRDs. It is a module of its own because it
+# needs other versions of the Kubernetes libraries than the control plane.
+#
+#   build.sh           build it unless it is built
+#   build.sh --check   is it built for this go.sum? Exit status 0 or 1
+#   build.sh --where   print the directory with `karpenter` and `crds/`
+#
+# The directory is inside the control plane's and is named after the pinned
+# modules. It appears only when it is complete.
+set -euo pipefail
+
+readonly program=hack/controlplane/karpenter/build.sh module=sigs.k8s.io/karpenter
+cd "$(dirname "${BASH_SOURCE[0]}")"
+
+say() { printf '%s\n' "$*" >&2; }
+fail() { say "$program: $*"; exit 1; }
+
+sha="sha256sum"
+command -v sha256sum >/dev/null || sha="shasum -a 256"
+version=$(awk -v module=$module '$1 == module { print $2; exit }' go.mod)
+dir=$(../build.sh --where)/karpenter-$version-$(cat go.mod go.sum build.sh | $sha | cut -c1-12)
+
+case ${1:-} in
+  --where) echo "$dir"; exit 0 ;;
+  --check) [ -x "$dir/karpenter" ]; exit ;;
+  "") ;;
+  *) fail "unknown argument $1; there are --check and --where." ;;
+esac
+if [ -x "$dir/karpenter" ]; then
+  say "Karpenter $version is already built in $dir"
+  exit 0
+fi
+
+command -v go >/dev/null || fail "Go is not on the PATH; install it (https://go.dev/doc/install)."
+say "building Karpenter $version (minutes the first time; seconds when Go's build cache is warm)"
+mkdir -p "$(dirname "$dir")"
+stage=$(mktemp -d "$dir.XXXXXX")
+trap 'rm -rf "$stage"' EXIT
+export CGO_ENABLED=0 GOWORK=off
+go build -mod=readonly -trimpath -ldflags "-s -w" -o "$stage/karpenter" $module/kwok ||
+  fail "go could not build Karpenter; its message is above."
+source=$(go list -m -f '{{.Dir}}' $module)
+mkdir "$stage/crds"
+install -m 644 "$source"/pkg/apis/crds/*.yaml "$source"/kwok/apis/crds/*.yaml "$stage/crds"
+chmod 755 "$stage"
+[ -x "$dir/karpenter" ] || { rm -rf "$dir"; mv "$stage" "$dir"; } # unless another build was faster
+say "Karpenter $version is built in $dir, $SECONDS s"

@@ -1,0 +1,218 @@
+"""Real Karpenter with its kwok provider, on the real control plane.
+
+The provider creates a Node for each NodeClaim, and ``unmoor sim nodes`` acts as the kubelet of
+these nodes. Karpenter's instance types and prices are generated from unmoor's catalog.
+
+Karpenter has flags for its metrics and health ports but none for their address, so these two ports
+are open on every interface while it runs. Everything else is on loopback.
+"""
+
+import json
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from tests.support import ports
+from tests.support.controlplane import BUILD, ControlPlane, binaries_or_skip, eventually
+from tests.support.e2e.deployment import UNMOOR
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.model import names, resources
+from unmoor.model.crds.definitions import all_crds
+from unmoor.sim.node.kubelet import HOLLOW_LABEL
+
+NAMESPACE = "kube-system"
+LEASE = "karpenter-leader-election"
+TYPES = tuple(
+    f"{family}.{size}"
+    for family in ("c6a", "m5", "r6a")
+    for size in ("large", "xlarge", "2xlarge", "4xlarge")
+)
+"""Restrict a NodePool to these types, or unmoor may choose one that Karpenter does not know."""
+NODE_CLASS = {"group": "karpenter.kwok.sh", "kind": "KWOKNodeClass", "name": "default"}
+KWOK_OVERHEAD = {resources.CPU: 100, resources.MEMORY: 10 * 2**20}
+"""What the kwok provider subtracts from a type's resources to get its allocatable."""
+TIMEOUT_S = 90.0
+
+
+def requirement(key, *values):
+    return {"key": key, "operator": "In", "values": list(values)}
+
+
+def instance_types(type_names=TYPES):
+    """Return the content of Karpenter's instance types file, with the catalog's allocatable."""
+    return [
+        {
+            "name": kind.name,
+            "architecture": kind.arch,
+            "operatingSystems": ["linux"],
+            "resources": resources.render(
+                {name: v + KWOK_OVERHEAD.get(name, 0) for name, v in kind.allocatable.items()}
+            ),
+            "offerings": [
+                {
+                    "Price": offering.price_usd_per_h,
+                    "Available": True,
+                    "Requirements": [
+                        requirement(names.CAPACITY_TYPE, offering.capacity_type),
+                        requirement(names.ZONE, offering.zone),
+                    ],
+                }
+                for offering in kind.offerings
+            ],
+        }
+        for kind in ec2_types()
+        if kind.name in type_names
+    ]
+
+
+def node_pool(name, *, types=TYPES, disruption=None, **spec):
+    """An on-demand NodePool whose nodes get a hollow kubelet. ``spec`` extends its spec."""
+    template = {
+        "metadata": {"labels": {HOLLOW_LABEL: names.TRUE}},
+        "spec": {
+            "nodeClassRef": NODE_CLASS,
+            "expireAfter": "Never",
+            "requirements": [
+                requirement(names.INSTANCE_TYPE, *types),
+                requirement(names.CAPACITY_TYPE, names.ON_DEMAND),
+            ],
+        },
+    }
+    spec |= {"disruption": {"consolidateAfter": "0s", **disruption}} if disruption else {}
+    return {
+        "apiVersion": "karpenter.sh/v1",
+        "kind": "NodePool",
+        "metadata": {"name": name},
+        "spec": {"template": template, **spec},
+    }
+
+
+def deployment(name, *, pool, replicas=1, cpu="1", **pod_spec):
+    """A Deployment in the default namespace whose pods run only on the nodes of ``pool``."""
+    container = {"name": "main", "image": "none", "resources": {"requests": {"cpu": cpu}}}
+    pod = {"containers": [container], "nodeSelector": {names.NODE_POOL: pool}, **pod_spec}
+    return {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": name, "namespace": "default"},
+        "spec": {
+            "replicas": replicas,
+            "selector": {"matchLabels": {"app": name}},
+            "template": {"metadata": {"labels": {"app": name}}, "spec": pod},
+        },
+    }
+
+
+def conditions(obj):
+    """Map the type of each of an object's conditions to its status."""
+    return {c["type"]: c["status"] for c in obj.get("status", {}).get("conditions", ())}
+
+
+class Karpenter:
+    """The Karpenter process of a control plane, and queries for the objects that it manages."""
+
+    def __init__(self, plane: ControlPlane, args: Sequence[str] = ()) -> None:
+        self.plane = plane
+        self.directory = binaries_or_skip(BUILD.parent / "karpenter" / "build.sh", "Karpenter")
+        self.log_file = plane.directory / "karpenter.log"
+        self.types_file = plane.directory / "karpenter-instance-types.json"
+        self.metrics_port, self.health_port = ports.free(), ports.free()
+        self.args = list(args)
+        self.process = None
+
+    def install(self, type_names=TYPES) -> None:
+        """Install Karpenter's CRDs, the node class, and those of unmoor's CRDs that are its own."""
+        self.types_file.write_text(json.dumps(instance_types(type_names)))
+        self.plane.kubectl("create", f"--filename={self.directory / 'crds'}")
+        self.plane.create(*(c for c in all_crds() if c["spec"]["group"].endswith("unmoor.dev")))
+        self.plane.kubectl("wait", "crds", "--all", "--for=condition=Established")
+        kind = {"apiVersion": f"{NODE_CLASS['group']}/v1alpha1", "kind": NODE_CLASS["kind"]}
+        self.plane.create({**kind, "metadata": {"name": NODE_CLASS["name"]}})
+
+    def start(self) -> None:
+        """Start Karpenter and wait until it leads. After ``stop``, that takes 15 s."""
+        previous = self.leader()
+        command = [
+            self.directory / "karpenter",
+            f"--instance-types-file-path={self.types_file}",
+            f"--leader-election-namespace={NAMESPACE}",
+            f"--metrics-port={self.metrics_port}",
+            f"--health-probe-port={self.health_port}",
+            *self.args,
+        ]
+        self.process = self.plane.spawn(
+            command, self.log_file, KUBECONFIG=str(self.plane.kubeconfig)
+        )
+
+        def leads() -> bool:
+            assert self.process.poll() is None, self.log_file.read_text()[-2000:]
+            return self.leader() not in {"", previous}
+
+        eventually("Karpenter that leads", leads, timeout_s=TIMEOUT_S)
+
+    def stop(self) -> None:
+        """Kill Karpenter. Its Lease is left to expire, as it is after SIGTERM with kwok."""
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+    def restart(self) -> None:
+        self.stop()
+        self.start()
+
+    def pause(self) -> None:
+        """Freeze Karpenter. If its Lease expires meanwhile, it may exit after ``resume``."""
+        self.process.send_signal(signal.SIGSTOP)
+
+    def resume(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
+
+    def leader(self) -> str:
+        """Return the holder of Karpenter's Lease, or ""."""
+        query = (f"--namespace={NAMESPACE}", "--output=jsonpath={.spec.holderIdentity}")
+        return self.plane.kubectl("get", "lease", LEASE, "--ignore-not-found", *query).stdout
+
+    def claims(self, pool):
+        return self.plane.get("nodeclaims", f"--selector={names.NODE_POOL}={pool}")["items"]
+
+    def create_pool(self, pool):
+        """Create a NodePool, and return it once it is Ready and has Karpenter's hash."""
+        self.plane.create(pool)
+
+        def ready_pool():
+            stored = self.plane.get("nodepool", pool["metadata"]["name"])
+            has_hash = "karpenter.sh/nodepool-hash" in stored["metadata"].get("annotations", {})
+            return has_hash and conditions(stored).get("Ready") == "True" and stored
+
+        return eventually("ready NodePool", ready_pool, timeout_s=TIMEOUT_S)
+
+    def wait(self, *args) -> None:
+        """Run ``kubectl wait``, which watches and so costs less CPU time than polling."""
+        self.plane.kubectl("wait", *args, f"--timeout={TIMEOUT_S}s", timeout_s=2 * TIMEOUT_S)
+
+    def deploy(self, workload) -> None:
+        """Create a workload, and wait until its pods are ready and all NodeClaims initialized."""
+        self.plane.create(workload)
+        ready = f"--for=jsonpath={{.status.readyReplicas}}={workload['spec']['replicas']}"
+        self.wait(workload["kind"], workload["metadata"]["name"], ready)
+        pool = workload["spec"]["template"]["spec"]["nodeSelector"][names.NODE_POOL]
+        self.wait("nodeclaims", f"--selector={names.NODE_POOL}={pool}", "--for=condition=Ready")
+
+
+@contextmanager
+def karpenter_cluster(directory, *, args=(), type_names=TYPES, speed=10) -> Iterator[Karpenter]:
+    """Run a control plane, hollow kubelets and Karpenter. ``args`` are flags for Karpenter."""
+    plane = ControlPlane(directory=directory)
+    karpenter = Karpenter(plane, args)
+    with plane:
+        karpenter.install(type_names)
+        command = [UNMOOR, "sim", "nodes", f"--kubeconfig={plane.kubeconfig}", f"--speed={speed}"]
+        kubelets = plane.spawn(command, directory / "kubelets.log")
+        try:
+            karpenter.start()
+            plane.wait_for_service_account()
+            yield karpenter
+        finally:
+            karpenter.stop()
+            kubelets.kill()
+            kubelets.wait()
