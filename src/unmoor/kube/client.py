@@ -262,6 +262,11 @@ class KubeApi:
             ),
         )
 
+    async def send(self, request: ApiRequest, max_bytes: int) -> bytes:
+        """Return the response body of a request that no verb covers, such as one to a pod proxy."""
+        async with self._request(request, total_s=self._settings.timeout_s) as (response, deadline):
+            return await read_body(response, max_bytes, deadline)
+
     async def _request_object(self, ref: Ref, request: ApiRequest, subresource: str = "") -> JSON:
         obj = await self._request_json(request)
         is_subresource_post = request.method == "POST" and subresource != ""

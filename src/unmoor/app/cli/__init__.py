@@ -19,6 +19,8 @@ __all__ = ["main"]
 COMMANDS = {
     "plan": "Show which nodes can be removed, the savings and the blockers.",
     "run": "Run the controller against a cluster.",
+    "adopt": "Take over the disruption of NodePools from Karpenter.",
+    "release": "Hand the disruption of NodePools back to Karpenter.",
     "dump": "Save a cluster to a small file, optionally anonymized.",
     "explain": "Explain why a node is kept or removed, or a pod is pending.",
     "check": "Find configuration that blocks or harms node disruption.",

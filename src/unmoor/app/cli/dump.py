@@ -13,7 +13,13 @@ import click
 from msgspec.structs import replace
 
 from unmoor.app.cli.options import CliCommand, output_option
-from unmoor.app.cli.source_options import SourceOptions, read_inventory, source_options, status_line
+from unmoor.app.cli.source_options import (
+    SourceOptions,
+    read_inventory,
+    read_prices,
+    source_options,
+    status_line,
+)
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model.formatting import pluralize
@@ -58,14 +64,12 @@ def dump(
     """
     from unmoor.app.dump import verify  # noqa: PLC0415
     from unmoor.app.dump.writer import build_anonymizer, encode_dump  # noqa: PLC0415
-    from unmoor.app.snapshot import completeness, instance_types  # noqa: PLC0415
+    from unmoor.app.snapshot import completeness  # noqa: PLC0415
     from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415
 
     if file == STDOUT and sys.stdout.isatty():
         raise click.UsageError("specify a FILE, such as cluster.json.gz, or redirect the output")
-    prices = instance_types.PriceSource(
-        source.prices, keep_rest=source.keep_rest, cloud=source.cloud
-    )
+    prices = read_prices(source)
     with read_inventory(source, keeps_raw=True) as inventory:
         snapshot = snapshot_loader.assemble(inventory, prices, source.cluster_name)
         anonymizer = None

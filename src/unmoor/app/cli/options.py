@@ -12,11 +12,14 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from math import isfinite
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from unmoor.app.errors import Failure
+
+if TYPE_CHECKING:
+    from unmoor.model.cloudprovider.pricing import PriceBook
 
 EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error."
 
@@ -83,6 +86,34 @@ def price_options(function: F) -> F:
             "launched last and excluded from totals."
         ),
     )(function)
+
+
+def karpenter_metrics_option(function: F) -> F:
+    """Add ``--karpenter-metrics``, whose value goes to :func:`read_karpenter_prices`."""
+    return click.option(
+        "--karpenter-metrics",
+        default="",
+        metavar="leader|URL",
+        help=(
+            "Use the prices in the metrics of Karpenter on AWS. leader reads them from the pod "
+            "that holds Karpenter's Lease, which needs get on pods/proxy."
+        ),
+    )(function)
+
+
+def read_karpenter_prices(
+    source: str, kubeconfig: str, context: str, *, has_prices: bool
+) -> PriceBook | None:
+    """Return the prices of ``--karpenter-metrics``, or None without that option."""
+    if not source:
+        return None
+    if has_prices:
+        raise click.UsageError("--karpenter-metrics cannot be combined with --prices")
+    import asyncio  # noqa: PLC0415  # keeps --help fast
+
+    from unmoor.app.karpenter import read_prices  # noqa: PLC0415 - imports aiohttp
+
+    return asyncio.run(read_prices(source, kubeconfig, context))
 
 
 def cluster_options(function: F) -> F:

@@ -15,9 +15,11 @@ from unmoor.app.cli.options import (
     CliCommand,
     cluster_options,
     fencing_option,
+    karpenter_metrics_option,
     log_options,
     output_option,
     price_options,
+    read_karpenter_prices,
 )
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
@@ -76,6 +78,7 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
 )
 @fencing_option
 @price_options
+@karpenter_metrics_option
 @click.option(
     "--cluster-name",
     default="",
@@ -156,6 +159,7 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
     price_book, price_warning = _load_price_book(kwargs["cloud"], prices, keep_rest=keep_rest)
+    price_book = _load_karpenter_book(kwargs, has_prices=bool(prices)) or price_book
     options = process.RunOptions(
         provider=provider,
         price_book=price_book,
@@ -204,6 +208,19 @@ def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[Price
     return pricing.load_price_book(
         prices, keep_rest=keep_rest, base=identity_book(f"{cloud} prices")
     ), ""
+
+
+def _load_karpenter_book(kwargs: dict[str, Any], *, has_prices: bool) -> PriceBook | None:
+    """Read Karpenter's prices once. Availability is left out, as it would soon be outdated."""
+    from msgspec.structs import replace  # noqa: PLC0415
+
+    source = kwargs.pop("karpenter_metrics")
+    if source and kwargs["cloud"] == "none":
+        raise click.UsageError("--karpenter-metrics requires a cloud provider: add --cloud")
+    book = read_karpenter_prices(
+        source, kwargs["kubeconfig"], kwargs["context"], has_prices=has_prices
+    )
+    return book and replace(book, available=None)
 
 
 def _default_identity() -> str:

@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import click
 
 from unmoor.app.bundled import find_example
-from unmoor.app.cli.options import cluster_options
+from unmoor.app.cli.options import cluster_options, karpenter_metrics_option, read_karpenter_prices
 from unmoor.app.errors import Failure
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
+    from unmoor.app.snapshot.instance_types import PriceSource
     from unmoor.app.snapshot.types import ClusterSnapshot, Inventory
 
 TERMINAL_INTERVAL_S = 0.25
@@ -39,6 +40,7 @@ class SourceOptions(NamedTuple):
     namespace: str = NAMESPACE
     settings_name: str = CONFIG_MAP_NAME
     sample: bool = False
+    karpenter_metrics: str = ""
 
 
 _DUMP_OPTIONS: tuple[Callable[[Any], Any], ...] = (
@@ -126,19 +128,31 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError("--from cannot be combined with --kubeconfig or --context")
         return function(*args, source=source, **kwargs)
 
-    for option in reversed(_DUMP_OPTIONS + _LIVE_OPTIONS):
+    for option in reversed((*_DUMP_OPTIONS, *_LIVE_OPTIONS, karpenter_metrics_option)):
         option(command)
     return command
 
 
 def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of ``source_options``, except ``--sample`` and ``--from``.
+    """Add the options of ``source_options``, except those for dumps and Karpenter's metrics.
 
     The command receives each one as a separate parameter.
     """
     for option in reversed(_LIVE_OPTIONS):
         option(function)
     return function
+
+
+def read_prices(source: SourceOptions) -> PriceSource:
+    """Read the prices that the options select. Raises Failure and API client errors."""
+    from unmoor.app.snapshot.instance_types import PriceSource  # noqa: PLC0415
+
+    book = read_karpenter_prices(
+        source.karpenter_metrics, source.kubeconfig, source.context, has_prices=bool(source.prices)
+    )
+    return PriceSource(
+        source.prices, keep_rest=source.keep_rest, cloud=source.cloud, karpenter_book=book
+    )
 
 
 def read_snapshot(
@@ -149,12 +163,9 @@ def read_snapshot(
     ``keeps_raw`` also keeps each object's original JSON, which is needed to export it. ``edits``
     are the ``--set`` arguments. Raises Failure and API client errors.
     """
-    from unmoor.app.snapshot import instance_types  # noqa: PLC0415
     from unmoor.app.snapshot import loader as snapshot_loader  # noqa: PLC0415 - heavy
 
-    prices = instance_types.PriceSource(
-        source.prices, keep_rest=source.keep_rest, cloud=source.cloud
-    )
+    prices = read_prices(source)
     with read_inventory(source, keeps_raw=keeps_raw) as objects:
         snapshot = snapshot_loader.assemble(objects, prices, source.cluster_name)
     if not edits:

@@ -186,6 +186,7 @@ _SYSTEM_KEY = re.compile(
     r"(not-ready|unreachable|unschedulable|out-of-service|network-unavailable|\w+-pressure)"
 )
 _VERBATIM_ANNOTATIONS = {
+    names.ADOPTED,
     names.BUDGETS,
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,

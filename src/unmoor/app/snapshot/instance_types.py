@@ -132,11 +132,20 @@ class ClusterCatalog(PricedCatalog, frozen=True):
 class PriceSource:
     """Parsed ``--prices`` and ``--cloud``; built before the cluster is read, to fail fast."""
 
-    def __init__(self, spec: str = "", *, keep_rest: bool = False, cloud: str = "") -> None:
+    def __init__(
+        self,
+        spec: str = "",
+        *,
+        keep_rest: bool = False,
+        cloud: str = "",
+        karpenter_book: PriceBook | None = None,
+    ) -> None:
         """``spec`` is a file of instance types or prices, or a percentage. Raises Failure.
 
         ``cloud`` names the provider whose types and prices replace the bundled catalog.
+        ``karpenter_book`` replaces the prices of either.
         """
+        self._karpenter_book = karpenter_book
         text = pricing.read_price_text(spec)
         self._types = read_type_file(spec, text) or ()
         self._uses_catalog = keep_rest or not self._types
@@ -182,6 +191,7 @@ class PriceSource:
         else:
             bundled = instance_types.all_ec2_types() if self._uses_catalog else ()
             base = tuple(_map_to_zones(t, zones) for t in bundled)
+        book = self._karpenter_book or book
         if not is_simulated:
             base = _add_node_types(base, nodes, zones)
         by_name = {t.name: t for t in (*book.apply(base), *self._types)}

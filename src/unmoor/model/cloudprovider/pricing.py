@@ -48,13 +48,15 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
     """A named set of prices.
 
     ``fallback_factor`` multiplies the catalog price of unlisted offerings; None makes them unknown.
-    ``spot_note`` is a caveat that is shown with each spot price.
+    ``spot_note`` is a caveat that is shown with each spot price. If ``available`` is set, every
+    offering that it lacks becomes unavailable; its keys are like those of ``listed``, with a zone.
     """
 
     name: str
     listed: PriceList = {}
     fallback_factor: float | None = None
     spot_note: str = ""
+    available: frozenset[tuple[str, str, str]] | None = None
 
     @property
     def full_name(self) -> str:
@@ -75,13 +77,19 @@ class PriceBook(msgspec.Struct, frozen=True, kw_only=True):
                 kind,
                 price_book=self.name,
                 spot_price_book=self.full_name if self.spot_note else "",
-                offerings=tuple(
-                    msgspec.structs.replace(o, price_usd_per_h=self.price_usd_per_h(kind.name, o))
-                    for o in kind.offerings
-                ),
+                offerings=tuple(self._apply_to_offering(kind.name, o) for o in kind.offerings),
             )
             for kind in types
         )
+
+    def _apply_to_offering(self, instance_type: str, offering: Offering) -> Offering:
+        is_available = offering.is_available and (
+            self.available is None
+            or (instance_type.lower(), offering.zone.lower(), offering.capacity_type)
+            in self.available
+        )
+        price = self.price_usd_per_h(instance_type, offering)
+        return msgspec.structs.replace(offering, price_usd_per_h=price, is_available=is_available)
 
     def unused_entries(self, types: Iterable[InstanceType]) -> tuple[str, ...]:
         """Return the sorted entries that match no offering of these types, and may be typos."""

@@ -1,0 +1,34 @@
+"""``unmoor adopt``: takes over the voluntary disruption of Karpenter's NodePools."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from unmoor.app.cli.handover_options import HandoverOptions, handover_options, run_handover
+from unmoor.app.cli.options import CliCommand
+
+
+@click.command(
+    cls=CliCommand,
+    examples=(
+        "unmoor adopt nodepool/default --dry-run",
+        "unmoor adopt nodepool/default nodepool/batch",
+        "unmoor adopt --all -o json",
+        "unmoor adopt nodepool/default --print-patch > patch.yaml",
+    ),
+)
+@handover_options
+def adopt(**kwargs: Any) -> None:
+    """Hand the consolidation and drift of NodePools over from Karpenter to unmoor.
+
+    Adds a budget of 0, which stops Karpenter, and the annotation unmoor.dev/adopted, which tells
+    unmoor to ignore that one budget. Your own budgets keep applying to unmoor. No node drifts.
+    Karpenter still launches nodes, expires them and handles interruptions.
+
+    If either change is reverted, the pool is no longer handed over, so use --print-patch if a
+    GitOps tool owns the pool. --all skips static pools and the built-in pools of EKS Auto Mode.
+    `unmoor release` undoes the handover.
+    """
+    run_handover("adopt", HandoverOptions(**kwargs))

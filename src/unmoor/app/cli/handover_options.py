@@ -1,0 +1,125 @@
+"""The arguments and the output that ``unmoor adopt`` and ``unmoor release`` share."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+
+from unmoor.app.cli.options import F, cluster_options, output_option, print_yaml
+from unmoor.app.render.json_output import print_json
+
+if TYPE_CHECKING:
+    from unmoor.app.handover import Action, PoolChange
+
+_KIND_NAMES = {"nodepool", "nodepools", "nodepool.karpenter.sh", "nodepools.karpenter.sh"}
+_UNCHANGED = {"adopt": "is already adopted", "release": "is not adopted"}
+
+
+class HandoverOptions(NamedTuple):
+    """The values of :func:`handover_options`."""
+
+    pools: tuple[str, ...]
+    all_pools: bool
+    dry_run: bool
+    print_patch: bool
+    kubeconfig: str
+    context: str
+    output: str
+
+
+def handover_options(function: F) -> F:
+    """Add the parameters that ``HandoverOptions`` lists."""
+    function = cluster_options(output_option(function))
+    for option in (
+        click.option(
+            "--print-patch",
+            is_flag=True,
+            help="Change nothing; print the merge patch, for a repository that owns the pool.",
+        ),
+        click.option(
+            "--dry-run", is_flag=True, help="Show the change and let the API server validate it."
+        ),
+        click.option("--all", "all_pools", is_flag=True, help="Select every NodePool."),
+        click.argument("pools", nargs=-1, metavar="[nodepool/NAME]..."),
+    ):
+        function = option(function)
+    return function
+
+
+def run_handover(action: Action, options: HandoverOptions) -> None:
+    """Change the pools and print the changes, including those that were made before an error."""
+    import asyncio  # noqa: PLC0415 - keeps --help fast
+
+    if bool(options.pools) == options.all_pools:
+        raise click.UsageError("specify either nodepool/NAME or --all")
+    asyncio.run(_run(action, [_parse_pool_name(value) for value in options.pools], options))
+
+
+def _parse_pool_name(value: str) -> str:
+    kind, slash, name = value.rpartition("/")
+    if not name or (slash and kind.lower() not in _KIND_NAMES):
+        raise click.UsageError(f"{value!r} is not a NodePool: expected nodepool/NAME or NAME")
+    return name
+
+
+async def _run(action: Action, pool_names: list[str], options: HandoverOptions) -> None:
+    import msgspec  # noqa: PLC0415
+
+    from unmoor.app.connect import connect  # noqa: PLC0415 - imports aiohttp
+    from unmoor.app.handover import change_pools  # noqa: PLC0415
+    from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
+
+    changes: list[PoolChange] = []
+    is_dry = options.dry_run or options.print_patch
+    summary = {"action": action, "dry_run": is_dry}
+    async with connect(options.kubeconfig, options.context, SystemClock()) as api:
+        try:
+            async for change in change_pools(
+                api,
+                action,
+                pool_names,
+                send="no" if options.print_patch else "dry-run" if is_dry else "yes",
+            ):
+                changes.append(change)
+                if options.output == "text":
+                    _print_change(action, change, options)
+        finally:
+            if options.output == "json" and changes:
+                print_json({**summary, "nodepools": msgspec.to_builtins(changes)})
+    if not changes and options.output == "json":
+        print_json({**summary, "nodepools": []})
+    elif not changes:
+        click.echo("the cluster has no NodePools", err=True)
+
+
+def _print_change(action: Action, change: PoolChange, options: HandoverOptions) -> None:
+    subject = f"nodepool/{change.name}"
+    if change.result == "skipped":
+        click.echo(f"{subject} skipped: {change.note}", err=options.print_patch)
+        return
+    if change.patch is None:
+        click.echo(f"{subject} {_UNCHANGED[action]}", err=options.print_patch)
+    elif options.print_patch:
+        kind = {"apiVersion": "karpenter.sh/v1", "kind": "NodePool"}
+        metadata = {"name": change.name, **change.patch["metadata"]}
+        print_yaml([kind | change.patch | {"metadata": metadata}])
+    else:
+        click.echo(f"{subject} {change.result}{' (dry run)' if options.dry_run else ''}")
+        for key, value in change.patch["metadata"]["annotations"].items():
+            click.echo(f"  + annotation {key}: {value}" if value else f"  - annotation {key}")
+        _print_budgets(change)
+    if change.note:
+        click.echo(f"{subject}: {change.note}", err=True)
+
+
+def _print_budgets(change: PoolChange) -> None:
+    from difflib import ndiff  # noqa: PLC0415  # only needed here
+
+    before, after = (
+        [f"budget {json.dumps(budget, sort_keys=True)}" for budget in budgets]
+        for budgets in (change.budgets_before, change.budgets_after)
+    )
+    for line in ndiff(before, after):
+        click.echo(f"  {line}")

@@ -1,0 +1,28 @@
+"""``unmoor release``: returns the voluntary disruption of NodePools to Karpenter."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from unmoor.app.cli.handover_options import HandoverOptions, handover_options, run_handover
+from unmoor.app.cli.options import CliCommand
+
+
+@click.command(
+    cls=CliCommand,
+    examples=(
+        "unmoor release nodepool/default",
+        "unmoor release --all --dry-run",
+        "unmoor release nodepool/default --print-patch",
+    ),
+)
+@handover_options
+def release(**kwargs: Any) -> None:
+    """Hand the consolidation and drift of NodePools back to Karpenter.
+
+    Removes the budget and the annotation that `unmoor adopt` added. Your own budgets stay as they
+    are, including any that you have changed since.
+    """
+    run_handover("release", HandoverOptions(**kwargs))

@@ -1,0 +1,156 @@
+"""Hands NodePools over to unmoor and back, for ``unmoor adopt`` and ``unmoor release``."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from http import HTTPStatus
+from typing import Literal
+
+import msgspec
+
+from unmoor.app.errors import Failure
+from unmoor.kube.client import KubeApi
+from unmoor.kube.request import PATCH_TYPES, ApiRequest, write_params
+from unmoor.model import handover
+from unmoor.model.core.meta import JSON
+from unmoor.model.formatting import format_names
+from unmoor.model.karpenter_v1 import NODE_POOLS
+from unmoor.runtime.ports import ApiError
+
+MAX_ATTEMPTS = 5
+"""Karpenter updates a pool's status often, and each update makes a patch conflict."""
+
+MAX_POOL_BYTES = 2**23
+
+Action = Literal["adopt", "release"]
+
+
+class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
+    """The change to one NodePool. ``patch`` is a merge patch, or None if nothing changes."""
+
+    name: str
+    result: Literal["adopted", "released", "unchanged", "skipped"]
+    patch: JSON | None = None
+    budgets_before: list[JSON]
+    budgets_after: list[JSON]
+    note: str = ""
+
+
+async def change_pools(
+    api: KubeApi,
+    action: Action,
+    pool_names: Sequence[str],
+    *,
+    send: Literal["yes", "dry-run", "no"],
+) -> AsyncIterator[PoolChange]:
+    """Change the named pools, or all if none is named, and yield each change once it is made.
+
+    Every pool is checked before the first one is changed. Raises Failure.
+    """
+    pools = await _list_pools(api)
+    if missing := [name for name in pool_names if name not in pools]:
+        existing = f"there are {format_names(sorted(pools))}" if pools else "the cluster has none"
+        raise Failure(f"nodepool/{missing[0]} not found: {existing}")
+    is_named = bool(pool_names)
+    selected = [pools[name] for name in dict.fromkeys(pool_names or sorted(pools))]
+    changes = [_plan_change(action, pool, is_named=is_named) for pool in selected]
+    for pool, change in zip(selected, changes, strict=True):
+        if change.patch is None or send == "no":
+            yield change
+        else:
+            yield await _patch(api, action, pool, dry_run=send == "dry-run")
+
+
+async def _list_pools(api: KubeApi) -> dict[str, JSON]:
+    try:
+        page = await api.list(NODE_POOLS.raw())
+    except ApiError as error:
+        if error.code == HTTPStatus.NOT_FOUND:
+            raise Failure(
+                "the API server does not serve nodepools.karpenter.sh/v1: this command needs "
+                "Karpenter 1.0 or newer; check --context"
+            ) from None
+        raise _to_failure("cannot list nodepools", error) from None
+    return {pool["metadata"]["name"]: pool for pool in page.items}
+
+
+async def _patch(api: KubeApi, action: Action, pool: JSON, *, dry_run: bool) -> PoolChange:
+    """Patch the pool as it was read. If it has changed since, read it and decide again."""
+    name = pool["metadata"]["name"]
+    path, query = NODE_POOLS.path(name=name), write_params(dry_run=dry_run)
+    try:
+        for _ in range(MAX_ATTEMPTS):
+            change = _plan_change(action, pool, is_named=True)
+            if change.patch is None:
+                return change
+            version = {"resourceVersion": pool["metadata"]["resourceVersion"]}
+            body = change.patch | {"metadata": change.patch["metadata"] | version}
+            try:
+                await api.send(
+                    ApiRequest(
+                        method="PATCH",
+                        path=path,
+                        query=query,
+                        body=msgspec.json.encode(body),
+                        content_type=PATCH_TYPES["merge"],
+                    ),
+                    MAX_POOL_BYTES,
+                )
+            except ApiError as error:
+                if error.code != HTTPStatus.CONFLICT:
+                    raise
+                pool = (await _list_pools(api)).get(name, pool)
+            else:
+                return change
+    except ApiError as error:
+        raise _to_failure(f"cannot patch nodepool/{name}", error) from None
+    raise Failure(f"nodepool/{name} changed during each of {MAX_ATTEMPTS} attempts: try again")
+
+
+def _to_failure(problem: str, error: ApiError) -> Failure:
+    remedies: dict[int, str] = {
+        HTTPStatus.UNAUTHORIZED: ": check the user in the kubeconfig",
+        HTTPStatus.FORBIDDEN: ": you need list and patch on nodepools.karpenter.sh",
+    }
+    return Failure(f"{problem} ({error.message}){remedies.get(error.code, '')}")
+
+
+def _plan_change(action: Action, pool: JSON, *, is_named: bool) -> PoolChange:
+    name, before = pool["metadata"]["name"], handover.get_budgets(pool)
+    own = list(handover.user_budgets(handover.get_annotations(pool), before))
+    unchanged = PoolChange(
+        name=name,
+        result="unchanged",
+        budgets_before=before,
+        budgets_after=before,
+        note=_describe_own_zero(action, own),
+    )
+    if action == "adopt" and (reason := handover.why_unsupported(pool)):
+        if is_named:
+            raise Failure(f"nodepool/{name} cannot be adopted: {reason}; leave it to Karpenter")
+        return msgspec.structs.replace(unchanged, result="skipped", note=reason)
+    patch = handover.adopt_patch(pool) if action == "adopt" else handover.release_patch(pool)
+    if patch is None:
+        return unchanged
+    if action == "release":
+        return msgspec.structs.replace(unchanged, result="released", patch=patch, budgets_after=own)
+    if len(before) >= handover.MAX_BUDGETS:
+        raise Failure(
+            f"nodepool/{name} cannot be adopted: spec.disruption.budgets has {len(before)} "
+            "entries, which is the maximum; remove one to make room for unmoor's"
+        )
+    after = [*before, handover.ZERO_BUDGET]
+    return msgspec.structs.replace(unchanged, result="adopted", patch=patch, budgets_after=after)
+
+
+def _describe_own_zero(action: Action, own: Sequence[JSON]) -> str:
+    """Point out a permanent budget of zero that is not unmoor's, since it blocks disruption."""
+    zeros = [b for b in own if b.get("nodes") in {"0", "0%"} and not b.get("schedule")]
+    if not zeros:
+        return ""
+    if action == "release":
+        return "the pool has its own budget of 0, which stays and blocks Karpenter"
+    note = "the pool has its own budget of 0, which blocks unmoor too"
+    if handover.ZERO_BUDGET in zeros:
+        note += "; it is identical to unmoor's, so release the pool before you remove it"
+    return note

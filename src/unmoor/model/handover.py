@@ -1,0 +1,132 @@
+"""The handover of a NodePool's voluntary disruption from Karpenter to unmoor.
+
+It has two halves: one added budget of zero, which stops Karpenter, and an annotation, which tells
+unmoor to ignore that one budget. A pool that lacks either half is not handed over, and then every
+budget counts as the user's.
+
+A user may have a budget that is identical to unmoor's. The annotation records how many there were,
+so that none is mistaken for unmoor's after somebody has reverted the list of budgets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+
+B = TypeVar("B")
+"""A budget, either as JSON or as a struct with the same fields."""
+
+ZERO_BUDGET: JSON = {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}
+"""It names its reasons, so that it does not cover any that Karpenter adds later."""
+DEFAULT_BUDGET: JSON = {"nodes": "10%"}
+DEFAULT_DISRUPTION: JSON = {"consolidateAfter": "0s"}
+MAX_BUDGETS = 50
+AUTO_MODE_POOLS = ("system", "general-purpose")
+
+
+class _Record(
+    msgspec.Struct, frozen=True, rename="camel", omit_defaults=True, forbid_unknown_fields=True
+):
+    """The pool before the handover. The annotation holds it as JSON, or "true" for the defaults."""
+
+    identical_budgets: Annotated[int, msgspec.Meta(ge=0)] = 0
+    absent_field: Literal["", "disruption", "budgets"] = ""
+
+
+def is_handed_over(annotations: Mapping[str, str], budgets: Sequence[object]) -> bool:
+    """Return whether both halves of the handover are in place."""
+    return _find_added_budget(annotations, budgets) is not None
+
+
+def user_budgets(annotations: Mapping[str, str], budgets: Sequence[B]) -> tuple[B, ...]:
+    """Return the budgets that apply to unmoor, which are all but the one that it added."""
+    added = _find_added_budget(annotations, budgets)
+    return tuple(budget for index, budget in enumerate(budgets) if index != added)
+
+
+def get_budgets(pool: JSON) -> list[JSON]:
+    """Return the budgets of a NodePool, or Karpenter's default if the field is absent."""
+    budgets: list[JSON] | None = (_get_disruption(pool) or {}).get("budgets")
+    return [DEFAULT_BUDGET] if budgets is None else budgets
+
+
+def get_annotations(pool: JSON) -> Mapping[str, str]:
+    return pool["metadata"].get("annotations") or {}
+
+
+def why_unsupported(pool: JSON) -> str:
+    """Return why this kind of NodePool can never be handed over, or ""."""
+    spec = pool.get("spec", {})
+    if (replicas := spec.get("replicas")) is not None:
+        return f"spec.replicas is {replicas}, so Karpenter keeps this static pool at its size"
+    group = spec.get("template", {}).get("spec", {}).get("nodeClassRef", {}).get("group")
+    if group == names.AUTO_MODE_GROUP and pool["metadata"]["name"] in AUTO_MODE_POOLS:
+        return "it is a built-in pool of EKS Auto Mode, which cannot be edited"
+    return ""
+
+
+def adopt_patch(pool: JSON) -> JSON | None:
+    """Return the merge patch that hands the NodePool over, or None if it is handed over.
+
+    The patch replaces the whole list of budgets, so send it with the pool's resourceVersion.
+    """
+    budgets, disruption = get_budgets(pool), _get_disruption(pool)
+    if is_handed_over(get_annotations(pool), budgets):
+        return None
+    record, changes = _Record(budgets.count(ZERO_BUDGET)), {"budgets": [*budgets, ZERO_BUDGET]}
+    if disruption is None:
+        record, changes = _Record(absent_field="disruption"), DEFAULT_DISRUPTION | changes
+    elif disruption.get("budgets") is None:
+        record = _Record(absent_field="budgets")
+    value = names.TRUE if record == _Record() else msgspec.json.encode(record).decode()
+    return {"metadata": {"annotations": {names.ADOPTED: value}}, "spec": {"disruption": changes}}
+
+
+def release_patch(pool: JSON) -> JSON | None:
+    """Return the merge patch that undoes ``adopt_patch``, or None if there is nothing to undo.
+
+    Changes that the user has made to the budgets since the handover are kept.
+    """
+    annotations, budgets = get_annotations(pool), get_budgets(pool)
+    if names.ADOPTED not in annotations:
+        return None
+    patch: JSON = {"metadata": {"annotations": {names.ADOPTED: None}}}
+    record = _read_record(annotations)
+    if record is None or not is_handed_over(annotations, budgets):
+        return patch
+    kept = list(user_budgets(annotations, budgets))
+    if not record.absent_field or kept != [DEFAULT_BUDGET]:
+        return patch | {"spec": {"disruption": {"budgets": kept}}}
+    has_defaults = _get_disruption(pool) == DEFAULT_DISRUPTION | {"budgets": budgets}
+    is_removed = record.absent_field == "disruption" and has_defaults
+    return patch | {"spec": {"disruption": None if is_removed else {"budgets": None}}}
+
+
+def _get_disruption(pool: JSON) -> JSON | None:
+    disruption: JSON | None = pool.get("spec", {}).get("disruption")
+    return disruption
+
+
+def _read_record(annotations: Mapping[str, str]) -> _Record | None:
+    text = annotations.get(names.ADOPTED, "")
+    try:
+        return _Record() if text == names.TRUE else msgspec.json.decode(text, type=_Record)
+    except (msgspec.MsgspecError, UnicodeError):
+        return None
+
+
+def _find_added_budget(annotations: Mapping[str, str], budgets: Sequence[object]) -> int | None:
+    """Return the index of the budget that unmoor added, or None if the pool is not handed over."""
+    if names.ADOPTED not in annotations or (record := _read_record(annotations)) is None:
+        return None
+    matches = [
+        index
+        for index, budget in enumerate(msgspec.json.decode(msgspec.json.encode(budgets)))
+        if {field: value for field, value in budget.items() if value is not None} == ZERO_BUDGET
+    ]
+    return matches[-1] if len(matches) > record.identical_budgets else None

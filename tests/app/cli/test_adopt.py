@@ -1,0 +1,170 @@
+"""``unmoor adopt`` and ``unmoor release`` against the embedded API server."""
+
+import asyncio
+import json
+from datetime import UTC, datetime
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from tests.support.model.v1_manifests import node_claim, node_pool
+from unmoor.app.cli import main
+from unmoor.model import names
+from unmoor.model.core.meta import Ref
+from unmoor.model.handover import ZERO_BUDGET
+from unmoor.runtime.ports import ApiError
+from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.apiserver.server import ApiServer
+from unmoor.sim.http import HttpApiServer
+
+AUTO_MODE = {"group": "eks.amazonaws.com", "kind": "NodeClass", "name": "default"}
+POOLS = (
+    node_pool("web"),
+    node_pool("batch", disruption={"budgets": [{"nodes": "0"}]}),
+    node_pool("static", replicas=2),
+    node_pool("system", template={"spec": node_claim(nodeClassRef=AUTO_MODE)["spec"]}),
+)
+
+
+class Cluster:
+    """An API server with NodePools. Each patch first runs the next of ``before_patch``."""
+
+    def __init__(self, directory, api="v1"):
+        now = datetime(2026, 1, 1, tzinfo=UTC)
+        self.server = ApiServer(lambda: now, features=ServerFeatures(karpenter_api=api))
+        self.api, self.kubeconfig = DirectApi(self.server), directory / "kubeconfig"
+        self.before_patch = []
+
+    async def create(self, *pools):
+        for pool in pools:
+            await self.api.create(Ref("NodePool", pool["metadata"]["name"]), pool)
+
+    async def get(self, name):
+        return await self.api.get(Ref("NodePool", name))
+
+    async def run(self, *args):
+        async def intercept(request):
+            if request.verb == "patch" and self.before_patch:
+                await self.before_patch.pop()()
+
+        async with HttpApiServer(self.server, before_request=intercept) as http_server:
+            self.kubeconfig.write_text(json.dumps(http_server.kubeconfig()))
+            arguments = [*args, f"--kubeconfig={self.kubeconfig}"]
+            return await asyncio.to_thread(CliRunner().invoke, main, arguments)
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    created = Cluster(tmp_path)
+    await created.create(*POOLS)
+    return created
+
+
+async def test_adopt_and_release_show_the_change_and_can_be_repeated(cluster):
+    before = await cluster.get("web")
+    commands = ("adopt", "adopt", "release", "release")
+
+    results = [await cluster.run(command, "nodepool/web") for command in commands]
+
+    zero = 'budget {"nodes": "0", "reasons": ["Underutilized", "Empty", "Drifted"]}'
+    assert "".join(result.output for result in results).splitlines() == [
+        "nodepool/web adopted",
+        "  + annotation unmoor.dev/adopted: true",
+        '    budget {"nodes": "10%"}',
+        f"  + {zero}",
+        "nodepool/web is already adopted",
+        "nodepool/web released",
+        "  - annotation unmoor.dev/adopted",
+        '    budget {"nodes": "10%"}',
+        f"  - {zero}",
+        "nodepool/web is not adopted",
+    ]
+    assert [result.exit_code for result in results] == [0] * 4
+    assert (await cluster.get("web"))["spec"] == before["spec"]
+
+
+async def test_all_skips_the_pools_that_cannot_be_adopted(cluster):
+    result = await cluster.run("adopt", "--all", "-o", "json")
+
+    pools = {pool["name"]: pool for pool in json.loads(result.stdout)["nodepools"]}
+    assert {name: pool["result"] for name, pool in pools.items()} == {
+        "batch": "adopted",
+        "static": "skipped",
+        "system": "skipped",
+        "web": "adopted",
+    }
+    assert "blocks unmoor too" in pools["batch"]["note"]
+    for name, pool in pools.items():
+        assert (await cluster.get(name))["spec"]["disruption"]["budgets"] == pool["budgets_after"]
+
+
+async def test_dry_run_and_print_patch_change_nothing(cluster):
+    version = cluster.server.version
+
+    dry_run = await cluster.run("adopt", "web", "--dry-run")
+    printed = await cluster.run("adopt", "--all", "--print-patch")
+
+    assert cluster.server.version == version
+    assert dry_run.stdout.startswith("nodepool/web adopted (dry run)\n")
+    _, web = yaml.safe_load_all(printed.stdout)
+    assert web == {
+        "apiVersion": "karpenter.sh/v1",
+        "kind": "NodePool",
+        "metadata": {"name": "web", "annotations": {names.ADOPTED: "true"}},
+        "spec": {"disruption": {"budgets": [{"nodes": "10%"}, ZERO_BUDGET]}},
+    }
+
+
+async def test_a_concurrent_edit_of_the_budgets_is_kept(cluster):
+    edit = {"spec": {"disruption": {"budgets": [{"nodes": "3"}]}}}
+    cluster.before_patch = [lambda: cluster.api.patch(Ref("NodePool", "web"), edit)]
+
+    result = await cluster.run("adopt", "web")
+
+    assert result.exit_code == 0, result.output
+    budgets = (await cluster.get("web"))["spec"]["disruption"]["budgets"]
+    assert budgets == [{"nodes": "3"}, ZERO_BUDGET]
+
+
+async def test_a_refused_patch_names_the_permission_and_reports_earlier_changes(cluster):
+    async def refuse():
+        raise ApiError(403, "Forbidden", "no")
+
+    cluster.before_patch = [refuse, lambda: cluster.get("web")]
+
+    result = await cluster.run("adopt", "web", "batch", "-o", "json")
+
+    assert result.exit_code == 1
+    assert "cannot patch nodepool/batch (no): you need list and patch" in result.stderr
+    assert [pool["name"] for pool in json.loads(result.stdout)["nodepools"]] == ["web"]
+
+
+@pytest.mark.parametrize(
+    ("argument", "code", "message"),
+    [
+        ("nodepool/wbe", 1, "nodepool/wbe not found: there are batch, full"),
+        ("static", 1, "spec.replicas is 2"),
+        ("system", 1, "built-in pool of EKS Auto Mode"),
+        ("full", 1, "has 50 entries"),
+        ("node/web", 2, "is not a NodePool"),
+        ("nodepool/", 2, "is not a NodePool"),
+        ("--all", 2, "either nodepool/NAME or --all"),
+    ],
+)
+async def test_one_bad_argument_leaves_every_pool_unchanged(cluster, argument, code, message):
+    await cluster.create(node_pool("full", disruption={"budgets": [{"nodes": "1"}] * 50}))
+    version = cluster.server.version
+
+    result = await cluster.run("adopt", "web", argument)
+
+    assert (result.exit_code, cluster.server.version) == (code, version)
+    assert message in result.stderr
+
+
+async def test_a_cluster_without_the_v1_crds_is_an_error(tmp_path):
+    result = await Cluster(tmp_path, "v1alpha5").run("release", "--all")
+
+    assert result.exit_code == 1
+    assert "does not serve nodepools.karpenter.sh/v1" in result.stderr

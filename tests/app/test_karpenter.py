@@ -1,0 +1,160 @@
+"""Prices and availability from Karpenter's metrics, served on loopback."""
+
+import asyncio
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.app.kubectl_dumps import encode_list, node_with_claim, pool
+from tests.support.app.loopback_cluster import serve_cluster
+from tests.support.app.run import run_controller
+from tests.support.kube.fake_server import (
+    FakeServer,
+    ManualClock,
+    reset_connection,
+    respond,
+    respond_status,
+)
+from unmoor.app import karpenter
+from unmoor.app.cli import main
+from unmoor.app.errors import Failure
+from unmoor.app.karpenter import AVAILABLE_METRIC, PRICE_METRIC
+from unmoor.cloud.catalog.instance_types import ec2_types
+
+
+def offering(instance_type, capacity_type, price, available=1, zone="us-east-1a"):
+    labels = f'{{capacity_type="{capacity_type}",instance_type="{instance_type}",zone="{zone}"}}'
+    return f"{PRICE_METRIC}{labels} {price}\n{AVAILABLE_METRIC}{labels} {available}\n"
+
+
+METRICS = "".join(
+    [
+        f"# TYPE {PRICE_METRIC} gauge\ngo_goroutines 7\n{PRICE_METRIC}_total 3\n",
+        offering("m5.large", "on-demand", 0.5),
+        offering("m5.large", "spot", 0.25, available=0),
+        offering("m5.large", "reserved", 0, available=0),
+        offering("m5.xlarge", "reserved", 1.9e-08),
+        *(offering(f"c5.{n}", "spot", price) for n, price in enumerate([0, -1, "NaN", "+Inf"])),
+    ]
+)
+
+
+def leases(renewed="2026-01-01T00:00:00.000000Z"):
+    meta = {"name": "karpenter-leader-election", "namespace": "infra", "resourceVersion": "1"}
+    spec = {"holderIdentity": "karpenter-1_1234", "renewTime": renewed}
+    items = [{"metadata": meta, "spec": spec}]
+    return respond(200, {"kind": "LeaseList", "metadata": {"resourceVersion": "1"}, "items": items})
+
+
+def leader_pod(*ports):
+    meta = {"name": "karpenter-1", "namespace": "infra", "resourceVersion": "1", "uid": "1"}
+    spec = {"containers": [{"ports": ports}]}
+    return respond(200, {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec})
+
+
+def test_only_real_prices_are_listed():
+    assert karpenter.parse_metrics(METRICS).listed == {
+        ("m5.large", "us-east-1a", "on-demand"): 0.5,
+        ("m5.large", "us-east-1a", "spot"): 0.25,
+        ("m5.xlarge", "us-east-1a", "reserved"): 1.9e-08,
+    }
+
+
+def test_only_offerings_that_karpenter_can_launch_are_available():
+    types = karpenter.parse_metrics(METRICS).apply(ec2_types())
+
+    available = [
+        (kind.name, o.zone, o.capacity_type, o.price_usd_per_h)
+        for kind in types
+        for o in kind.offerings
+        if o.is_available
+    ]
+    assert available == [("m5.large", "us-east-1a", "on-demand", 0.5)]
+
+
+@pytest.mark.parametrize(
+    ("ports", "port"), [([], 8080), ([{"name": "http-metrics", "containerPort": 8000}], 8000)]
+)
+async def test_the_leaders_pod_is_read_through_the_api_server(ports, port):
+    handlers = leases(), leader_pod(*ports), respond(200, METRICS.encode())
+    async with FakeServer(*handlers) as server, server.api() as api:
+        book = await karpenter.read_leader_prices(api, ManualClock())
+
+    assert book == karpenter.parse_metrics(METRICS)
+    assert [request.path for request in server.requests] == [
+        "/apis/coordination.k8s.io/v1/leases",
+        "/api/v1/namespaces/infra/pods/karpenter-1",
+        f"/api/v1/namespaces/infra/pods/karpenter-1:{port}/proxy/metrics",
+    ]
+    assert server.requests[0].query == {"fieldSelector": "metadata.name=karpenter-leader-election"}
+
+
+@pytest.mark.parametrize(
+    ("handlers", "message"),
+    [
+        ([leases("2025-01-01T00:00:00Z")], "was last renewed at 2025-01-01"),
+        ([leases(), respond_status(404, "NotFound")], "or pass the URL"),
+        ([leases(), leader_pod(), respond_status(403, "Forbidden")], "pods/proxy"),
+    ],
+)
+async def test_an_unreachable_leader_is_explained(handlers, message):
+    async with FakeServer(*handlers) as server, server.api() as api:
+        with pytest.raises(Failure, match=message):
+            await karpenter.read_leader_prices(api, ManualClock())
+
+
+@pytest.mark.parametrize(
+    ("handler", "message"),
+    [
+        (respond(200, b"go_goroutines 7\n"), "there are no prices"),
+        (respond(200, b"\xff\x00<html>"), "there are no prices"),
+        (respond(200, b"#" * 1001), "response is longer than"),
+        (respond(200, offering("a", "spot", "cheap").encode()), "cannot read the line"),
+        (respond(200, f'{PRICE_METRIC}{{zone="a"}} 1'.encode()), "cannot read the line"),
+        (respond(200, f'{PRICE_METRIC}{{zone="a'.encode()), "cannot read the line"),
+        (respond(302, headers={"Location": "/other"}), "HTTP 302"),
+        (reset_connection(), "the request failed"),
+    ],
+)
+async def test_a_bad_response_is_explained_without_the_urls_secrets(handler, message):
+    async with FakeServer(handler, handler) as server:
+        url = f"http://me:secret@127.0.0.1:{server.port}/metrics?token=secret"
+        with pytest.raises(Failure, match=message) as raised:
+            await karpenter.read_url_prices(url, max_bytes=1000)
+
+    assert f"{server.url}/metrics: " in raised.value.message
+    assert "secret" not in raised.value.message
+
+
+@pytest.mark.parametrize("url", ["metrics.txt", "http://", "http://[", "http://127.0.0.1:x"])
+async def test_a_malformed_url_is_rejected(url):
+    with pytest.raises(Failure, match="not an HTTP URL"):
+        await karpenter.read_url_prices(url)
+
+
+async def test_plan_uses_the_prices_and_names_their_source():
+    metrics = offering("m5.2xlarge", "on-demand", 0.5, zone="eu-west-1a")
+    dump = encode_list(pool(), *node_with_claim("a"))
+    async with FakeServer(respond(200, metrics.encode())) as server:
+        arguments = ["plan", "--from=-", f"--karpenter-metrics={server.url}", "-o", "json"]
+        result = await asyncio.to_thread(CliRunner().invoke, main, arguments, input=dump)
+        conflict = CliRunner().invoke(main, [*arguments, "--prices=+1%"], input=dump)
+
+    plan = json.loads(result.stdout)
+    assert plan["prices"] == "Karpenter's metrics"
+    assert plan["before"]["costPerHour"] == 0.5
+    assert "substitutePriceRegion" not in plan
+    assert conflict.exit_code == 2
+
+
+@pytest.mark.slow
+async def test_run_reports_the_source_of_its_prices(tmp_path):
+    async with (
+        FakeServer(respond(200, METRICS.encode())) as server,
+        serve_cluster(tmp_path) as cluster,
+        run_controller(cluster, f"--karpenter-metrics={server.url}") as controller,
+    ):
+        line = await controller.wait_for_log(cluster, "starting")
+
+    assert line["prices"] == "Karpenter's metrics"

@@ -1,0 +1,85 @@
+"""``unmoor adopt`` and ``unmoor release``, and Karpenter's Lease, with real Karpenter."""
+
+import asyncio
+import subprocess
+
+import pytest
+
+from tests.support.controlplane import eventually
+from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.karpenter import NAMESPACE, TIMEOUT_S, conditions, deployment, node_pool
+from unmoor.app.connect import connect
+from unmoor.app.karpenter import read_status
+from unmoor.model import handover
+from unmoor.runtime.clock import SystemClock
+
+pytestmark = pytest.mark.timeout(300)
+
+
+def unmoor(karpenter, *args):
+    command = [UNMOOR, *args, f"--kubeconfig={karpenter.plane.kubeconfig}"]
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=TIMEOUT_S)
+
+
+def test_karpenter_keeps_an_empty_node_from_adopt_until_release(karpenter):
+    plane = karpenter.plane
+    before = karpenter.create_pool(node_pool("web"))
+    karpenter.deploy(deployment("web", pool="web"))
+    [claim] = karpenter.claims("web")
+
+    adopted = unmoor(karpenter, "adopt", "nodepool/web")
+    assert adopted.returncode == 0, adopted.stderr
+    plane.kubectl("delete", "deployment", "web")
+
+    query = ("events", "--field-selector=reason=DisruptionBlocked,involvedObject.kind=NodePool")
+    eventually(
+        "event on the budget",
+        lambda: any("Empty" in event["message"] for event in plane.get(*query)["items"]),
+        timeout_s=TIMEOUT_S,
+    )
+    [kept] = karpenter.claims("web")
+    assert "deletionTimestamp" not in kept["metadata"]
+    assert "Drifted" not in conditions(kept)
+
+    released = unmoor(karpenter, "release", "--all")
+    assert released.returncode == 0, released.stderr
+
+    after = plane.get("nodepool", "web")
+    assert after["spec"] == before["spec"]
+    assert after["metadata"]["annotations"] == before["metadata"]["annotations"]
+    karpenter.wait("nodeclaim", claim["metadata"]["name"], "--for=delete")
+
+
+def test_the_printed_patch_hands_the_pool_over(karpenter):
+    karpenter.create_pool(node_pool("gitops"))
+    patch = unmoor(karpenter, "adopt", "gitops", "--print-patch").stdout
+
+    karpenter.plane.kubectl("patch", "nodepool/gitops", "--type=merge", f"--patch={patch}")
+
+    pool = karpenter.plane.get("nodepool", "gitops")
+    assert handover.is_handed_over(handover.get_annotations(pool), handover.get_budgets(pool))
+
+
+def test_the_lease_is_stale_from_a_freeze_of_karpenter_until_its_restart(karpenter):
+    async def read():
+        clock = SystemClock()
+        async with connect(str(karpenter.plane.kubeconfig), "", clock) as api:
+            return await read_status(api, clock)
+
+    def status():
+        return asyncio.run(read())
+
+    assert (status().state, status().namespace) == ("alive", NAMESPACE)
+    karpenter.pause()
+    eventually("stale Lease", lambda: status().state == "stale", timeout_s=TIMEOUT_S)
+    karpenter.restart()
+    assert status().state == "alive"
+
+
+def test_the_kwok_provider_publishes_no_prices(karpenter):
+    url = f"http://127.0.0.1:{karpenter.metrics_port}/metrics"
+
+    result = unmoor(karpenter, "plan", f"--karpenter-metrics={url}")
+
+    assert result.returncode == 1
+    assert "there are no prices" in result.stderr
