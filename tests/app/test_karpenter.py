@@ -143,7 +143,7 @@ async def test_plan_uses_the_prices_and_names_their_source():
 
     plan = json.loads(result.stdout)
     assert plan["prices"] == "Karpenter's metrics"
-    assert plan["before"]["costPerHour"] == 0.5
+    assert plan["before"]["pricePerHour"] == 0.5
     assert "substitutePriceRegion" not in plan
     assert conflict.exit_code == 2
 
