@@ -146,13 +146,14 @@ def format_binary(nano: int) -> str:
     return str(units)
 
 
-def format_binary_rounded(units: int, *, up: bool = False) -> str:
+def format_binary_rounded(units: int, *, up: bool = False, like: int = 0) -> str:
     """Format whole units with the largest binary suffix that leaves at least 1.
 
-    Two decimals are kept, rounded down or ``up``.
+    Two decimals are kept, rounded down or ``up``. The suffix is that of ``like``, if given.
     """
     suffix, exp2 = next(
-        ((suffix, exp2) for suffix, exp2 in reversed(_BINARY.items()) if units >> exp2), ("", 0)
+        ((suffix, exp2) for suffix, exp2 in reversed(_BINARY.items()) if (like or units) >> exp2),
+        ("", 0),
     )
     hundredths = units * 100
     rounded = -(-hundredths >> exp2) if up else hundredths >> exp2

@@ -148,6 +148,25 @@ def humanize(name: str, amount: int, *, up: bool = False) -> str:
     return quantity.format_binary_rounded(amount, up=up)
 
 
+def humanize_comparison(name: str, capacity: int, *amounts: int) -> list[str]:
+    """Format a capacity, then the amounts that are compared with it, all in one unit."""
+    values = (capacity, *amounts)
+    texts = [humanize(name, value, up=index > 0) for index, value in enumerate(values)]
+    units = {text.lstrip("0123456789.") for text in texts if text != "0"}
+    if not is_in_bytes(name) or len(units) <= 1 or min(values) < 0:
+        return texts
+    return [
+        quantity.format_binary_rounded(value, up=index > 0, like=max(values)) if value else "0"
+        for index, value in enumerate(values)
+    ]
+
+
+def format_usage(name: str, used: int, capacity: int) -> str:
+    """Format as ``memory 0.5Gi of 16Gi``."""
+    capacity_text, used_text = humanize_comparison(name, capacity, used)
+    return f"{name} {used_text} of {capacity_text}"
+
+
 def is_in_bytes(name: str) -> bool:
     return name in _IN_BYTES or name.startswith(_HUGE_PAGES)
 

@@ -54,6 +54,10 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     ),
     "limit-reached": (Severity.WARNING, "it launches no nodes for pending pods"),
     "node-budget-never-allows": (Severity.WARNING, "no node is ever removed for these reasons"),
+    "node-budget-gap": (
+        Severity.WARNING,
+        "outside the windows, any number of its nodes may be disrupted at once",
+    ),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
     "shutdown-exceeds-limit": (
         Severity.ERROR,

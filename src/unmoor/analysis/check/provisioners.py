@@ -18,6 +18,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.model.karpenter.provisioner import validate
 from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption import annotation_errors, budgets, cost
 from unmoor.policy.disruption.types import Candidate
@@ -50,6 +51,32 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
             message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
             fix = f"allow at least one node in {pool.terms.budgets}, or leave a gap in the schedule"
             yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
+
+
+def check_budget_gaps(cluster: CheckContext) -> Iterator[Finding]:
+    """Find scheduled budgets outside whose windows no budget applies."""
+    settings = cluster.view.settings
+    caps = (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner)
+    for pool in cluster.view.sorted(PROVISIONERS) if caps == (None, None) else ():
+        parsed, errors = budgets.parse_budgets(pool)
+        gaps, schedules = {}, list[str]()
+        for reason in () if errors else budgets.REASONS:
+            if reason == budgets.EXPIRED and pool.converted_from:
+                continue  # A NodePool's budgets cannot list this reason.
+            applying = [budget for budget in parsed if budgets.applies_to(budget, reason)]
+            if applying and (gap := budgets.find_gap(applying, cluster.moment.wall)):
+                gaps[reason] = gap
+                schedules += (f'"{b.schedule}" for {b.duration}' for b in applying)
+        if gaps:
+            first = min(gaps.values())
+            message = (
+                f"its budgets for {join_limited(gaps)} apply only in scheduled windows "
+                f"({join_limited(dict.fromkeys(schedules))}); none applies "
+                + ("now" if first == cluster.moment.wall else f"at {rfc3339(first)}")
+            )
+            fix = f'add a budget without a schedule to {pool.terms.budgets}, such as nodes: "10%"'
+            nodes = (candidate.node.name for candidate in cluster.managed.get(pool.name, ()))
+            yield cluster.make_finding("node-budget-gap", pool.display_ref, message, fix, nodes)
 
 
 def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:

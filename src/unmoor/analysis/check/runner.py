@@ -19,6 +19,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     workloads.check_one_pod_per_node,
     workloads.check_daemon_sets,
     provisioners.check_configuration,
+    provisioners.check_budget_gaps,
     provisioners.check_launchable,
     provisioners.check_overlap,
     provisioners.check_expiry,

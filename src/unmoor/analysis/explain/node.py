@@ -288,8 +288,7 @@ def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
             "would be evicted"
         ),
         "requested": join_limited(
-            f"{name} {resources.humanize(name, used.get(name, 0))} of "
-            f"{resources.humanize(name, allocatable.get(name, 0))}"
+            resources.format_usage(name, used.get(name, 0), allocatable.get(name, 0))
             + (f" ({used.get(name, 0) / allocatable[name]:.0%})" if allocatable.get(name) else "")
             for name in (resources.CPU, resources.MEMORY)
         ),

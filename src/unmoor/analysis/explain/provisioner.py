@@ -75,8 +75,7 @@ def build_limits_gate(template: MachineTemplate) -> GateCheck:
         provisioner=template.provisioner, amounts=template.remaining, limits=template.limits
     )
     used = join_limited(
-        f"{name} {resources.humanize(name, limit - template.remaining[name])} of "
-        f"{resources.humanize(name, limit)}"
+        resources.format_usage(name, limit - template.remaining[name], limit)
         for name, limit in sorted(template.limits.items())
     )
     if min(

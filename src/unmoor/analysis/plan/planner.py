@@ -6,11 +6,13 @@ Commands come only from the controller's own methods.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 from math import inf
 
 import msgspec
 from msgspec.structs import replace
 
+from unmoor.analysis.explain import timing
 from unmoor.analysis.plan import commands, schema
 from unmoor.analysis.plan.placements import PlacementPredictor
 from unmoor.analysis.plan.projection import PlanCaches, Projection
@@ -23,6 +25,7 @@ from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
+from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption import candidates, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import get_workload_cooldowns
@@ -154,7 +157,11 @@ class Planner:
                 return self._predictor.predict(proposal.command, ctx)
             has_changed = is_first and self.scale_up.sync(index)
             next_ready_s = 0.0 if has_changed else self.scale_up.next_ready_s
-            wait_s = _get_next_pass_s(ctx, proposal.verdicts, next_ready_s)
+            window_end = _find_window_end(ctx, proposal.verdicts)
+            window_s = (window_end - ctx.moment.wall).total_seconds() if window_end else inf
+            wait_s = _get_next_pass_s(
+                ctx, proposal.verdicts, min(next_ready_s, window_s + ROUNDING_S)
+            )
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
             self.projection.advance_time(wait_s)
@@ -164,7 +171,10 @@ class Planner:
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
-            self.end_reason += f" in the next {minutes}; use a longer --wait to plan further"
+            self.end_reason += f" in the next {minutes}"
+            if window_end:
+                self.end_reason += f" (a disruption budget's window ends at {rfc3339(window_end)})"
+            self.end_reason += "; use a longer --wait to plan further"
         return None
 
     def _stop(self, reason: str) -> None:
@@ -221,10 +231,22 @@ def _build_reservations(
     )
 
 
+def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> datetime | None:
+    """Return when the first budget window ends that blocks a node, if another may then go."""
+    specs = {spec.method: spec for spec in methods_registry.METHODS}
+    blocked: dict[tuple[str, str], tuple[Node, Verdict]] = {}
+    for verdict in (v for v in verdicts if v.reason is Reason.BUDGET_EXHAUSTED):
+        candidate = ctx.candidate_cache.candidates[verdict.subject.name]
+        budget = (candidate.provisioner.name, specs[verdict.method].budget_reason(candidate))
+        blocked[budget] = (candidate.node, verdict)
+    ends = (timing.get_end_time(ctx, node, verdict) for node, verdict in blocked.values())
+    return min((end for end in ends if end and end > ctx.moment.wall), default=None)
+
+
 def _get_next_pass_s(
     ctx: DisruptionContext, verdicts: tuple[Verdict, ...], next_ready_s: float
 ) -> float:
-    """Return the seconds until the controller's first poll after a TTL, cooldown or launch ends.
+    """Return the seconds until the controller's first poll after a wait, such as a TTL, ends.
 
     Return infinity if none is in progress.
     """

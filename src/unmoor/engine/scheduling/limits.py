@@ -53,9 +53,8 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
     def _build_failure(self, name: str, amount: int) -> FilterFailure:
         remaining = self.amounts[name]
         limit = self.limits.get(name, remaining)  # Unknown limit: assume nothing is used.
-        limit_text = resources.humanize(name, limit)
-        used, needed = (
-            resources.humanize(name, value, up=True) for value in (limit - remaining, amount)
+        limit_text, used, needed = resources.humanize_comparison(
+            name, limit, limit - remaining, amount
         )
         message = (
             f"{self.terms.noun} {self.provisioner} is limited to {limit_text} "

@@ -10,7 +10,7 @@ Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but c
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from math import ceil
 from types import MappingProxyType
@@ -134,19 +134,20 @@ def get_next_allowed_time(
     exhausted = [
         b for b in parsed if applies_to(b, reason) and get_node_limit(b, nodes) <= disrupting
     ]
+    return find_gap(exhausted, now)
+
+
+def find_gap(budgets: Sequence[Budget], now: datetime) -> datetime | None:
+    """Return the first time from ``now`` at which none of these valid budgets is active."""
     at = now
     for _ in range(MAX_WINDOWS):
-        active = next((budget for budget in exhausted if is_active(budget, at)), None)
+        active = next((budget for budget in budgets if is_active(budget, at)), None)
         if active is None:
             return at
         if active.schedule is None or active.duration is None:
             break
-        hits = CronSim(
-            _expand_macro(active.schedule), add_seconds(at.astimezone(UTC), 1), reverse=True
-        )
-        at = add_seconds(
-            next(hits, at), duration.parse(active.duration) + 1
-        )  # A window includes its end, so go one second past it.
+        hits = CronSim(_to_cron(active.schedule), add_seconds(at.astimezone(UTC), 1), reverse=True)
+        at = add_seconds(next(hits, at), duration.parse(active.duration))
     return None
 
 
@@ -155,12 +156,12 @@ def applies_to(budget: Budget, reason: str) -> bool:
 
 
 def is_active(budget: Budget, now: datetime) -> bool:
-    """Return whether the budget has no schedule, or one that fired within the last ``duration``."""
+    """Return whether the budget has no schedule, or an open window. A window excludes its end."""
     if budget.schedule is None or budget.duration is None:
         return True
     earliest_start = add_seconds(now.astimezone(UTC), -duration.parse(budget.duration))
-    for hit in CronSim(_expand_macro(budget.schedule), add_seconds(earliest_start, -1)):
-        if hit >= earliest_start:
+    for hit in CronSim(_to_cron(budget.schedule), add_seconds(earliest_start, -1)):
+        if hit > earliest_start:
             return hit <= now
     return False
 
@@ -172,8 +173,9 @@ def get_node_limit(budget: Budget, nodes: int) -> int:
     return int(text) if match is None else ceil(int(match[1]) * nodes / MAX_PERCENT)
 
 
-def _expand_macro(schedule: str) -> str:
-    return MACROS.get(schedule, schedule)
+def _to_cron(schedule: str) -> str:
+    """Expand a macro, and replace ``?``, which means the same as ``*`` in every field."""
+    return MACROS.get(schedule, schedule).replace("?", "*")
 
 
 def _validate_budget(budget: Budget) -> Iterable[tuple[str, object, str, str]]:
@@ -223,7 +225,7 @@ def _check_duration(text: str) -> str:
 
 
 def _check_schedule(schedule: str) -> str:
-    fields = _expand_macro(schedule)
+    fields = _to_cron(schedule)
     if len(fields.split()) != CRON_FIELDS:
         return "it is not a valid schedule"
     try:

@@ -68,7 +68,8 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         return reject_candidate(candidate, Method.DRIFT, Reason.NOT_DRIFTED, message)
     if (other := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)) is not None:
         return other
-    message = f"node {node.name} has drifted, {condition.reason}: {condition.message}"
+    cause = ": ".join(filter(None, (condition.reason, condition.message)))
+    message = f"node {node.name} has drifted" + (f", {cause}" if cause else "")
     return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, message, drifted_s=drifted_s)
 
 

@@ -363,7 +363,7 @@ class BudgetInvariant:
         skew_s = self._history.tolerances.skew_s
         early_s = self._history.tolerances.staleness_s + skew_s
         since_s = (self._truth.now().timestamp() - early_s - 60.0 * int(minute[1])) % HOUR_S
-        return since_s + early_s + skew_s <= 60.0 * int(length[1])
+        return since_s + early_s + skew_s < 60.0 * int(length[1])
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
