@@ -6,6 +6,7 @@ Events, verdicts and log lines are all rendered from these values.
 from __future__ import annotations
 
 from enum import StrEnum
+from itertools import groupby
 from typing import Self, TypeAlias
 
 import msgspec
@@ -77,6 +78,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
     ``subject``: the taint, label, resource, port, claim or topology key.
     ``shortfall``: in the resource's unit, or in pods for topology spread; otherwise 0.
     ``destination``: the node, machine or provisioner; "" if the pod itself is the cause.
+    ``summary``: the message without its list of requirements, if it has one.
     """
 
     constraint: Constraint
@@ -84,6 +86,7 @@ class FilterFailure(msgspec.Struct, frozen=True):
     message: str
     shortfall: int = 0
     destination: str = ""
+    summary: str = ""
 
     def __str__(self) -> str:
         """Format as ``resources: cpu: 500m short``; a provisioner's problem needs no prefix."""
@@ -123,3 +126,7 @@ def rank_limit_failures(failures: FilterFailures) -> tuple[int, int]:
 
 def with_destination(destination: str, failures: FilterFailures) -> FilterFailures:
     return tuple(msgspec.structs.replace(failure, destination=destination) for failure in failures)
+
+
+def group_by_destination(failures: FilterFailures) -> list[FilterFailures]:
+    return [tuple(group) for _, group in groupby(failures, key=lambda f: f.destination)]

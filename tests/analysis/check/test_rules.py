@@ -66,8 +66,14 @@ def pod_with_grace(seconds: int) -> Any:
     return pod("web-1", "a", spec={"terminationGracePeriodSeconds": seconds})
 
 
+WINDOW = {"nodes": "0", "schedule": "0 9 * * *", "duration": "8h"}
+ALWAYS = {"nodes": "10%"}
+
+
 def closed_window_provisioner(duration: str, ttl_s: int | None = None) -> Any:
-    provisioner = budgeted_provisioner({"nodes": "0", "schedule": "@daily", "duration": duration})
+    provisioner = budgeted_provisioner(
+        WINDOW | {"schedule": "@daily", "duration": duration}, ALWAYS
+    )
     return replace_fields(provisioner, spec__ttl_seconds_until_expired=ttl_s)
 
 
@@ -189,6 +195,13 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         NODE_A,
         closed_window_provisioner("24h"),
         closed_window_provisioner("23h"),
+    ),
+    ("node-budget-gap", NODE_A, budgeted_provisioner(WINDOW), budgeted_provisioner(WINDOW, ALWAYS)),
+    (
+        "node-budget-gap",
+        NODE_A,
+        budgeted_provisioner(WINDOW, ALWAYS | {"reasons": ["Empty"]}),
+        budgeted_provisioner(WINDOW | {"nodes": "1", "duration": "24h"}),
     ),
     ("expiry-too-short", two_replicas(), expiring_provisioner(400), expiring_provisioner(440)),
     ("expiry-too-short", (*two_replicas(), expiring_provisioner(3600)), SLOW_REPLACEMENT, ()),

@@ -182,3 +182,32 @@ def test_what_if_changes_explanation_and_adds_note() -> None:
     assert "blocked (PDBs)" not in output
     assert f"Note: what if {edit}" in output
     assert 'did you mean "shop/cart"?' in run(f"{call} --set pdb/shop/kart.spec.x=1", code=2)
+
+
+LABELS = """
+    Why About Fix Since Until in ago not evaluated Planned pod destinations Closest for and why each
+    does fit Nodes filtered out by more As of from prices Note unmoor explain
+"""
+"""The words that the text of an explanation adds to the content of its JSON."""
+
+
+def split_words(text: str) -> set[str]:
+    return set(re.findall(r"[\w/%]+", text))
+
+
+@pytest.mark.parametrize("kind", ["Node", "Pod", "Provisioner"])
+def test_json_has_every_fact_of_the_text(kind: str) -> None:
+    items = json.loads(gzip.decompress(SAMPLE.read_bytes()))["items"]
+    subjects = [item["metadata"] for item in items if item["kind"] == kind]
+    assert subjects
+    for metadata in subjects[:: max(len(subjects) // 3, 1)]:
+        path = filter(None, (kind.lower(), metadata.get("namespace"), metadata["name"]))
+        call = f"explain {'/'.join(path)}"
+        text, document = run(call), json.loads(run(f"{call} -o json"))
+
+        # The time until a timestamp follows from the timestamp.
+        facts = split_words(re.sub(r"Z \((in \w+|\w+ ago)\)", "Z", text)) - split_words(LABELS)
+        assert facts <= split_words(json.dumps(document, ensure_ascii=False))
+        shown = re.findall(r"^  (pass|BLOCKED|n/a|info) ", text, re.MULTILINE)
+        statuses = (gate["status"] for section in document["sections"] for gate in section["gates"])
+        assert shown == [status for status in statuses if status != "skip"]

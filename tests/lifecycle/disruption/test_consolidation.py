@@ -217,7 +217,9 @@ def test_each_blocker_gets_its_own_event() -> None:
     messages = list(dict.fromkeys(event.message for event in events))
     assert messages[0] == "pdb shop/held prevents pod evictions"
     assert names.DO_NOT_CONSOLIDATE in messages[1]
-    assert messages[2] == "can't replace with a cheaper node"
+    assert messages[2] == (
+        "can't replace with a cheaper node; there is no other node for pod shop/web-1"
+    )
     assert len(messages) == 3
 
 

@@ -104,7 +104,9 @@ def test_t013_most_expensive_spot_offering_sets_price() -> None:
     assert disrupted_nodes(proposal) == []
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.event) == (Reason.NOT_CHEAPER, "Unconsolidatable")
-    assert verdict.message == "can't replace with a cheaper node"
+    assert verdict.message == (
+        "can't replace with a cheaper node; there is no other node for pod shop/web-1"
+    )
 
 
 def test_t014_disallowed_offering_is_not_cheaper() -> None:
@@ -166,12 +168,13 @@ def test_t022_pods_do_not_move_to_uninitialized_node() -> None:
     assert disrupted_nodes(proposal) == []
     verdict = get_verdict(proposal, "node2")
     assert verdict.event == "Unconsolidatable"
-    assert (
-        verdict.message
-        == f"can't replace with a cheaper node; {consolidation_method.UNINITIALIZED_HINT}"
+    cause = (
+        "can't replace with a cheaper node; pod shop/api-3 fits on no other node (node1: "
+        "unschedulable: the node is not initialized or not Ready"
     )
+    assert verdict.message == f"{cause}); {consolidation_method.UNINITIALIZED_HINT}"
     full = consolidate_two_nodes(pod("web-9", "node1", cpu="1800m"), first=uninitialized)
-    assert get_verdict(full, "node2").message == "can't replace with a cheaper node"
+    assert get_verdict(full, "node2").message == f"{cause}, insufficient cpu)"
 
 
 def test_t024_unschedulable_pending_pod_does_not_block() -> None:
@@ -328,7 +331,7 @@ def test_spot_to_spot_does_not_count_on_demand_types(spot: int) -> None:
     proposal = consolidate_spot(*on_demand, *small_types("s", spot))
 
     assert disrupted_nodes(proposal) == []
-    assert get_verdict(proposal, "a").message.endswith(f"found {spot}")
+    assert f"found {spot};" in get_verdict(proposal, "a").message
 
 
 def test_spot_node_is_not_replaced_from_an_on_demand_pool() -> None:
@@ -458,5 +461,8 @@ def test_multiple_replacements_are_rejected() -> None:
     verdict = get_verdict(proposal, "a")
     assert (verdict.reason, verdict.message) == (
         Reason.TOO_MANY_REPLACEMENTS,
-        "can't remove without creating 3 nodes",
+        (
+            "can't remove without creating 3 nodes; there is no other node for pod shop/web-0, and 2 "
+            "more pods cannot move either"
+        ),
     )

@@ -102,7 +102,7 @@ def test_c10_preferences_are_respected_and_reported() -> None:
     verdict = get_verdict(consolidate(*nodes, *pods), "a")
 
     assert verdict.reason is Reason.TOO_MANY_REPLACEMENTS
-    assert verdict.message == "can't remove without creating 7 nodes"
+    assert verdict.message.startswith("can't remove without creating 7 nodes; ")
     assert disrupted_nodes(
         consolidate(*nodes, *(pod(f"web{i}-1", "a", "100m") for i in range(9)))
     ) == ["a"]

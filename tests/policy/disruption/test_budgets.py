@@ -65,12 +65,16 @@ def test_v405_percentage_is_rounded_up(nodes: int, expected: int) -> None:
         ("0 9 * * *", "8h", True),
         ("0 9 * * mon-fri", "8h", True),
         ("0 9 * * sat,sun", "8h", False),
-        ("0 9 * * *", "3h", True),  # it closes now
+        ("0 9 * * *", "3h", False),  # it closes now
+        ("0 9 * * *", "3h1m", True),
+        ("0 9 ? * mon-fri", "8h", True),
+        ("0 13 * * ?", "1h", False),
+        ("? ? ? ? ?", "1m", True),
         ("0 9 * * *", "2h59m", False),
         ("0 13 * * *", "1h", False),  # not yet
         ("@hourly", "90m", True),  # longer than between two hits
         ("@daily", "11h", False),
-        ("@daily", "12h", True),
+        ("@daily", "12h1m", True),
         ("@yearly", "24h", False),
         ("@daily", "2500000h", True),  # 285 years
     ],

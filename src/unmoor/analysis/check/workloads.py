@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding
+from unmoor.analysis.explain import remedies
 from unmoor.engine.pods.pod_info import required_anti_affinity
 from unmoor.engine.scheduling import filters
 from unmoor.engine.snapshot import daemon_overhead
@@ -52,17 +53,18 @@ def check_cordon_tolerations(cluster: CheckContext) -> Iterator[Finding]:
 def check_grace_periods(cluster: CheckContext) -> Iterator[Finding]:
     """Find pods whose grace period exceeds a deadline of their node."""
     nodes = cluster.view.sorted(NODES)
-    limits = {node.name: min(ends) for node in nodes if (ends := [*_list_deadlines(cluster, node)])}
+    limits = {node.name: ends for node in nodes if (ends := sorted(_list_deadlines(cluster, node)))}
     limited = (pod for pod in cluster.evictable if pod.node_name in limits)
-    late = (pod for pod in limited if pod.grace_s > limits[pod.node_name][0])
+    late = (pod for pod in limited if pod.grace_s > limits[pod.node_name][0][0])
     for name, pods in cluster.group_by_workload(late).items():
-        limit_s, deadline_name, remedy = limits[pods[0].node_name]
+        limit_s, deadline_name, _ = limits[pods[0].node_name][0]
+        exceeded = (fix for end_s, _, fix in limits[pods[0].node_name] if pods[0].grace_s > end_s)
         message = (
             f"terminationGracePeriodSeconds is {pods[0].grace_s}, but {deadline_name} of node "
             f"{pods[0].node_name} is {format_duration(round(limit_s))} "
             f"({pluralize(len(pods), 'pod')} affected)"
         )
-        fix = f"shorten the grace period, or {remedy}"
+        fix = f"shorten the grace period, or {' and '.join(exceeded)}"
         yield cluster.make_finding("grace-exceeds-deadline", name, message, fix)
 
 
@@ -121,16 +123,14 @@ def check_immovable_pods(cluster: CheckContext) -> Iterator[Finding]:
     for index, (name, pods) in enumerate(cluster.group_by_workload(stuck).items()):
         cluster.progress(f"explaining {name}")
         message = f"{pluralize(len(pods), 'pod')} would fit on no other node, existing or new"
+        fix = f"see unmoor explain pod/{'/'.join(pods[0].key)}"
         if index * len(cluster.pods) < MAX_DIAGNOSED_PODS:
-            failures = simulation.simulate_removal([pods[0].node_name]).plan.unschedulable[
-                pods[0].key
-            ]
-            closest = (str(f) for f in failures if f.destination == failures[0].destination)
-            message += f"; closest: {join_limited(closest, '; ')}"
-        fix = (
-            "relax the constraint, or allow new nodes that meet it; see "
-            f"unmoor explain pod/{'/'.join(pods[0].key)}"
-        )
+            plan = simulation.simulate_removal([pods[0].node_name]).plan
+            failures = plan.unschedulable[pods[0].key]
+            closest = tuple(f for f in failures if f.destination == failures[0].destination)
+            message += f"; closest: {join_limited(map(str, closest), '; ')}"
+            if remedy := remedies.describe_fix(cluster.view, [closest]):
+                fix = f"to fit it {remedy}; {fix}"
         yield cluster.make_finding("pod-immovable", name, message, fix, (p.node_name for p in pods))
 
 

@@ -15,12 +15,22 @@ from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names
 from unmoor.model.karpenter.machine import Machine
+from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.drift.static import get_missing_annotations
+
+MAX_PODS_FOR_DETAILS = 10_000
+"""With more pods than this, the diagnosis of unschedulable pods is left to ``explain pod``, as it
+needs a second simulation.
+"""
+
+
+def has_details(view: View) -> bool:
+    return len(view.all(PODS)) <= MAX_PODS_FOR_DETAILS
 
 
 class FocusedContext(DisruptionContext):
@@ -42,9 +52,9 @@ class FocusedContext(DisruptionContext):
         return cache
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
-        """Return a message that only names the pods. ``explain`` separately lists the nodes that
-        they do not fit on.
-        """
+        """Return why the pods are unschedulable, or only their names in a large cluster."""
+        if has_details(self.view):
+            return outcome.diagnosis
         return f"unschedulable: {format_names(tuple('/'.join(k) for k in outcome.unschedulable))}"
 
 

@@ -18,7 +18,7 @@ from unmoor.model.karpenter.terms import PoolTerms, get_terms
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers, concurrency
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import MIN_SPOT_TO_SPOT_TYPES
+from unmoor.policy.disruption.removal import MIN_SAVINGS_SETTING
 from unmoor.policy.verdict import Reason, Verdict
 
 
@@ -94,7 +94,6 @@ PER_METHOD = (
 )
 """The gates that each method checks, in order, on an unprotected node that it wants to disrupt."""
 
-_FREE_CAPACITY_REMEDY = "free capacity on other nodes, or lower the requests of its pods"
 REMEDIES: Mapping[Reason, str] = {
     Reason.NO_MACHINE: "exactly one Machine must have the node's providerID",
     Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
@@ -105,22 +104,13 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.SHUTTING_DOWN: "wait until it is back; if it already is, start its agent",
     Reason.NOMINATED: "wait until that pod is scheduled",
     Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
-    Reason.BUDGET_EXHAUSTED: "raise the budget in {terms.budgets}; NotReady nodes also consume it",
     Reason.CONCURRENCY_LIMIT: "raise that setting, or wait for the current disruptions to finish",
     Reason.NODE_POOL_CONSTRAINT: "relax that limit",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
-    Reason.PODS_UNSCHEDULABLE: "add capacity for these pods, or relax their constraints",
     Reason.TYPES_UNKNOWN: "provide instance types and prices with --prices",
     Reason.PRICE_UNKNOWN: "provide its price with --prices",
-    Reason.TOO_MANY_REPLACEMENTS: _FREE_CAPACITY_REMEDY,
-    Reason.NOT_CHEAPER: f"allow cheaper instance types, {_FREE_CAPACITY_REMEDY}",
-    Reason.SPOT_TO_SPOT: (
-        f"enable unmoor.spotToSpot with at least {MIN_SPOT_TO_SPOT_TYPES} cheaper instance types, "
-        f"{_FREE_CAPACITY_REMEDY}"
-    ),
-    Reason.LOW_SAVINGS_OR_COOLDOWN: "relax that setting",
 }
-"""Remedies for verdicts whose message has none."""
+"""Remedies for verdicts whose message has none. See ``remedies`` for those that depend on pods."""
 
 
 def get_remedy(reason: Reason, terms: PoolTerms) -> str:
@@ -134,13 +124,31 @@ def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
     return get_terms(source.converted_from if source else "")
 
 
+def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) -> str:
+    pool = ctx.view.provisioner(node.provisioner_name)
+    if verdict.reason is Reason.BUDGET_EXHAUSTED and pool is not None:
+        return _get_budget_remedy(ctx, pool)
+    if verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN:
+        is_minimum = verdict.evidence.get("setting") == MIN_SAVINGS_SETTING
+        return "" if is_minimum else "relax that setting"
+    return get_remedy(verdict.reason, get_node_terms(ctx, node))
+
+
+def _get_budget_remedy(ctx: DisruptionContext, pool: Provisioner) -> str:
+    if budgets.parse_budgets(pool)[1]:
+        return ""  # The message says how to correct the budget.
+    _, disrupting = budget_accounting.get_budget_counts(ctx, pool.name)
+    note = "; NotReady nodes also consume it" if disrupting else ""
+    return f"raise the budget in {pool.terms.budgets}{note}"
+
+
 def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
     return GateCheck(
         name=name,
         result=GateResult.REFUSE if verdict.is_blocking else GateResult.PASS,
         message=verdict.cause or verdict.message,
         reason=str(verdict.reason),
-        remedy=get_remedy(verdict.reason, get_node_terms(ctx, node)),
+        remedy=_get_verdict_remedy(ctx, node, verdict),
         since=timing.get_start_time(ctx, node, verdict),
         until=timing.get_end_time(ctx, node, verdict),
         evidence=verdict.evidence,
@@ -221,6 +229,6 @@ def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: 
         GateResult.REFUSE,
         message,
         str(Reason.BUDGET_EXHAUSTED),
-        get_remedy(Reason.BUDGET_EXHAUSTED, provisioner.terms),
+        _get_budget_remedy(ctx, provisioner),
         until=until,
     )

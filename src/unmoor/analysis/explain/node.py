@@ -10,8 +10,8 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import eviction, gates, outage, placement
-from unmoor.analysis.explain.focus import FocusedContext
+from unmoor.analysis.explain import eviction, gates, outage, placement, remedies
+from unmoor.analysis.explain.focus import FocusedContext, has_details
 from unmoor.analysis.explain.schema import (
     Explanation,
     GateCheck,
@@ -24,11 +24,11 @@ from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_cost, join_limited, pluralize
-from unmoor.model.kinds import PODS, object_ref
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import candidates
+from unmoor.policy.disruption import candidates, causes
 from unmoor.policy.disruption.concurrency import CommandClaims
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.savings import NodePricer
@@ -45,10 +45,6 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 MAX_DETAILED_PODS = 3
 """For this many unschedulable pods, the report lists the nodes on which they come closest to
 fitting.
-"""
-MAX_PODS_FOR_DETAILS = 10_000
-"""With more pods than this, those details are left to ``explain pod``, as they need a second
-simulation.
 """
 _SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
@@ -199,13 +195,22 @@ def _method_gates(
     for gate in gates.evaluate_gates(
         ctx, node, specs, failures, stop_on_failure=True, is_evaluated=is_evaluated
     ):
-        if gate.name == gates.SAVING and gate.result is GateResult.REFUSE and ctx.simulation:
-            needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([node.name]).plan)
-            price = format_cost(NodePricer(ctx.view).get_price(node))
-            message = f"{gate.message}. Node cost: {price}. If the node were removed, {needed}"
-            yield replace(gate, message=message)
-        else:
-            yield gate
+        is_simulated = gate.name in _SIMULATED_GATES and gate.result is GateResult.REFUSE
+        yield _add_details(ctx, candidate, spec, gate) if is_simulated else gate
+
+
+def _add_details(
+    ctx: DisruptionContext, candidate: Candidate, spec: methods_registry.MethodSpec, gate: GateCheck
+) -> GateCheck:
+    """Add the remedies to a gate that the simulation failed, and the prices to a savings gate."""
+    options = remedies.list_remedies(ctx, candidate, is_cost_driven=spec.is_cost_driven)
+    gate = replace(gate, remedy="; or ".join(filter(None, (gate.remedy, *options))))
+    if gate.name != gates.SAVING or ctx.simulation is None:
+        return gate
+    needed = _describe_plan(ctx.view, ctx.simulation.simulate_removal([candidate.node.name]).plan)
+    price = format_cost(NodePricer(ctx.view).get_price(candidate.node))
+    message = f"{gate.message}. Node cost: {price}. If the node were removed, {needed}"
+    return replace(gate, message=message)
 
 
 def _get_pass_messages(view: View, command: Command | None) -> dict[str, str]:
@@ -241,6 +246,11 @@ def _explain_blocked(
     blockers = join_limited(sorted(failed_gates | {gate.name for gate in report.because}))
     answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
     report = replace(report, answer=answer, because=(*report.because, *method_failures))
+    simulation = ctx.simulation
+    blocking = simulation.find_unremovable([node.name]).get(node.name) if simulation else None
+    if blocking and not failed_gates & _SIMULATED_GATES:
+        cause = causes.explain_blocking_pod(ctx, node.name, blocking)
+        return _drop_remedies(report, f"the node would stay even without that: {cause}")
     multi_node = {str(spec.method) for spec in methods_registry.METHODS if spec.is_cost_driven}
     if any(
         section.method in multi_node
@@ -253,11 +263,13 @@ def _explain_blocked(
             f"Node {node.name} stays, unless multi-node consolidation can remove it (unmoor plan "
             "checks that)."
         )
-        report = replace(report, outcome="stays-alone", answer=answer)
+        report = replace(
+            report, outcome="stays-alone", answer=report.answer if blocking else answer
+        )
     if not failed_gates & _SIMULATED_GATES or ctx.simulation is None:
         return report
     plan = ctx.simulation.simulate_removal([node.name]).plan
-    limit = MAX_DETAILED_PODS if len(ctx.view.all(PODS)) <= MAX_PODS_FOR_DETAILS else 0
+    limit = MAX_DETAILED_PODS if has_details(ctx.view) else 0
     detailed = (
         placement.explain_unschedulable(ctx.view, plan, key)
         for key in islice(plan.unschedulable, limit)
@@ -266,6 +278,19 @@ def _explain_blocked(
     return replace(
         report, moves=placement.describe_moves(ctx.view, plan), unplaced=(*detailed, *others)
     )
+
+
+def _drop_remedies(report: Explanation, message: str) -> Explanation:
+    """Replace the remedies with a message on why they would not help."""
+    sections = tuple(
+        replace(section, gates=tuple(replace(gate, remedy="") for gate in section.gates))
+        if section.method
+        else section
+        for section in report.sections
+    )
+    because = (replace(gate, remedy="") for gate in report.because)
+    note = GateCheck(gates.PLACEMENT, GateResult.INFO, message)
+    return replace(report, because=(*because, note), sections=sections)
 
 
 def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import eviction, gates, outage, placement
+from unmoor.analysis.explain import eviction, gates, outage, placement, remedies
 from unmoor.analysis.explain.focus import FocusedContext
 from unmoor.analysis.explain.node import explain_in_context
 from unmoor.analysis.explain.schema import Explanation, GateCheck, GateResult, GateSection
+from unmoor.engine.reasons import group_by_destination
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.lifecycle.provisioning.controller import Memory, schedule_pods
@@ -23,7 +24,7 @@ from unmoor.model.formatting import join_limited
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption import causes, do_not_disrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.verdict import Reason
@@ -69,6 +70,11 @@ def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
             message = "it has no controller, so it is not recreated after eviction"
             checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
         checks += _placement_gates(view, plan, pod)
+        needs_new_node = any(pod.key in machine.pods for machine in plan.machines)
+        simulation = ctx.simulation if needs_new_node else None
+        if simulation and (refusals := simulation.find_refusals(node.name, pod)):
+            message = causes.describe_refusals(refusals)
+            checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
     outcome = "movable" if drain_class.is_evicted else "ignored"
     if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
@@ -118,12 +124,13 @@ def _placement_gates(view: View, plan: SchedulingResult, pod: Pod) -> Iterator[G
         for preference in plan.relaxed.get(pod.key, ()):
             yield GateCheck("preference", GateResult.INFO, f"relaxed: {preference}")
     elif pod.key in set(plan.unschedulable):
+        fix = remedies.describe_fix(view, group_by_destination(plan.unschedulable[pod.key]))
         yield GateCheck(
             gates.PLACEMENT,
             GateResult.REFUSE,
             f"it fits on no {'other ' if pod.node_name else ''}node, existing or new",
             str(Reason.PODS_UNSCHEDULABLE),
-            "provide what one of its closest destinations lacks, or relax that constraint",
+            fix and f"to fit it {fix}",
         )
 
 

@@ -8,7 +8,12 @@ from __future__ import annotations
 from datetime import datetime
 from enum import StrEnum
 
+from msgspec.structs import force_setattr
+
 from unmoor.analysis.plan.schema import ReportStruct
+from unmoor.policy.verdict import Reason
+
+_NOT_TRIGGERED = {Reason.NOT_CONFIGURED, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED, Reason.NOT_EMPTY}
 
 
 class GateResult(StrEnum):
@@ -24,7 +29,8 @@ class GateCheck(ReportStruct):
     """One check. ``reason`` and ``evidence`` come from the controller's verdict.
 
     ``since`` is None if the cluster does not record it. ``until`` is when a failure expires.
-    ``remedy`` is set unless the message includes one.
+    ``remedy`` is set unless the message includes one, or none would help. ``status`` is the result
+    as the text shows it, which tells a method that does not apply from one that is blocked.
     """
 
     name: str
@@ -35,6 +41,11 @@ class GateCheck(ReportStruct):
     since: datetime | None = None
     until: datetime | None = None
     evidence: dict[str, str | int | float | bool] = {}
+    status: str = ""
+
+    def __post_init__(self) -> None:
+        status = "BLOCKED" if self.result is GateResult.REFUSE else str(self.result)
+        force_setattr(self, "status", "n/a" if self.reason in _NOT_TRIGGERED else status)
 
 
 class GateSection(ReportStruct):

@@ -28,8 +28,10 @@ from unmoor.model.config.settings import SETTINGS
 from unmoor.model.core.meta import Object
 from unmoor.model.karpenter.provisioner import Consolidation, Provisioner
 from unmoor.policy import observe_mode, pause, pods
+from unmoor.policy.consolidation.method import STRANDED_POD_REASONS
 from unmoor.policy.disruption import (
     budget_accounting,
+    budgets,
     cooldown,
     do_not_disrupt,
     pdb_deadlock,
@@ -102,9 +104,8 @@ def rank_blockers(
             f"{cause.name}"
         )
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
-        if exact is not None:
-            saving, is_simulated = exact, True
-        elif saving and (passes > 1 or planner.scope.price_all_blockers):
+        remedy = cause.remedy
+        if not exact and saving and (passes > 1 or planner.scope.price_all_blockers):
             steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
             scope = replace(planner.scope, deleted=(), steps=steps)
             # The workload cooldown ends for all nodes, so search them all. Searching only the
@@ -122,11 +123,31 @@ def rank_blockers(
             passes -= len(savings) + 1
             if continuation.is_complete:
                 saving, is_simulated = sum_usd(savings), True
+            if continuation.is_final and not savings and unblocked[cause] == [*blocked[cause]]:
+                remedy = _describe_next_obstacle(continuation.verdicts, unblocked[cause][0])
+        if exact is not None:
+            saving, is_simulated = exact, True
         amounts = round_hourly(saving), to_monthly(saving)
         blockers.append(
-            PlanBlocker(*cause, tuple(blocked[cause]), *amounts, is_simulated, exact is not None)
+            PlanBlocker(
+                *cause._replace(remedy=remedy),
+                tuple(blocked[cause]),
+                *amounts,
+                is_simulated,
+                exact is not None,
+            )
         )
     return tuple(sorted(blockers, key=_sort_key))
+
+
+def _describe_next_obstacle(verdicts: tuple[Verdict, ...], node: str) -> str:
+    """Return the text that replaces the remedy of a blocker whose removal changes nothing."""
+    messages = (
+        f": {verdict.cause or verdict.message}"
+        for verdict in verdicts
+        if verdict.subject.name == node and verdict.reason in STRANDED_POD_REASONS
+    )
+    return f"none, since {node} would stay anyway{next(messages, '')}"
 
 
 def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
@@ -220,11 +241,10 @@ def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause
                 details = (Reason.MULTIPLE_PDBS, "make sure that only one PDB selects these pods")
             elif drain.is_pdb_exhausted(pdb, pod) and drain.get_sync_error(pdb, [pod]):
                 details = (Reason.PDB_BLOCKED, drain.SYNC_ERROR_REMEDY)
-            elif drain.is_pdb_exhausted(pdb, pod) or pdb in deadlocked:
-                details = (
-                    Reason.PDB_BLOCKED,
-                    "allow one eviction: relax the PDB, or add a ready replica",
-                )
+            elif drain.is_pdb_exhausted(pdb, pod):
+                details = (Reason.PDB_BLOCKED, f"allow one eviction: {drain.get_pdb_remedy(pdb)}")
+            elif pdb in deadlocked:
+                details = (Reason.PDB_BLOCKED, "allow more evictions at a time: relax the PDB")
             elif pdb.key in too_strict:
                 details = (
                     Reason.PDB_BLOCKED,
@@ -262,7 +282,7 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
                 _remove_annotations(obj, key),
             )
     for reason, key, remedy in (
-        (Reason.BUDGET_EXHAUSTED, names.BUDGETS, "raise its budgets, or wait for their schedule"),
+        (Reason.BUDGET_EXHAUSTED, names.BUDGETS, _describe_budget_remedy(view, pool)),
         (Reason.TTL_NOT_EXPIRED, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
     ):
         if key in pool.metadata.annotations:
@@ -271,6 +291,19 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
                 yield cause, _clear_empty_ttl(pool)  # WhenEmpty is converted to this TTL
             else:
                 yield cause, _remove_annotations(pool, key)
+
+
+def _describe_budget_remedy(view: Projection, pool: Provisioner) -> str:
+    parsed, errors = budgets.parse_budgets(pool)
+    if errors:
+        return f"correct {errors[0].field}: {errors[0].remedy}"
+    closed = [
+        budget
+        for budget in parsed
+        if budgets.is_active(budget, view.moment.wall) and not budgets.get_node_limit(budget, 1)
+    ]
+    can_wait = closed and budgets.find_gap(closed, view.moment.wall)
+    return "raise its budgets" + (", or wait for their schedule" if can_wait else "")
 
 
 def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:

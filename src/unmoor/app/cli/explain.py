@@ -91,9 +91,7 @@ def explain(
         view, moment = snapshot.store, snapshot.moment
         subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
         explanation = explain_subject(view, moment, subject, *extra_args)
-        reports.print_report(
-            snapshot, output, explanation, reports.format_explanation(explanation, moment.wall)
-        )
+        reports.print_explanation(snapshot, output, explanation)
         gc.freeze()  # avoids a full collection just before exit
 
 

@@ -24,6 +24,7 @@ from unmoor.analysis.history import HistoryEntry, HistoryTotals
 from unmoor.app.render import shutdown_timeline
 from unmoor.app.render.json_output import print_json
 from unmoor.app.snapshot.types import ClusterSnapshot
+from unmoor.model.core.meta import JSON
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import (
     format_cost,
@@ -34,28 +35,38 @@ from unmoor.model.formatting import (
     pluralize,
 )
 from unmoor.model.moment import rfc3339
-from unmoor.policy.verdict import Reason
 
 WIDTH = 100
 MAX_FINDINGS_PER_RULE = 5
 """Applies unless ``--all`` is given."""
-_NOT_TRIGGERED = {Reason.NOT_CONFIGURED, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED, Reason.NOT_EMPTY}
 
 
 def print_report(
     snapshot: ClusterSnapshot, output: str, report: object, lines: Iterable[str]
 ) -> None:
     """Print ``report`` as JSON or ``lines`` as text, followed by notes on the input."""
-    if output == "json":
-        print_json(msgspec.to_builtins(report) | {"input": snapshot.summary()})
-        return
-    head = [] if snapshot.is_safe else ["The input is incomplete: see the notes at the end.", ""]
-    prices, warnings = f"; prices: {format_price_book(snapshot.prices)}", snapshot.warnings()
+    prices, warnings = format_price_book(snapshot.prices), snapshot.warnings()
     if isinstance(report, ShutdownExplanation):
         prices, warnings = ("", [w for w in warnings if w not in snapshot.price_notes])
-    source = f"As of {rfc3339(snapshot.moment.wall)}, from {snapshot.source}{prices}."
-    notes = [line for w in warnings for line in _wrap("Note: ", w)]
-    for line in (*head, *lines, "", source, *notes):
+    source = snapshot.summary() | {"pricesText": prices, "warnings": warnings}
+    if output == "json":
+        print_json(msgspec.to_builtins(report) | {"input": source})
+    else:
+        _print_text(source, lines)
+
+
+def print_explanation(snapshot: ClusterSnapshot, output: str, explanation: Explanation) -> None:
+    """Print an explanation. The text is rendered from the JSON, so it can hold no other facts."""
+    decoded = msgspec.convert(msgspec.to_builtins(explanation), type(explanation))
+    print_report(snapshot, output, explanation, format_explanation(decoded, snapshot.moment.wall))
+
+
+def _print_text(source: JSON, lines: Iterable[str]) -> None:
+    head = [] if source["isSafe"] else ["The input is incomplete: see the notes at the end.", ""]
+    prices = f"; prices: {source['pricesText']}" if source["pricesText"] else ""
+    origin = f"As of {source['at']}, from {source['source']}{prices}."
+    notes = [line for warning in source["warnings"] for line in _wrap("Note: ", warning)]
+    for line in (*head, *lines, "", origin, *notes):
         click.echo("".join(char if char.isprintable() else "?" for char in line))
 
 
@@ -104,10 +115,8 @@ def _format_section(section: GateSection, width: int, now: datetime) -> Iterator
             )
         else:
             for gate in gates:
-                status = "BLOCKED" if result is GateResult.REFUSE else str(result)
-                status = "n/a" if gate.reason in _NOT_TRIGGERED else status
                 yield from _format_gate(
-                    f"  {status:<8}{gate.name:<{width}}  ", gate.message, gate, now
+                    f"  {gate.status:<8}{gate.name:<{width}}  ", gate.message, gate, now
                 )
 
 

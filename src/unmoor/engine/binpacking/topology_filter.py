@@ -6,7 +6,7 @@ are cached until a count changes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import msgspec
 import numpy as np
@@ -15,6 +15,7 @@ from unmoor.engine.binpacking.instance_types import Flags
 from unmoor.engine.binpacking.interning import TopologyDomains
 from unmoor.engine.binpacking.topology_counts import Counts, TopologyGroup
 from unmoor.engine.pods.pod_info import SpreadConstraint
+from unmoor.engine.reasons import Constraint
 
 
 class SpreadState(msgspec.Struct, frozen=True):
@@ -153,6 +154,15 @@ class TopologyFilter:
         return not any(
             group.max_count(domain) for group in self.pod_anti_affinity if group.domains is domains
         )
+
+    def find_violations(self, domains: TopologyDomains, domain: int) -> Iterator[Constraint]:
+        """Yield the constraints because of which ``allows_domain`` is false."""
+        parts = {
+            Constraint.SPREAD: TopologyFilter(self.spreads, (), ()),
+            Constraint.POD_AFFINITY: TopologyFilter((), self.pod_affinity, ()),
+            Constraint.POD_ANTI_AFFINITY: TopologyFilter((), (), self.pod_anti_affinity),
+        }
+        return (name for name, part in parts.items() if not part.allows_domain(domains, domain))
 
     def _grow(self, domains: TopologyDomains) -> None:
         for group in self.groups:

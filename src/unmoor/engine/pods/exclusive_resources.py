@@ -9,7 +9,7 @@ address; here it conflicts with the same port on any address (T383).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import ClassVar, Protocol
 
 import msgspec
@@ -140,13 +140,16 @@ def get_exclusive_resources(pod: Pod) -> tuple[ExclusiveResource, ...]:
 
 
 def find_conflicts(
-    requested: Iterable[ExclusiveResource], in_use: Iterable[ExclusiveResource]
+    requested: Iterable[ExclusiveResource],
+    in_use: Iterable[ExclusiveResource],
+    pods: Sequence[Pod] = (),
 ) -> tuple[FilterFailure, ...]:
-    """Return a failure for the first conflict of each kind."""
+    """Return a failure for the first conflict of each kind, naming its user among ``pods``."""
     used = tuple(in_use)
     failures: dict[Constraint, FilterFailure] = {}
     for res in requested:
         if res.constraint not in failures and any(res.conflicts_with(other) for other in used):
-            failure = FilterFailure(res.constraint, str(res), "in use by another pod")
-            failures[res.constraint] = failure
+            users = (p for p in pods if any(map(res.conflicts_with, get_exclusive_resources(p))))
+            user = next((f"pod {'/'.join(pod.key)}" for pod in users), "another pod")
+            failures[res.constraint] = FilterFailure(res.constraint, str(res), f"in use by {user}")
     return tuple(failures.values())

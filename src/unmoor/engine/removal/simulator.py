@@ -29,7 +29,10 @@ from unmoor.engine.binpacking.scheduler import (
     reuse_result,
 )
 from unmoor.engine.cluster_state import ClusterState, release_capacity
+from unmoor.engine.pods.pod_info import build_required_pod_info
+from unmoor.engine.reasons import FilterFailures
 from unmoor.engine.removal import result_cache
+from unmoor.engine.removal.refusals import Refusals, find_refusals
 from unmoor.engine.removal.result_cache import (
     ResultCache,
     StateDelta,
@@ -39,6 +42,7 @@ from unmoor.engine.removal.result_cache import (
 from unmoor.engine.removal.unremovable import BlockingPod, UnremovableNodes
 from unmoor.engine.results import SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
+from unmoor.engine.scheduling.reference import ReferenceScheduler
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 
@@ -57,6 +61,7 @@ class _Compiled(NamedTuple):
     prices: PriceIndex
     unremovable: UnremovableNodes
     results: ResultCache
+    launch_failures: dict[int, FilterFailures]
 
 
 def needs_rescheduling(pod: Pod) -> bool:
@@ -89,6 +94,7 @@ class RemovalSimulator:
         self._results: dict[frozenset[str], SchedulingResult] = {}
         self._scored_results: dict[frozenset[str], SchedulingResult] = {}
         self._blocking: dict[str, BlockingPod | None] = {}
+        self._refusals: dict[tuple[frozenset[str], Key], Refusals | None] = {}
         self._owner_counts: OwnerPodCounts | None = None
         self._pods_by_index: dict[int, list[Pod]] = {}
         # Dropped because it references the old view.
@@ -217,7 +223,7 @@ class RemovalSimulator:
             if name not in self._blocking and self._is_single_node(name)
         }
         if new:
-            with self._checkout() as (packer, _, unremovable, _):
+            with self._checkout() as (packer, _, unremovable, *_):
                 for name, index in new.items():
                     if not unremovable.is_tracked(index):
                         unremovable.add(packer, index, self.pods_to_reschedule((name,)))
@@ -225,6 +231,42 @@ class RemovalSimulator:
             self._blocking |= {name: blocking.get(index) for name, index in new.items()}
         cached = ((name, self._blocking.get(name)) for name in requested)
         return {name: blocking for name, blocking in cached if blocking is not None}
+
+    def find_refusals(self, removed: Collection[str], pod: Pod) -> Refusals | None:
+        """Return why no other node takes this pod of a removed node; None if that is unknown.
+
+        The pod is tried alone first, then after the other pods that have to move.
+        """
+        key = self._filter_known(removed)
+        if (key, pod.key) not in self._refusals:
+            refusals = self._find_refusals_after(key, pod, [])
+            if refusals is None:
+                others = [other for other in self.pods_to_reschedule(key) if other is not pod]
+                refusals = self._find_refusals_after(key, pod, others)
+                refusals = refusals and replace(refusals, is_after_moves=True)
+            self._refusals[key, pod.key] = refusals
+        return self._refusals[key, pod.key]
+
+    def explain_launch(self, pod: Pod) -> FilterFailures:
+        """Return why the closest provisioner has no node for the pod, whatever else is running."""
+        with self._checkout() as (packer, *_, cache):
+            number = packer.classes.get_id(pod)
+            if number not in cache and self.state.templates:
+                empty = ReferenceScheduler(replace(self.state, nodes=(), in_flight=()))
+                failures = empty.explain(build_required_pod_info(pod, self.state.view))
+                cache[number] = tuple(
+                    f for f in failures if f.destination == failures[0].destination
+                )
+        return cache.get(number, ())
+
+    def _find_refusals_after(
+        self, removed: frozenset[str], pod: Pod, moved: list[Pod]
+    ) -> Refusals | None:
+        with self._checkout() as (packer, prices, *_):
+            self._run(packer, prices, removed, moved)
+            refusals = find_refusals(packer, pod)
+            packer.undo()
+        return refusals
 
     def _get_indices(self, removed: Iterable[str]) -> list[int]:
         return sorted(index for name in set(removed) for index in self._indices.get(name, ()))
@@ -236,7 +278,7 @@ class RemovalSimulator:
         pods = self.pods_to_reschedule(removed)
         if self._removes_all_soft_taints(removed):
             return scheduler.solve(self.state.without(removed), pods)
-        with self._checkout() as (packer, prices, _, results):
+        with self._checkout() as (packer, prices, _, results, _):
             entry = None if self.state.nominations else results.lookup(removed)
             if entry is None:
                 self.simulation_count += 1
@@ -263,7 +305,7 @@ class RemovalSimulator:
         if compiled is None or (pods and not result_cache.has_columns_for(compiled.packer, pods)):
             packer = BinPacker(self.state, list(pods), self._type_cache, self.usage_cache)
             compiled = _Compiled(
-                packer, PriceIndex(packer.types), UnremovableNodes(), ResultCache()
+                packer, PriceIndex(packer.types), UnremovableNodes(), ResultCache(), {}
             )
         yield compiled
         self._compiled = compiled

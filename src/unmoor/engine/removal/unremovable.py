@@ -32,7 +32,8 @@ MAX_DOMAINS = 64
 MIN_FEASIBLE_NODES = 2
 """With this many feasible nodes, one remains when the pod's own node is removed."""
 _INFINITY = 2**40
-_NO_CAPACITY = FilterFailure(Constraint.RESOURCES, "", "fits no other node and no new machine")
+NO_DESTINATION = FilterFailure(Constraint.RESOURCES, "", "fits no other node and no new machine")
+"""Stands for any constraint that keeps a pod off all other nodes, since none is diagnosed here."""
 
 
 class BlockingPod(msgspec.Struct, frozen=True):
@@ -209,7 +210,7 @@ class _Evaluator:
         head = self._packer.first_fit.get_head(pod_class)
         without_node = [index for index in indices if set(head[:MIN_FEASIBLE_NODES]) <= {index}]
         failures = dict.fromkeys(
-            [] if without_node and self._fits_machine(pod_class) else without_node, _NO_CAPACITY
+            [] if without_node and self._fits_machine(pod_class) else without_node, NO_DESTINATION
         )
         remaining = np.array([index for index in indices if index not in failures], dtype=np.int64)
         for spread in self._spreads(pod_class) if len(remaining) else ():

@@ -34,7 +34,7 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import MAX_LISTED_NAMES, format_names, join_limited, pluralize
 from unmoor.model.karpenter.provisioner import INSTANCE_TYPE_KEYS
-from unmoor.model.requirement import Requirement, Requirements, parse_int
+from unmoor.model.requirement import IN, Requirement, Requirements, parse_int
 from unmoor.model.resources import PODS, Resources
 
 MAX_REQUIREMENTS_FOR_PAIRS = 12
@@ -206,10 +206,6 @@ def _without(requirements: Requirements, conflicting: Collection[Requirement]) -
     return Requirements.all_of(req for req in requirements if req not in conflicting)
 
 
-NONE_AVAILABLE = ", none is available"
-"""The part of the message that precedes the list of requirements."""
-
-
 def format_requests(requests: Resources) -> str:
     """Format requests, omitting the implicit pod slot."""
     shown = {name: amount for name, amount in requests.items() if (name, amount) != (PODS, 1)}
@@ -232,11 +228,11 @@ def no_instance_type_failure(
             "resources",
             f"no instance type is large enough for {requested}",
         )
-    message = (
-        f"of {pluralize(len(large_enough), 'type')} large enough for {requested}{NONE_AVAILABLE} "
-        f"with {requirements}"
+    summary = (
+        f"of {pluralize(len(large_enough), 'type')} large enough for {requested}, none is available"
     )
-    return FilterFailure(Constraint.INSTANCE_TYPE, "requirements", message)
+    message = f"{summary} with {requirements}"
+    return FilterFailure(Constraint.INSTANCE_TYPE, "requirements", message, summary=summary)
 
 
 def without_type_defaults(template: MachineTemplate) -> MachineTemplate | None:
@@ -269,6 +265,8 @@ def explain_defaults(
 def _explain_failure(
     failure: FilterFailure, template: MachineTemplate, info: PodInfo, residual: FilterFailures
 ) -> FilterFailure:
+    if failure.constraint is Constraint.REQUIREMENTS and failure.subject == names.HOSTNAME:
+        return _explain_pinned_pod(info) or failure
     if failure.constraint is Constraint.REQUIREMENTS and failure.subject in template.defaults:
         hint = "a provisioner default: add a requirement to override it"
     elif failure.constraint is Constraint.INSTANCE_TYPE:
@@ -278,6 +276,23 @@ def _explain_failure(
     if not hint:
         return failure
     return msgspec.structs.replace(failure, message=f"{failure.message} ({hint})")
+
+
+def _explain_pinned_pod(info: PodInfo) -> FilterFailure | None:
+    """Name the volume or selector that ties the pod to existing nodes by their hostname."""
+    sources = [(Constraint.VOLUME, v.claim, terms) for v in info.volumes for terms in v.topologies]
+    sources.append((Constraint.NODE_AFFINITY, names.HOSTNAME, info.required_terms or ()))
+    for constraint, subject, terms in sources:
+        expressions = (e for term in terms for e in term.match_expressions)
+        hosts = [
+            v for e in expressions if (e.key, e.operator) == (names.HOSTNAME, IN) for v in e.values
+        ]
+        if hosts:
+            return FilterFailure(constraint, subject, f"ties the pod to node {format_names(hosts)}")
+    if host := info.pod.spec.node_selector.get(names.HOSTNAME):
+        message = f"ties the pod to node {host}"
+        return FilterFailure(Constraint.NODE_SELECTOR, names.HOSTNAME, message)
+    return None
 
 
 def _explain_type_failure(
@@ -290,8 +305,9 @@ def _explain_type_failure(
     cause = cause or _explain_size(template, info)
     if not cause:
         return failure
-    head, separator, _ = failure.message.partition(NONE_AVAILABLE)
-    return msgspec.structs.replace(failure, message=f"{head}{separator} ({cause})")
+    return msgspec.structs.replace(
+        failure, message=f"{failure.summary or failure.message} ({cause})"
+    )
 
 
 def _explain_excluded_types(

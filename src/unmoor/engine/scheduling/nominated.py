@@ -57,10 +57,13 @@ def _filter_pair(info: PodInfo, nominee: PodInfo, node: ExistingNode) -> Iterato
     for owner, other in ((info, nominee), (nominee, info)):
         for term in owner.pod_anti_affinity:
             if node.domains(term.key) and term.pod_selector.matches_pod(other.pod):
-                yield FilterFailure(Constraint.POD_ANTI_AFFINITY, term.key, "a pod conflicts")
+                yield FilterFailure(
+                    Constraint.POD_ANTI_AFFINITY, term.key, "conflicts with a nominated pod"
+                )
     for spread in info.spreads:
         if spread.is_hard and spread.counts(nominee.pod):
-            yield FilterFailure(Constraint.SPREAD, spread.key, "another pod is about to count")
+            message = "a nominated pod matches the constraint, so maxSkew may be exceeded"
+            yield FilterFailure(Constraint.SPREAD, spread.key, message)
     if info.pod.namespace == nominee.pod.namespace:
         claims = {need.claim for need in nominee.volumes if need.is_exclusive}
         for need in info.volumes:

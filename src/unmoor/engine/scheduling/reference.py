@@ -106,14 +106,18 @@ def queue_key(pod: Pod, info: PodInfo) -> tuple[int, int, datetime, Key, str]:
 
 def filter_existing_node(info: PodInfo, topo: Topology, node: ExistingNode) -> FilterFailures:
     """Return all failures of a pod on an existing node; () if it fits."""
-    failures = (
+    failures = (*filter_ignoring_topology(info, node), *topology.filter_topology(topo, node))
+    return failures or filter_nominated(info, node)
+
+
+def filter_ignoring_topology(info: PodInfo, node: ExistingNode) -> FilterFailures:
+    """Return the failures that depend only on this node and the pods that run on it."""
+    return (
         *filters.filter_node(info, node.state_node),
         *filters.filter_volume_limits(info.volumes, node.attached, node.state_node.volume_limits),
-        *find_conflicts(info.exclusive_resources, node.exclusive_resources),
+        *find_conflicts(info.exclusive_resources, node.exclusive_resources, node.pods),
         *filters.filter_resources(info.requests, node.free),
-        *topology.filter_topology(topo, node),
     )
-    return failures or filter_nominated(info, node)
 
 
 def fit_machine(

@@ -40,6 +40,8 @@ class DomainCounts:
         self.certain: Counter[str] = Counter()
         self.possible: Counter[str] = Counter()
         self.domains: set[str] = set()
+        self.examples: dict[str, Pod] = {}
+        """For affinity terms, one of the pods that is certainly in each domain."""
 
     def add(self, domains: frozenset[str], pods: int) -> None:
         """Count pods on a node that is in one of these domains."""
@@ -48,6 +50,11 @@ class DomainCounts:
         else:
             for domain in domains:
                 self.possible[domain] += pods
+
+    def add_pods(self, domains: frozenset[str], pods: Sequence[Pod]) -> None:
+        self.add(domains, len(pods))
+        if pods and len(domains) == 1:
+            self.examples.setdefault(next(iter(domains)), pods[0])
 
     def max_count(self, domain: str) -> int:
         return self.certain[domain] + self.possible[domain]
@@ -122,7 +129,7 @@ class Topology(msgspec.Struct, frozen=True):
                     if term.key == key
                 ]
         failures += [
-            _anti_affinity_failure(key, [d for d in domains if count.max_count(d)])
+            _anti_affinity_failure(key, count, [d for d in domains if count.max_count(d)])
             for other, count in self.pod_anti_affinity
             if other == key
         ]
@@ -256,10 +263,8 @@ def _affinity_count(
     """Count the pods that match all terms of ``group``, by domain of ``term``'s topology key."""
     count = DomainCounts()
     for node in nodes:
-        matching = sum(
-            all(member.pod_selector.matches_pod(pod) for member in group) for pod in node.pods
-        )
-        count.add(node.domains(term.key), matching)
+        matching = [pod for pod in node.pods if all(m.pod_selector.matches_pod(pod) for m in group)]
+        count.add_pods(node.domains(term.key), matching)
     return count
 
 
@@ -283,7 +288,9 @@ def _inverse_anti_affinity_counts(
         for other in node.pods:
             for term in required_anti_affinity(other, view):
                 if term.pod_selector.matches_pod(pod):
-                    counts.setdefault(term.key, DomainCounts()).add(node.domains(term.key), 1)
+                    counts.setdefault(term.key, DomainCounts()).add_pods(
+                        node.domains(term.key), [other]
+                    )
     return sorted(counts.items(), key=lambda item: item[0])
 
 
@@ -305,6 +312,30 @@ def _affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
     return FilterFailure(Constraint.POD_AFFINITY, key, message) if domains else None
 
 
-def _anti_affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
-    message = f"a conflicting pod is or may be in {format_names(tuple(domains))}"
-    return FilterFailure(Constraint.POD_ANTI_AFFINITY, key, message) if domains else None
+def _anti_affinity_failure(
+    key: str, count: DomainCounts, domains: Sequence[str]
+) -> FilterFailure | None:
+    if not domains:
+        return None
+    message = describe_conflict(count.examples.get(domains[0]), domains)
+    return FilterFailure(Constraint.POD_ANTI_AFFINITY, key, message)
+
+
+def describe_conflict(example: Pod | None, domains: Sequence[str]) -> str:
+    """Describe an anti-affinity conflict. ``example`` is a conflicting pod in the first domain."""
+    if example is None:
+        return f"a conflicting pod is or may be in {format_names(tuple(domains))}"
+    first, *others = domains
+    more = f", and others in {format_names(others)}" if others else ""
+    return f"conflicts with pod {'/'.join(example.key)} in {first}{more}"
+
+
+def find_conflicting_pod(
+    info: PodInfo, key: str, nodes: Iterable[ExistingNode], view: View
+) -> Pod | None:
+    """Return a pod on these nodes that this pod avoids, or that avoids it, by this topology key."""
+    for other in (pod for node in nodes for pod in node.pods):
+        pairs = ((info.pod_anti_affinity, other), (required_anti_affinity(other, view), info.pod))
+        if any(t.key == key and t.pod_selector.matches_pod(p) for terms, p in pairs for t in terms):
+            return other
+    return None

@@ -7,7 +7,6 @@ pass; a changed cause is published at once, up to three times in that window.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from itertools import groupby
 from math import inf
@@ -15,7 +14,7 @@ from math import inf
 import msgspec
 
 from unmoor.engine.cluster_state import ClusterState
-from unmoor.engine.reasons import INSUFFICIENT_CAPACITY, Constraint, FilterFailure
+from unmoor.engine.reasons import INSUFFICIENT_CAPACITY, UNRESOLVABLE, Constraint, FilterFailure
 from unmoor.engine.results import SchedulingResult
 from unmoor.lifecycle.effects import Publish, publish
 from unmoor.lifecycle.provisioning.machine_template import format_to_evict
@@ -47,7 +46,7 @@ MAX_LISTED_TARGETS = 4
 """Nodes and provisioners whose failures a message lists; the others are counted."""
 
 
-_DIGITS = re.compile(r"\d+")
+_NAME_THEIR_PROVISIONER = frozenset({Constraint.PROVISIONER, Constraint.LIMITS})
 
 
 class CreatedCounts(msgspec.Struct, frozen=True):
@@ -160,8 +159,14 @@ class _Causes:
             return ""
         cause = self._cache.get(id(failures))
         if cause is None:
-            cause = self._cache[id(failures)] = _DIGITS.sub("#", _format_failures(failures))
+            cause = self._cache[id(failures)] = "; ".join(map(_identify_cause, failures))
         return cause
+
+
+def _identify_cause(failure: FilterFailure) -> str:
+    """Return a key for the failure that ignores amounts, which change from pass to pass."""
+    detail = failure.message if failure.constraint in UNRESOLVABLE else ""
+    return f"{failure.constraint} {failure.subject} {failure.destination} {detail}"
 
 
 class _OverdueTaints:
@@ -308,7 +313,9 @@ def _format_failures(failures: tuple[FilterFailure, ...]) -> str:
     targets_by_message: dict[str, list[str]] = {}
     for group in (*usable[:MAX_LISTED_TARGETS], *misconfigured[:1]):
         for message in _format_group(group):
-            targets_by_message.setdefault(message, []).append(group[0].destination)
+            targets = targets_by_message.setdefault(message, [])
+            if group[0].destination and group[0].constraint not in _NAME_THEIR_PROVISIONER:
+                targets.append(group[0].destination)
     parts = [_with_targets(message, targets) for message, targets in targets_by_message.items()]
     if others := format_names(tuple(group[0].destination for group in misconfigured[1:])):
         parts.append(f"also misconfigured (see kubectl describe provisioner): {others}")
@@ -331,10 +338,7 @@ def _format_group(failures: list[FilterFailure]) -> list[str]:
 
 
 def _with_targets(message: str, targets: list[str]) -> str:
-    """Append the targets, unless the message already names the provisioner."""
-    [first, *_] = targets
-    is_named = not first or f"provisioner {first}" in message.replace("/", " ")
-    return message if is_named else f"{message} (at {', '.join(targets)})"
+    return f"{message} (at {', '.join(targets)})" if targets else message
 
 
 def _failed_scheduling(pod: Pod, message: str) -> Verdict:

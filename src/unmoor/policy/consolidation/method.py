@@ -24,6 +24,7 @@ from unmoor.policy.disruption import (
     budget_accounting,
     budgets,
     candidates,
+    causes,
     cost,
     do_not_disrupt,
     pdb_deadlock,
@@ -59,6 +60,13 @@ CAPACITY_REASONS = frozenset(
     {Reason.PODS_UNSCHEDULABLE, Reason.TOO_MANY_REPLACEMENTS, Reason.NOT_CHEAPER}
 )
 """Rejection reasons that may no longer apply once a starting node is initialized (T022)."""
+STRANDED_POD_REASONS = CAPACITY_REASONS | {
+    Reason.SPOT_TO_SPOT,
+    Reason.PRICE_UNKNOWN,
+    Reason.LOW_SAVINGS_OR_COOLDOWN,
+    Reason.NODE_POOL_CONSTRAINT,
+}
+"""Rejection reasons that can result from pods that fit on no other existing node."""
 UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
 
@@ -120,14 +128,24 @@ def _propose_single_node(
     scan, eligible = budget_accounting.filter_individually_allowed(
         ctx, scan, ordered, get_budget_reason
     )
-    rejections = _find_unremovable(ctx, eligible)
+    node_names = [candidate.node.name for candidate in eligible]
+    unremovable = ctx.simulation.find_unremovable(node_names) if eligible and ctx.simulation else {}
+    rejections: dict[str, RemovalRejection] = {}
     for candidate in eligible:
-        if candidate.node.uid in rejections:
+        if candidate.node.name in unremovable:
             continue
         single = _try_removal(ctx, [candidate])
         if isinstance(single, Removal):
             return _propose_removal(scan, single)
         rejections[candidate.node.uid] = single
+    # Causes are looked up only now, because a pass that finds a command does not report them.
+    for node in (candidate.node for candidate in eligible):
+        if blocking := unremovable.get(node.name):
+            cause = causes.explain_blocking_pod(ctx, node.name, blocking)
+            rejections[node.uid] = reject_unschedulable(cause)
+        elif (rejection := rejections[node.uid]).reason in STRANDED_POD_REASONS:
+            message = rejection.message + causes.explain_stranded_pods(ctx, node.name)
+            rejections[node.uid] = msgspec.structs.replace(rejection, message=message)
     return build_proposal(_apply_rejections(ctx, scan, rejections), (), "")
 
 
@@ -155,20 +173,6 @@ def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
 
 def get_budget_reason(candidate: Candidate) -> str:
     return budgets.UNDERUTILIZED if candidate.pods else budgets.EMPTY
-
-
-def _find_unremovable(
-    ctx: DisruptionContext, eligible: Sequence[Candidate]
-) -> dict[str, RemovalRejection]:
-    """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
-    if not eligible or ctx.simulation is None:
-        return {}
-    reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in eligible])
-    return {
-        candidate.node.uid: reject_unschedulable(reasons[candidate.node.name])
-        for candidate in eligible
-        if candidate.node.name in reasons
-    }
 
 
 def validate(

@@ -33,6 +33,8 @@ MAX_DIAGNOSED_NODES_PER_PASS = 2_000
 """Caps the work spent on explaining unschedulable pods. One diagnosis filters every node, at about
 0.5 ms per node.
 """
+MAX_REFUSALS_PER_PASS = 200
+"""The most nodes whose verdicts say why the other nodes refuse their pods."""
 MAX_SCORES_PER_PASS = 100_000
 """After scoring this many (pod, node) pairs, a pass starts no further drain simulation."""
 
@@ -64,6 +66,8 @@ class DisruptionContext:
         self.is_simulated = False
         """Whether a method has used the simulation."""
         self._diagnosed_nodes = 0
+        self.refusals_left = MAX_REFUSALS_PER_PASS
+        """For how many more nodes a verdict may say why the other nodes refuse their pods."""
         self.scores_left = MAX_SCORES_PER_PASS
         """How many more (pod, node) pairs drain simulations may score. After that, only bin packing
         is used.

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from unmoor.engine.cluster_state import ClusterState, Exclusions, MachineTemplate, StateNode
-from unmoor.engine.reasons import FilterFailure
+from unmoor.engine.reasons import FilterFailure, FilterFailures
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
@@ -34,7 +34,9 @@ from unmoor.policy.provisioning.pending_pods import PendingPods
 from unmoor.policy.provisioning.reservations import PendingMoves
 
 if TYPE_CHECKING:
+    from unmoor.engine.removal.refusals import Refusals
     from unmoor.engine.removal.simulator import RemovalSimulator
+    from unmoor.engine.removal.unremovable import BlockingPod
 
 UNTHROTTLED_PLACEMENTS = 2_000
 """A multi-node search with at most this many pod placements is not throttled."""
@@ -286,13 +288,20 @@ class SchedulingSimulation:
             used, self._usage_cache.for_node(node).free, is_schedulable=node.is_schedulable
         )
 
-    def find_unremovable(self, nodes: Iterable[str]) -> dict[str, str]:
-        """Return the nodes that certainly cannot be removed, even alone, each with the reason.
+    def find_unremovable(self, nodes: Iterable[str]) -> dict[str, BlockingPod]:
+        """Return the nodes that certainly cannot be removed, even alone, each with a blocking pod.
 
         This is a quick check: other nodes may be unremovable too.
         """
-        proofs = self._what_if.find_unremovable(nodes)
-        return {name: _describe_failure(proof.pod, proof.failure) for name, proof in proofs.items()}
+        return self._what_if.find_unremovable(nodes)
+
+    def explain_launch(self, pod: Pod) -> FilterFailures:
+        """Return why the closest provisioner has no node for the pod, whatever else is running."""
+        return self._what_if.explain_launch(pod)
+
+    def find_refusals(self, node: str, pod: Pod) -> Refusals | None:
+        """Return why no other node takes this pod of the node; None if that is unknown."""
+        return self._what_if.find_refusals({node, *self._removed}, pod)
 
 
 class SimulationCache:

@@ -21,7 +21,7 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import budget_accounting, candidates, pool_limits
+from unmoor.policy.disruption import budget_accounting, candidates, causes, pool_limits
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal
@@ -172,7 +172,10 @@ def propose(
             reason = format_reason(reasons[candidate.node.uid], work)
             return build_proposal(scan.with_verdicts(rejections), [candidate], reason, outcome.plan)
         rejections[candidate.node.uid] = _unschedulable_verdict(
-            candidate, spec, ctx.explain_unschedulable(outcome)
+            candidate,
+            spec,
+            ctx.explain_unschedulable(outcome)
+            + causes.explain_stranded_pods(ctx, candidate.node.name),
         )
     return build_proposal(scan.with_verdicts(rejections), (), "")
 
@@ -196,9 +199,11 @@ def _find_unremovable(
     reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
     pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
     return {
-        candidate.node.uid: _unschedulable_verdict(candidate, spec, message)
-        for candidate, message in pairs
-        if message is not None
+        candidate.node.uid: _unschedulable_verdict(
+            candidate, spec, causes.explain_blocking_pod(ctx, candidate.node.name, blocking)
+        )
+        for candidate, blocking in pairs
+        if blocking is not None
     }
 
 

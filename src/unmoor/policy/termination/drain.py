@@ -283,6 +283,17 @@ def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
     return f"pod {name} is blocked by PDB {listed}: {_describe_exhausted(pdbs[0], pod)}"
 
 
+def get_pdb_remedy(pdb: PodDisruptionBudget) -> str:
+    """Return what makes an exhausted PDB allow an eviction."""
+    if not pdb.needs_all_pods:
+        return "wait for more ready pods"
+    if pdb.spec.max_unavailable is not None:
+        return "raise its maxUnavailable"
+    # No number of replicas satisfies 100%.
+    is_all = pdb.spec.min_available in {"100%", None}
+    return "relax the PDB" if is_all else "add ready pods or relax the PDB"
+
+
 def _describe_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> str:
     status = pdb.status
     if error := get_sync_error(pdb, [pod]):  # A failed sync also leaves the status stale.
@@ -299,7 +310,7 @@ def _describe_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> str:
         )
     if status.current_healthy > status.desired_healthy and not pdb.needs_all_pods:
         return "waiting for its status to reflect a recent eviction"
-    remedy = "add ready pods or relax the PDB" if pdb.needs_all_pods else "wait for more ready pods"
+    remedy = get_pdb_remedy(pdb)
     unready = "" if pod.is_ready else ", or set its unhealthyPodEvictionPolicy to AlwaysAllow"
     return (
         f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "

@@ -1,0 +1,131 @@
+"""Finds the changes that would let a node go whose pods fit on no other existing node.
+
+A change is offered only if it addresses every failure of one destination, or if the removal is
+accepted with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from unmoor.analysis.explain.focus import has_details
+from unmoor.analysis.plan.projection import Projection
+from unmoor.engine.pods.pod_info import build_required_pod_info
+from unmoor.engine.reasons import Constraint, FilterFailure, FilterFailures, group_by_destination
+from unmoor.engine.results import NewMachine
+from unmoor.engine.scheduling.nodes import is_compatible
+from unmoor.model import names, resources
+from unmoor.model.formatting import format_names, pluralize
+from unmoor.model.requirement import Requirements
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import causes, cooldown, removal
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.types import Candidate
+
+MAX_PODS = 3
+"""A remedy covers this many pods, and counts the others."""
+_FIXES: Mapping[Constraint, str] = {
+    Constraint.RESOURCES: "free {subject} there or request less",
+    Constraint.TAINT: "tolerate the taint {subject}",
+    Constraint.NODE_SELECTOR: "remove {subject} from its nodeSelector",
+    Constraint.NODE_AFFINITY: "relax its node affinity",
+    Constraint.HOST_PORT: "use a host port other than {subject}",
+    Constraint.VOLUME: "move the data of {subject} to a volume that can be attached there",
+    Constraint.VOLUME_LIMIT: "reduce the {subject} volumes there by {shortfall}",
+    Constraint.SPREAD: "set its topology spread on {subject} to ScheduleAnyway",
+    Constraint.POD_AFFINITY: "make its pod affinity on {subject} preferred",
+    Constraint.POD_ANTI_AFFINITY: "make the pod anti-affinity on {subject} preferred",
+    Constraint.REQUIREMENTS: "allow the {subject} that it requires",
+    Constraint.INSTANCE_TYPE: "change its requests or requirements to match an available type",
+    Constraint.LIMITS: "raise the limit on {subject}",
+}
+_SETTINGS = (
+    (f"enable {removal.SPOT_TO_SPOT_SETTING}", {"spot_to_spot": True}),
+    (f"lower {removal.MIN_SAVINGS_SETTING}", {"min_savings_ratio": 0.0}),
+)
+_KEPT_KEYS = frozenset({names.ZONE, names.CAPACITY_TYPE, names.ARCH, names.OS})
+"""A suggested instance type must still meet the requirements on these labels."""
+
+
+def describe_fix(view: View, destinations: Iterable[FilterFailures]) -> str:
+    """Return how to fit a pod on the first destination whose failures can all be fixed, or ""."""
+    for failures in filter(None, destinations):
+        fixes = [_describe_one_fix(view, failure) for failure in failures]
+        if all(fixes) and (name := failures[0].destination):
+            is_new = view.node(name) is None
+            place = f"a new node of {view.pool_terms(name).noun} {name}" if is_new else name
+            return f"on {place}, {' and '.join(dict.fromkeys(fixes))}"
+    return ""
+
+
+def _describe_one_fix(view: View, failure: FilterFailure) -> str:
+    node = view.node(failure.destination)
+    if failure.constraint is Constraint.UNSCHEDULABLE and node is not None:
+        is_leaving = node.is_deleting or node.disruption
+        return "uncordon it" if node.is_cordoned and node.is_ready and not is_leaving else ""
+    template = _FIXES.get(failure.constraint, "")
+    return template.format(subject=failure.subject, shortfall=failure.shortfall)
+
+
+def list_remedies(
+    ctx: DisruptionContext, candidate: Candidate, *, is_cost_driven: bool
+) -> Iterator[str]:
+    """Yield alternatives. A new node helps a cost-driven method only if it is cheaper."""
+    simulation, name = ctx.simulation, candidate.node.name
+    if simulation is None:
+        return
+    outcome = simulation.simulate_removal([name])
+    pods = causes.find_pods(simulation, name, causes.list_stranded_pods(outcome.plan))
+    fixes = []
+    for pod in pods[:MAX_PODS]:
+        refusals = simulation.find_refusals(name, pod)
+        destinations = list(refusals.closest if refusals else ())
+        if not is_cost_driven and not outcome.is_feasible and has_details(ctx.view):
+            destinations[:0] = group_by_destination(outcome.plan.unschedulable[pod.key])
+        fix = describe_fix(ctx.view, destinations)
+        fixes.append(fix and f"to fit pod {'/'.join(pod.key)} {fix}")
+    if fixes and all(fixes):
+        more = len(pods) - len(fixes)
+        yield "; ".join(fixes) + f"; likewise for {pluralize(more, 'more pod')}" * bool(more)
+    if not (is_cost_driven and outcome.is_feasible and len(outcome.machines) == 1):
+        return
+    if isinstance(removal.evaluate_removal(ctx, [candidate]), removal.Removal):
+        return
+    for remedy, changes in _SETTINGS:
+        view = Projection(ctx.view, ctx.moment)
+        view.settings = replace(view.settings, **changes)
+        changed = DisruptionContext(view, ctx.moment)
+        result = removal.evaluate_outcome(changed, simulation, (candidate,), outcome)
+        if isinstance(result, removal.Removal):
+            yield remedy
+    yield from _suggest_types(ctx.view, simulation, candidate, outcome.machines[0])
+
+
+def _suggest_types(
+    view: View, simulation: SchedulingSimulation, candidate: Candidate, planned: NewMachine
+) -> Iterator[str]:
+    """Name the types that would be a cheaper replacement if the provisioner allowed them."""
+    price = removal.get_total_price([candidate], simulation) or 0.0
+    max_price = price * (1 - view.settings.min_savings_ratio)
+    kept = Requirements.all_of(req for req in planned.requirements if req.key in _KEPT_KEYS)
+    pods = causes.find_pods(simulation, candidate.node.name, planned.pods)
+    infos = [build_required_pod_info(pod, view) for pod in pods]
+    cheaper = sorted(
+        (launch_price, it.name)
+        for it in simulation.types.values()
+        if resources.fits(planned.requests, it.allocatable)
+        and is_compatible(it, kept)
+        and (launch_price := removal.get_worst_launch_price(it, kept)) < max_price
+        and all(any(is_compatible(it, alt) for alt in info.alternatives) for info in infos)
+    )
+    template = simulation.get_template(planned.provisioner)
+    allowed = {it.name for it in template.types} if template else set()
+    missing = [name for _, name in cheaper if name not in allowed]
+    is_spot = cooldown.is_spot(candidate)
+    if missing and len(cheaper) >= (removal.MIN_SPOT_TO_SPOT_TYPES if is_spot else 1):
+        pool = f"{view.pool_terms(planned.provisioner).noun} {planned.provisioner}"
+        also = f" and {_SETTINGS[0][0]}" if is_spot and not view.settings.spot_to_spot else ""
+        yield f"allow cheaper instance types ({format_names(missing)}) in {pool}{also}"

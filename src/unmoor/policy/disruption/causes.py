@@ -1,0 +1,88 @@
+"""Names the pod and the constraint that keep a node, for verdicts and events.
+
+The messages omit how much of a resource is missing. That changes with every pod that starts, and
+each new message would be a new event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from unmoor.engine.reasons import Constraint, FilterFailure
+from unmoor.engine.results import SchedulingResult
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.formatting import join_limited, pluralize
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+
+if TYPE_CHECKING:
+    from unmoor.engine.removal.refusals import Refusals
+    from unmoor.engine.removal.unremovable import BlockingPod
+
+
+def list_stranded_pods(plan: SchedulingResult) -> list[Key]:
+    """Return the pods that no existing node takes: the unschedulable ones, if there are any."""
+    return list(plan.unschedulable) or [pod for machine in plan.machines for pod in machine.pods]
+
+
+def find_pods(simulation: SchedulingSimulation, node: str, keys: Iterable[Key]) -> list[Pod]:
+    """Return those of these pods that have to leave the node."""
+    pods = {pod.key: pod for pod in simulation.get_displaced_pods(node)}
+    return [pods[key] for key in keys if key in pods]
+
+
+def explain_blocking_pod(ctx: DisruptionContext, node: str, blocking: BlockingPod) -> str:
+    """Explain why a pod that ``find_unremovable`` reported fits on no new or existing node."""
+    from unmoor.engine.removal.unremovable import NO_DESTINATION  # noqa: PLC0415 - imports numpy
+
+    assert ctx.simulation is not None
+    [pod] = find_pods(ctx.simulation, node, [blocking.pod])
+    cause = str(blocking.failure)
+    if blocking.failure is NO_DESTINATION:
+        failures = ctx.simulation.explain_launch(pod) if ctx.refusals_left > 0 else ()
+        cause = join_limited(map(str, failures), "; ") or blocking.failure.message
+    return f"pod {'/'.join(pod.key)}: {cause}{_explain_refusals(ctx, node, [pod])}"
+
+
+def explain_stranded_pods(ctx: DisruptionContext, node: str) -> str:
+    """Return a suffix for a verdict on why the node's pods do not all fit on the other nodes."""
+    if ctx.simulation is None:
+        return ""
+    keys = list_stranded_pods(ctx.simulation.simulate_removal([node]).plan)
+    return _explain_refusals(ctx, node, find_pods(ctx.simulation, node, keys)) if keys else ""
+
+
+def _explain_refusals(ctx: DisruptionContext, node: str, pods: list[Pod]) -> str:
+    if ctx.simulation is None or not pods:
+        return ""
+    if ctx.refusals_left <= 0:
+        return f"; unmoor explain node/{node} shows why other nodes refuse its pods"
+    ctx.refusals_left -= 1
+    refusals = ctx.simulation.find_refusals(node, pods[0])
+    if refusals is None:
+        return ""
+    more = f", and {pluralize(len(pods) - 1, 'more pod')} cannot move either" * (len(pods) > 1)
+    return f"; {describe_refusals(refusals)}{more}"
+
+
+def describe_refusals(refusals: Refusals) -> str:
+    """Format as ``pod shop/db fits on no other node (b: taint: ...; c: resources: ...)``."""
+    pod = "/".join(refusals.pod)
+    if not refusals.closest:
+        return f"there is no other node for pod {pod}"
+    nodes = (
+        f"{failures[0].destination}: {join_limited(map(_describe_failure, failures))}"
+        for failures in refusals.closest
+    )
+    when = " once the node's other pods have moved" if refusals.is_after_moves else ""
+    return f"pod {pod} fits on no other node{when} ({join_limited(nodes, '; ')})"
+
+
+def _describe_failure(failure: FilterFailure) -> str:
+    if failure.constraint is Constraint.RESOURCES:
+        return f"insufficient {failure.subject}"
+    return str(replace(failure, subject="") if failure.subject == failure.destination else failure)
