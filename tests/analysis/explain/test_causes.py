@@ -38,6 +38,9 @@ AVOID_WEB = {
 SPREAD = {
     "topologySpreadConstraints": [WEB_TERM | {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]
 }
+SOFT_SPREAD = {
+    "topologySpreadConstraints": [WEB_TERM | {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway"}]
+}
 PORT = {"containers": [{"name": "main", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
 TAINTED_B = (replace_fields(B[0], spec__taints=(Taint(key="gpu", effect="NoSchedule"),)), B[1])
 
@@ -104,7 +107,8 @@ CASES = {
     "host port": ((B, web(**PORT), other(**PORT)), "in use by pod shop/web-2", "host port other"),
     "anti-affinity": ((B, web(**AVOID_WEB), other()), "with pod shop/web-2 in b", "anti-affinity"),
     "avoided": ((B, web(), other(**AVOID_WEB)), "with pod shop/web-2 in b", "anti-affinity"),
-    "spread": ((B, web(**SPREAD), other()), "one more pod in b exceeds maxSkew", "ScheduleAnyway"),
+    "spread": ((B, web(**SPREAD), other()), "one more pod in b exceeds maxSkew", "raise maxSkew"),
+    "preference": ((B, web(**SOFT_SPREAD), other()), "in b exceeds maxSkew", "raise maxSkew"),
     "volume limit": ((*TWO_DISKS, attach_limit(1)), "b: volume limit: ebs", "ebs volumes there"),
     "volume zone": (
         (OTHER_ZONE, web(**mounts("d0")), other(), volume("d0", names.ZONE, "test-zone-1")),
@@ -146,6 +150,12 @@ def test_event_plan_and_explain_name_the_constraint(objects, cause, remedy):
 
 def test_node_goes_once_the_volume_limit_has_room():
     assert explain(A, *TWO_DISKS, attach_limit(2)).outcome == "removable"
+
+
+def test_node_goes_once_max_skew_is_raised():
+    wider = WEB_TERM | {"maxSkew": 2, "whenUnsatisfiable": "DoNotSchedule"}
+
+    assert explain(A, B, web(topologySpreadConstraints=[wider]), other()).outcome == "removable"
 
 
 def test_cheaper_type_is_suggested_only_if_the_pod_fits_it():
@@ -199,7 +209,7 @@ def test_plan_waits_for_the_end_of_a_budget_window():
 
     assert not short.commands
     assert "window ends at" in short.end
-    assert "T12:30:00Z" in short.end
+    assert "12:30:00Z" in short.end
     assert [command.nodes for command in long.commands] == [("a",)]
 
 

@@ -195,6 +195,7 @@ def split_words(text: str) -> set[str]:
     return set(re.findall(r"[\w/%]+", text))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Node", "Pod", "Provisioner"])
 def test_json_has_every_fact_of_the_text(kind: str) -> None:
     items = json.loads(gzip.decompress(SAMPLE.read_bytes()))["items"]

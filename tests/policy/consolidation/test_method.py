@@ -462,7 +462,7 @@ def test_multiple_replacements_are_rejected() -> None:
     assert (verdict.reason, verdict.message) == (
         Reason.TOO_MANY_REPLACEMENTS,
         (
-            "can't remove without creating 3 nodes; there is no other node for pod shop/web-0, and 2 "
-            "more pods cannot move either"
+            "can't remove without creating 3 nodes; there is no other node for pod shop/web-0, "
+            "and 2 more pods cannot move either"
         ),
     )

@@ -149,7 +149,7 @@ def check_one_pod_per_node(cluster: CheckContext) -> Iterator[Finding]:
         nodes = {pod.node_name for pod in pods}
         if len(nodes) > 1 and len(nodes) >= WIDESPREAD_RATIO * total:
             message = f"required anti-affinity spreads its pods over {len(nodes)} of {total} nodes"
-            fix = "use a topology spread constraint instead, or fewer and larger replicas"
+            fix = "use a topology spread with maxSkew above 1 instead, or fewer and larger replicas"
             yield cluster.make_finding("one-pod-per-node", name, message, fix, nodes)
 
 

@@ -35,9 +35,9 @@ _FIXES: Mapping[Constraint, str] = {
     Constraint.HOST_PORT: "use a host port other than {subject}",
     Constraint.VOLUME: "move the data of {subject} to a volume that can be attached there",
     Constraint.VOLUME_LIMIT: "reduce the {subject} volumes there by {shortfall}",
-    Constraint.SPREAD: "set its topology spread on {subject} to ScheduleAnyway",
-    Constraint.POD_AFFINITY: "make its pod affinity on {subject} preferred",
-    Constraint.POD_ANTI_AFFINITY: "make the pod anti-affinity on {subject} preferred",
+    Constraint.SPREAD: "raise maxSkew of its topology spread on {subject}",
+    Constraint.POD_AFFINITY: "remove its pod affinity on {subject}",
+    Constraint.POD_ANTI_AFFINITY: "remove the pod anti-affinity on {subject}",
     Constraint.REQUIREMENTS: "allow the {subject} that it requires",
     Constraint.INSTANCE_TYPE: "change its requests or requirements to match an available type",
     Constraint.LIMITS: "raise the limit on {subject}",
@@ -66,6 +66,12 @@ def _describe_one_fix(view: View, failure: FilterFailure) -> str:
     if failure.constraint is Constraint.UNSCHEDULABLE and node is not None:
         is_leaving = node.is_deleting or node.disruption
         return "uncordon it" if node.is_cordoned and node.is_ready and not is_leaving else ""
+    if (
+        failure.constraint is Constraint.SPREAD
+        and node
+        and failure.subject not in node.metadata.labels
+    ):
+        return f"add the label {failure.subject}"
     template = _FIXES.get(failure.constraint, "")
     return template.format(subject=failure.subject, shortfall=failure.shortfall)
 

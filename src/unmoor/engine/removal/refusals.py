@@ -39,10 +39,14 @@ class Refusals(msgspec.Struct, frozen=True):
     is_after_moves: bool = False
 
 
-def find_refusals(packer: BinPacker, pod: Pod) -> Refusals | None:
-    """Return why no node takes the pod in the running simulation, or None if one does."""
-    relaxation = max_relaxation(pod, has_soft_taints=packer.has_soft_taints)
-    pod_class = packer.classes.get(pod, relaxation)
+def find_refusals(packer: BinPacker, pod: Pod, relaxed: tuple[str, ...] | None) -> Refusals | None:
+    """Return why no node takes the pod in the running simulation, or None if one does.
+
+    The pod keeps its preferences, except the ``relaxed`` ones; with None, it keeps none.
+    """
+    last = max_relaxation(pod, has_soft_taints=packer.has_soft_taints)
+    classes = [packer.classes.get(pod, level) for level in range(last + 1)]
+    pod_class = next((c for c in classes if c.pod_info.relaxed == relaxed), classes[-1])
     existing = packer.existing
     by_cause: dict[object, FilterFailures] = {}
     for index in _sample_nodes(packer, pod_class):

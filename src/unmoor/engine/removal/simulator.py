@@ -239,10 +239,13 @@ class RemovalSimulator:
         """
         key = self._filter_known(removed)
         if (key, pod.key) not in self._refusals:
-            refusals = self._find_refusals_after(key, pod, [])
+            # A pod goes to a new node rather than drop a preference.
+            plan = self.simulate_removal(key)
+            relaxed = plan.relaxed.get(pod.key, ()) if pod.key in plan.placements else None
+            refusals = self._find_refusals_after(key, pod, relaxed, [])
             if refusals is None:
                 others = [other for other in self.pods_to_reschedule(key) if other is not pod]
-                refusals = self._find_refusals_after(key, pod, others)
+                refusals = self._find_refusals_after(key, pod, relaxed, others)
                 refusals = refusals and replace(refusals, is_after_moves=True)
             self._refusals[key, pod.key] = refusals
         return self._refusals[key, pod.key]
@@ -260,11 +263,11 @@ class RemovalSimulator:
         return cache.get(number, ())
 
     def _find_refusals_after(
-        self, removed: frozenset[str], pod: Pod, moved: list[Pod]
+        self, removed: frozenset[str], pod: Pod, relaxed: tuple[str, ...] | None, moved: list[Pod]
     ) -> Refusals | None:
         with self._checkout() as (packer, prices, *_):
             self._run(packer, prices, removed, moved)
-            refusals = find_refusals(packer, pod)
+            refusals = find_refusals(packer, pod, relaxed)
             packer.undo()
         return refusals
 

@@ -69,7 +69,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     if (other := rolling_replacement.check_other_controller(candidate, ROLLING_METHOD)) is not None:
         return other
     cause = ": ".join(filter(None, (condition.reason, condition.message)))
-    message = f"node {node.name} has drifted" + (f", {cause}" if cause else "")
+    message = f"node {node.name} has drifted, {cause or 'as its Drifted condition reports'}"
     return accept_candidate(candidate, Method.DRIFT, Reason.DRIFTED, message, drifted_s=drifted_s)
 
 
