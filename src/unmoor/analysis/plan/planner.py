@@ -12,7 +12,6 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.analysis.explain import timing
 from unmoor.analysis.plan import commands, schema
 from unmoor.analysis.plan.placements import PlacementPredictor
 from unmoor.analysis.plan.projection import PlanCaches, Projection
@@ -26,7 +25,7 @@ from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import rfc3339
-from unmoor.policy.disruption import candidates, circuit_breakers
+from unmoor.policy.disruption import budget_accounting, budgets, candidates, circuit_breakers
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cooldown import get_workload_cooldowns
 from unmoor.policy.disruption.types import Command
@@ -234,12 +233,17 @@ def _build_reservations(
 def _find_window_end(ctx: DisruptionContext, verdicts: tuple[Verdict, ...]) -> datetime | None:
     """Return when the first budget window ends that blocks a node, if another may then go."""
     specs = {spec.method: spec for spec in methods_registry.METHODS}
-    blocked: dict[tuple[str, str], tuple[Node, Verdict]] = {}
+    pools = {}
     for verdict in (v for v in verdicts if v.reason is Reason.BUDGET_EXHAUSTED):
         candidate = ctx.candidate_cache.candidates[verdict.subject.name]
-        budget = (candidate.provisioner.name, specs[verdict.method].budget_reason(candidate))
-        blocked[budget] = (candidate.node, verdict)
-    ends = (timing.get_end_time(ctx, node, verdict) for node, verdict in blocked.values())
+        reason = specs[verdict.method].budget_reason(candidate)
+        pools[candidate.provisioner.name, reason] = candidate.provisioner
+    ends = (
+        budgets.get_next_allowed_time(
+            pool, reason, *budget_accounting.get_budget_counts(ctx, name), ctx.moment.wall
+        )
+        for (name, reason), pool in pools.items()
+    )
     return min((end for end in ends if end and end > ctx.moment.wall), default=None)
 
 

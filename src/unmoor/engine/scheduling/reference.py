@@ -115,7 +115,7 @@ def filter_ignoring_topology(info: PodInfo, node: ExistingNode) -> FilterFailure
     return (
         *filters.filter_node(info, node.state_node),
         *filters.filter_volume_limits(info.volumes, node.attached, node.state_node.volume_limits),
-        *find_conflicts(info.exclusive_resources, node.exclusive_resources, node.pods),
+        *find_conflicts(info.exclusive_resources, node.exclusive_resources, node.state_node.pods),
         *filters.filter_resources(info.requests, node.free),
     )
 

@@ -41,7 +41,7 @@ class DomainCounts:
         self.possible: Counter[str] = Counter()
         self.domains: set[str] = set()
         self.examples: dict[str, Pod] = {}
-        """For affinity terms, one of the pods that is certainly in each domain."""
+        """For affinity terms, one of the bound pods in each domain."""
 
     def add(self, domains: frozenset[str], pods: int) -> None:
         """Count pods on a node that is in one of these domains."""
@@ -51,10 +51,12 @@ class DomainCounts:
             for domain in domains:
                 self.possible[domain] += pods
 
-    def add_pods(self, domains: frozenset[str], pods: Sequence[Pod]) -> None:
-        self.add(domains, len(pods))
-        if pods and len(domains) == 1:
-            self.examples.setdefault(next(iter(domains)), pods[0])
+    def add_pods(self, node: SchedulingNode, key: str, pods: Sequence[Pod]) -> None:
+        self.add(node.domains(key), len(pods))
+        # The bin packer places a sample of a pod's class, so only bound pods have reliable names.
+        if pods and isinstance(node, ExistingNode) and pods[0].node_name == node.name:
+            for domain in node.domains(key):
+                self.examples.setdefault(domain, pods[0])
 
     def max_count(self, domain: str) -> int:
         return self.certain[domain] + self.possible[domain]
@@ -264,7 +266,7 @@ def _affinity_count(
     count = DomainCounts()
     for node in nodes:
         matching = [pod for pod in node.pods if all(m.pod_selector.matches_pod(pod) for m in group)]
-        count.add_pods(node.domains(term.key), matching)
+        count.add_pods(node, term.key, matching)
     return count
 
 
@@ -288,9 +290,7 @@ def _inverse_anti_affinity_counts(
         for other in node.pods:
             for term in required_anti_affinity(other, view):
                 if term.pod_selector.matches_pod(pod):
-                    counts.setdefault(term.key, DomainCounts()).add_pods(
-                        node.domains(term.key), [other]
-                    )
+                    counts.setdefault(term.key, DomainCounts()).add_pods(node, term.key, [other])
     return sorted(counts.items(), key=lambda item: item[0])
 
 
@@ -334,7 +334,7 @@ def find_conflicting_pod(
     info: PodInfo, key: str, nodes: Iterable[ExistingNode], view: View
 ) -> Pod | None:
     """Return a pod on these nodes that this pod avoids, or that avoids it, by this topology key."""
-    for other in (pod for node in nodes for pod in node.pods):
+    for other in (pod for node in nodes for pod in node.state_node.pods):
         pairs = ((info.pod_anti_affinity, other), (required_anti_affinity(other, view), info.pod))
         if any(t.key == key and t.pod_selector.matches_pod(p) for terms, p in pairs for t in terms):
             return other
