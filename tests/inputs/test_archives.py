@@ -2,6 +2,8 @@
 
 import gzip
 import io
+import subprocess
+import sys
 import tarfile
 from pathlib import Path
 from random import Random
@@ -75,6 +77,26 @@ def test_member_limit() -> None:
     with pytest.raises(LimitError, match="limit of 20,000 archive members"):
         unpack(stream)
     assert stream.count < 11 * MIB
+
+
+@pytest.mark.slow
+def test_members_that_are_not_read_have_a_higher_limit(tmp_path: Path) -> None:
+    logs = header("logs.txt") * 21_000
+    assert unpack(io.BytesIO(logs + header("a.json") + bytes(1024))) == (["f:a.json"], [])
+    with (tmp_path / "f").open("w+b") as file:
+        file.write(logs)
+        file.truncate(len(logs) * 50)  # sparse
+        file.seek(0)
+        with pytest.raises(LimitError, match="200,000 archive members that are not read"):
+            unpack(file)
+
+
+@pytest.mark.slow
+def test_json_on_a_pipe_is_refused_at_a_third_of_the_memory_limit() -> None:
+    script = 'ulimit -v 900000; (echo "["; yes) | "$0" plan --from -'
+    unmoor = Path(sys.executable).with_name("unmoor")
+    result = subprocess.run(["/bin/sh", "-c", script, unmoor], capture_output=True, check=False)
+    assert b"limit of 292 MiB: that is a third" in result.stderr
 
 
 def test_layer_limit() -> None:

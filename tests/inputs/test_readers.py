@@ -212,3 +212,19 @@ def test_check_of_incomplete_input_says_that_it_fails(tmp_path: Path) -> None:
         result = CliRunner().invoke(main, f"check --from {tmp_path}/dump --fail-on {level}")
         assert (text in result.stdout, result.exit_code) == (True, code)
         assert ("No problems" in result.stdout) == (code == 0)
+
+
+def test_tag_directives_and_binary_values_are_read() -> None:
+    document = "%TAG !k! tag:yaml.org,2002:\n# note\n---\na: !k!str 1\nb: !!binary aGk=\n...\n"
+    assert load_documents(document * 2) == [{"a": "1", "b": "hi"}] * 2
+
+
+def test_plan_names_a_truncated_dump_first(tmp_path: Path) -> None:
+    path = tmp_path / "cut.json"
+    items = json.dumps([node("a"), node("b")])
+    path.write_text('{"items": ' + items[:-20])
+
+    result = CliRunner().invoke(main, ["plan", "--from", str(path)])
+
+    assert result.exit_code == 0
+    assert "the JSON is truncated" in " ".join(result.output.split("!")[1].split())

@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
+from unmoor.engine.pods.replacement import are_templates_unchanged
 from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core import taint
@@ -267,7 +268,10 @@ def is_same_state(current: ClusterState, previous: ClusterState) -> bool:
 
 
 def is_view_unchanged(current: View, previous: View) -> bool:
-    return current is previous or all(_is_unchanged(current, previous, kind) for kind in VIEW_KINDS)
+    return current is previous or (
+        all(_is_unchanged(current, previous, kind) for kind in VIEW_KINDS)
+        and are_templates_unchanged(current, previous)
+    )
 
 
 def _is_unchanged(current: View, previous: View, kind: str) -> bool:

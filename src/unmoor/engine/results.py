@@ -25,7 +25,7 @@ class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
     compatible ones, cheapest first. ``requests`` is the sum of its pods' requests and the lowest
     DaemonSet overhead among those types (cpu in millicores, the rest in whole units).
     ``price_usd_per_h`` is that of the cheapest offering, None if unknown; ``price_book`` names its
-    source.
+    source. ``overflow_types`` are the compatible types that exceed the limit of a launch request.
     """
 
     name: str
@@ -36,6 +36,12 @@ class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
     pods: tuple[Key, ...]
     price_usd_per_h: float | None = None
     price_book: str = ""
+    overflow_types: tuple[str, ...] = ()
+
+    @property
+    def compatible_types(self) -> tuple[str, ...]:
+        """Every type that could run the pods, cheapest first."""
+        return self.instance_types + self.overflow_types
 
 
 class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):

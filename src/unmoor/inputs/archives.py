@@ -21,11 +21,16 @@ MAX_BYTES = 4 * 2**30
 """A JSON file, and an archive after decompression."""
 MAX_LAYERS = 4
 MAX_MEMBERS = 20_000
+"""The most archive members that are read."""
+MAX_SKIPPED_MEMBERS = 200_000
+"""The most other members, such as the logs in a support bundle."""
 MAX_EXPANSION = 200
 FREE_EXPANSION_BYTES = 32 * 2**20
 """MAX_EXPANSION applies beyond this size."""
 ESTIMATE_AFTER_BYTES = 128 * 2**20
-"""From here on, a file whose ratio so far would give twice MAX_BYTES is refused."""
+"""From here on, a file whose ratio so far would give more than MAX_BYTES is refused."""
+STREAM_MEMORY_DIVISOR = 3
+"""JSON of unknown size may use a third of a memory limit, since filling all of it takes long."""
 FILE_NAME = re.compile(r"[^.].*\.(?:(?:json|jsonl|ndjson|ya?ml|tar)(?:\.gz)?|tgz)", re.IGNORECASE)
 """The files that are read from a directory or an archive."""
 
@@ -71,7 +76,8 @@ class Unpacker:
     ) -> None:
         """``report`` receives the name and the error of each corrupt or unsupported part."""
         self._report, self._progress, self._max_json_bytes = report, progress, max_json_bytes
-        self._file_bytes = self._read_bytes = self._expanded_bytes = self._members = 0
+        self._file_bytes = self._read_bytes = self._expanded_bytes = 0
+        self._members = self._skipped_members = 0
 
     def unpack(self, stream: IO[bytes], name: str) -> Iterator[tuple[str, bytes]]:
         """Yield the name and content of each file, or of the stream itself. Raises LimitError."""
@@ -96,7 +102,7 @@ class Unpacker:
                 f"expands beyond the limit of {MAX_EXPANSION} times its size: unpack it first"
             )
         estimate = size * self._file_bytes // max(self._read_bytes, 1)
-        if size > ESTIMATE_AFTER_BYTES and estimate > 2 * MAX_BYTES:
+        if size > ESTIMATE_AFTER_BYTES and estimate > MAX_BYTES:
             remedy = f"it would unpack to about {estimate >> 30} GiB; unpack and split it"
             raise files.too_large(MAX_BYTES, remedy)
         self._progress(f"reading {name}: {size // 10**6:,} MB")
@@ -115,10 +121,19 @@ class Unpacker:
             except InputError as error:
                 self._report(name, error)
             else:
-                yield name, self._read_file(stream)
+                yield name, self._read_file(stream, 0 if layer else self._file_bytes)
 
-    def _read_file(self, stream: _Stream) -> bytes:
+    def _read_file(self, stream: _Stream, size: int) -> bytes:
+        """Read one file. ``size`` is 0 if it is not known in advance."""
         if files.is_json(files.to_utf8(stream.head)):
+            memory = files.get_memory_limit()
+            if size > memory:
+                raise LimitError(files.OUT_OF_MEMORY)
+            if not size and (limit := memory // STREAM_MEMORY_DIVISOR) < self._max_json_bytes:
+                remedy = (
+                    "that is a third of this process's memory limit; pass a plain file, or split it"
+                )
+                return files.read_bytes(stream.read, limit, remedy)
             return files.read_bytes(stream.read, self._max_json_bytes)
         remedy = "it is not JSON; split it, or use `kubectl get -o json` or `unmoor dump`"
         return files.read_bytes(stream.read, files.MAX_DOCUMENT_BYTES, remedy)
@@ -139,17 +154,28 @@ class Unpacker:
 
         return _Stream(read)
 
+    def _count_member(self, *, is_read: bool) -> None:
+        self._members += is_read
+        self._skipped_members += not is_read
+        skipped = self._skipped_members
+        # A file that is far beyond the limit is refused early, from the share read so far.
+        estimate = skipped * self._file_bytes // self._read_bytes if skipped > MAX_MEMBERS else 0
+        if self._members > MAX_MEMBERS:
+            limit = f"{MAX_MEMBERS:,} archive members"
+        elif max(skipped, estimate // 2) > MAX_SKIPPED_MEMBERS:
+            limit = f"{MAX_SKIPPED_MEMBERS:,} archive members that are not read"
+        else:
+            return
+        raise LimitError(f"exceeds the limit of {limit}: unpack it, and pass the directory")
+
     def _unpack_tar(self, stream: Any, name: str, layer: int) -> Iterator[tuple[str, bytes]]:
         try:
             with tarfile.open(fileobj=stream, mode="r:") as archive:
                 for member in archive:
-                    self._members += 1
-                    if self._members > MAX_MEMBERS:
-                        raise LimitError(
-                            f"exceeds the limit of {MAX_MEMBERS:,} archive members: unpack it, and "
-                            "pass the directory"
-                        )
-                    if member.isfile() and FILE_NAME.fullmatch(member.name.rpartition("/")[2]):
+                    base_name = member.name.rpartition("/")[2]
+                    is_read = member.isfile() and bool(FILE_NAME.fullmatch(base_name))
+                    self._count_member(is_read=is_read)
+                    if is_read:
                         # Not extractfile, which returns nothing of a truncated member.
                         content = _Stream(stream.read, member.size)
                         yield from self._unpack(content, f"{name}:{member.name}", layer)

@@ -7,7 +7,9 @@ import io
 import json
 import os
 import re
+import resource
 import stat
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -21,6 +23,7 @@ MAX_DEPTH = 100
 CHUNK_BYTES = 2**20
 KUBECTL_NOISE = rb"\s*+(?:Warning: |[EWI]\d{4} |Cluster info dumped)[^\n]*"
 """A line that kubectl prints beside its output."""
+OUT_OF_MEMORY = "larger than this process's memory limit: split it"
 
 _SIZE_REMEDY = "check the path, or split the file"
 _LEADING_NOISE = re.compile(rb"(?:%b)*\s*" % KUBECTL_NOISE)
@@ -48,7 +51,7 @@ class LimitError(InputError):
 
 
 def too_large(limit: int, remedy: str = _SIZE_REMEDY) -> LimitError:
-    size = f"{limit >> 30} GiB" if limit >> 30 else f"{limit >> 20} MiB"
+    size = f"{limit / 2**30:.2g} GiB" if limit >> 30 else f"{limit >> 20} MiB"
     return LimitError(f"larger than the limit of {size}: {remedy}")
 
 
@@ -79,6 +82,12 @@ def known_size(stream: IO[bytes]) -> int:
     return 0
 
 
+def get_memory_limit() -> int:
+    """Return the limit on this process's address space in bytes, or a huge number without one."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    return sys.maxsize if limit == resource.RLIM_INFINITY else limit
+
+
 def read_bytes(read: Callable[[int], bytes], limit: int, remedy: str = _SIZE_REMEDY) -> bytes:
     """Read to the end. Raises LimitError as soon as ``limit`` is exceeded."""
     with io.BytesIO() as buffer:  # grows in place and returns its content without a copy
@@ -88,7 +97,7 @@ def read_bytes(read: Callable[[int], bytes], limit: int, remedy: str = _SIZE_REM
             try:
                 buffer.write(chunk)
             except MemoryError:
-                raise LimitError("larger than this process's memory limit: split it") from None
+                raise LimitError(OUT_OF_MEMORY) from None
         return buffer.getvalue()
 
 

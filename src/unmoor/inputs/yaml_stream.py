@@ -7,6 +7,7 @@ Python objects.
 
 from __future__ import annotations
 
+import base64
 import re
 from collections.abc import Callable, Iterator
 from functools import lru_cache
@@ -23,14 +24,18 @@ MAX_ALIAS_BYTES = 10 * 2**20
 TOO_DEEP = f"it is nested beyond the limit of {MAX_DEPTH} levels"
 
 _LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-_SEPARATOR = re.compile(r"^(?=---(?:\s|$))", re.MULTILINE)
+_DOCUMENT_START = re.compile(
+    r"^(?:%TAG .*\n(?:[ \t]*+(?:#.*)?\r?\n)*+){0,16}+---(?=\s|$)", re.MULTILINE
+)
+"""A ``---`` line, with the directives before it that belong to its document."""
+_BINARY_TAG = "tag:yaml.org,2002:binary"
 _NON_STRING = re.compile(r"[-+.0-9][-+._0-9a-fA-Fxo]{0,40}|(?i:true|false|yes|no|on|off|null|~|)")
 _MERGE = b'"<<"'
 _IGNORED = re.compile(r"^(?:\ufeff|%YAML .*)", re.MULTILINE)
 _HINTS = {"\n\t": " (indent with spaces, not tabs)", "\xa0": " (replace the no-break space)"}
 _NOT_FINITE = re.compile(r"[-+]?\.(?:inf|nan)", re.IGNORECASE)
 _TYPE_TAGS = {f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null")}
-_JSON_TAGS = {None, "!", *_TYPE_TAGS} | {
+_JSON_TAGS = {None, "!", _BINARY_TAG, *_TYPE_TAGS} | {
     f"tag:yaml.org,2002:{name}" for name in ("str", "map", "seq", "merge", "timestamp")
 }
 
@@ -50,6 +55,14 @@ class _OpenCollection(msgspec.Struct):
         members = [m for key, value in pairs if key == _MERGE for m in _merge_members(value) if m]
         members += [key + b":" + value for key, value in pairs if key != _MERGE]
         return b"{" + b",".join(members) + b"}"
+
+
+def _split_documents(text: str) -> Iterator[str]:
+    start = 0
+    for match in _DOCUMENT_START.finditer(text):
+        yield text[start : match.start()]
+        start = match.start()
+    yield text[start:]
 
 
 def _merge_members(value: bytes) -> list[bytes]:
@@ -90,7 +103,7 @@ class JsonWriter:
         head = text[: 2**16].encode()
         noise = head[: content_start(head)].rpartition(b"\n")[0].decode()
         line = 1 + noise.count("\n")
-        for part in _SEPARATOR.split(_IGNORED.sub("", text[len(noise) :])):
+        for part in _split_documents(_IGNORED.sub("", text[len(noise) :])):
             position, event = f"document at line {line}", None
             try:
                 for count, event in enumerate(yaml.parse(part, _LOADER)):
@@ -114,7 +127,7 @@ class JsonWriter:
                 self._split_at(msgspec.json.encode(event.value))
             is_plain = (event.implicit[0] or event.tag in _TYPE_TAGS) and not is_key
             write = _encode_plain_scalar if is_plain else msgspec.json.encode
-            self._put(write(event.value), event.anchor)
+            self._put(write(self._get_text(event)), event.anchor)
         elif isinstance(event, yaml.CollectionStartEvent):
             if len(stack) >= MAX_DEPTH:
                 raise LimitError(TOO_DEEP)
@@ -130,6 +143,12 @@ class JsonWriter:
                 limit = f"{self._max_alias_bytes >> 20} MiB"
                 raise LimitError(f"an alias expands too far, beyond the limit of {limit} per file")
             self._put(text, None)
+
+    def _get_text(self, event: Any) -> str:
+        """Return a scalar's text. Strict mode decodes ``!!binary``, as kubectl does."""
+        if self._is_strict and event.tag == _BINARY_TAG:
+            return base64.b64decode(event.value).decode(errors="replace")
+        return str(event.value)
 
     def _salvage(self) -> None:
         """Keep the complete items of a list, and nothing of any other document."""

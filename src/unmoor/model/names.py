@@ -35,6 +35,7 @@ EXCLUDE_FROM_LOAD_BALANCERS_VALUE = "karpenter"
 # Kubernetes and Karpenter annotations.
 MIRROR_POD = "kubernetes.io/config.mirror"
 DO_NOT_CONSOLIDATE = "karpenter.sh/do-not-consolidate"
+JOB_INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 POD_DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 

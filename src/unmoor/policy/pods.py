@@ -90,9 +90,11 @@ def get_workload(view: View, pod: Pod) -> tuple[str, str]:
     owner = pod.metadata.controller
     if owner is None:
         return PODS.kind, "/".join(pod.key)
-    if owner.kind in KINDS and (parent := view.get(KINDS[owner.kind], owner.name, pod.namespace)):
+    if owner.qualified_kind in KINDS and (
+        parent := view.get(KINDS[owner.qualified_kind], owner.name, pod.namespace)
+    ):
         owner = parent.metadata.controller or owner
-    return owner.kind, f"{pod.namespace}/{owner.name}"
+    return owner.qualified_kind, f"{pod.namespace}/{owner.name}"
 
 
 def classify_pod(pod: Pod, moment: Moment, timeouts: StuckPodTimeouts) -> PodDrainClass:

@@ -18,7 +18,7 @@ from tests.support.analysis.explain import (
     budgeted_provisioner,
 )
 from tests.support.app import explain_shutdown
-from tests.support.builders import at, condition, pdb, replace_fields
+from tests.support.builders import at, condition, owner, pdb, replace_fields
 from tests.support.policy.priced_cluster import SMALL, consolidating_pool, make_context, node, pod
 from unmoor.analysis.check.finding import RULES, Finding
 from unmoor.analysis.check.runner import run_checks
@@ -26,7 +26,7 @@ from unmoor.lifecycle.shutdown import node_patches
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import Condition, without_nulls
 from unmoor.model.core.taint import Taint
-from unmoor.model.core.workload import DaemonSet
+from unmoor.model.core.workload import DaemonSet, Job
 from unmoor.model.disruption import ReplacementSpec
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
@@ -51,6 +51,12 @@ def daemon_set(cpu: str) -> DaemonSet:
     spec = {"containers": [{"name": "main", "resources": {"requests": {"cpu": cpu}}}]}
     meta = {"name": "agent", "namespace": "system", "uid": "uid-agent"}
     return msgspec.convert({"metadata": meta, "spec": {"template": {"spec": spec}}}, DaemonSet)
+
+
+def job_with_pod(backoff_limit: int) -> Any:
+    meta = {"name": "run", "namespace": "shop", "uid": "uid-Job-run"}
+    job = msgspec.convert({"metadata": meta, "spec": {"backoffLimit": backoff_limit}}, Job)
+    return job, replace_fields(pod("run-1", "a"), metadata__owner_references=(owner("Job", "run"),))
 
 
 def zonal_provisioner(name: str, value: str) -> Any:
@@ -221,6 +227,7 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         database_with_plugin(1000),
         database_with_plugin(2_000_000_000),
     ),
+    ("eviction-fails-job", NODE_A, job_with_pod(0), job_with_pod(1)),
     ("shutdown-pods-left", NODE_A, failed_pods(6), failed_pods(5)),
     ("shutdown-pods-left", NODE_A, failed_pods(6), failed_pods(6, "out of memory")),
     ("shutdown-marks-left", (), shutdown_tainted_node(1000), shutdown_tainted_node(800)),

@@ -281,3 +281,18 @@ def test_blockers_rank_by_saving_and_shared_node_saves_nothing() -> None:
         ("shop/y", 0),
         ("shop/z", 0),
     ]
+
+
+def test_pdbs_of_a_pending_pod_are_not_blockers() -> None:
+    starting = replace_fields(
+        pod("web-1", "a", labels=WEB),
+        status__phase="Pending",
+        status__conditions=(ConditionState(type="PodScheduled", status="True"),),
+    )
+    pdbs = [
+        budget(name, selector={"app": app}) for app in ("web", "db") for name in (app, f"{app}2")
+    ]
+
+    plan = make_plan(node("a"), starting, pod("db-1", "a", labels={"app": "db"}), *pdbs)
+
+    assert [blocker.name for blocker in plan.blockers] == ["shop/db2"]

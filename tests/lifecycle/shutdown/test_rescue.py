@@ -10,7 +10,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint, Toleration
-from unmoor.model.core.workload import StatefulSet, StatefulSetStatus, WorkloadSpec
+from unmoor.model.core.workload import StatefulSet, StatefulSetSpec, StatefulSetStatus
 from unmoor.policy.shutdown import out_of_service_taint, power_state
 from unmoor.policy.shutdown.non_graceful import describe_next_steps, get_lost_node_status
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
@@ -60,7 +60,7 @@ def test_no_check_can_be_skipped() -> None:
 
 def test_the_taint_is_removed_on_request_after_pods_moved_and_the_node_recovered() -> None:
     meta = ObjectMeta(name="db", namespace="shop", uid="db")
-    db = StatefulSet(metadata=meta, spec=WorkloadSpec(replicas=1))
+    db = StatefulSet(metadata=meta, spec=StatefulSetSpec(replicas=1))
     env = lost_node.make_env(lost_node.node(is_ours=False), db, lost_node.db(), *lost_node.VOLUME)
 
     assert run(env) == run(env, REMOVE) == "moving pods-gone"

@@ -334,6 +334,16 @@ def test_spot_to_spot_does_not_count_on_demand_types(spot: int) -> None:
     assert f"found {spot};" in get_verdict(proposal, "a").message
 
 
+def test_spot_to_spot_counts_types_beyond_the_launch_limit() -> None:
+    on_demand = [
+        instance_type(f"o{i}", cpu=2, memory_gib=8, price=0.01, capacity_types=("on-demand",))
+        for i in range(60)
+    ]
+    proposal = consolidate_spot(*on_demand, *small_types("s", 15))
+
+    assert replacement_types(proposal) == [tuple(f"s{14 - i:02}" for i in range(15))]
+
+
 def test_spot_node_is_not_replaced_from_an_on_demand_pool() -> None:
     on_demand = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
     pool = consolidating_pool(requirements=[on_demand])

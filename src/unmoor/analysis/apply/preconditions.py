@@ -298,7 +298,7 @@ def _match_planned_replacements(
             raise PreconditionError(
                 f"{new.name} would now be launched by provisioner {needed.provisioner}"
             )
-        if unavailable := set(new.instance_types) - set(needed.instance_types):
+        if unavailable := set(new.instance_types) - set(needed.compatible_types):
             raise PreconditionError(
                 f"{new.name} allows instance type {min(unavailable)}, which is no longer an option"
             )

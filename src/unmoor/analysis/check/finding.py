@@ -36,6 +36,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
     "pdb-invalid": (Severity.ERROR, "it may block every eviction in its namespace"),
     "pdb-selects-nothing": (Severity.WARNING, "the pods that it should protect are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
+    "eviction-fails-job": (Severity.WARNING, "the Job fails when one of these nodes is drained"),
     "pod-tolerates-cordon": (Severity.WARNING, "one drain may evict its pods several times"),
     "grace-exceeds-deadline": (
         Severity.WARNING,

@@ -120,7 +120,9 @@ def _count_desired_replicas(view: View, pods: Sequence[Pod]) -> int:
     """Sum ``spec.replicas`` of the pods' controllers, since some pods may not exist at the
     moment.
     """
-    owners = {(owner.kind, owner.name) for pod in pods if (owner := pod.metadata.controller)}
+    owners = {
+        (owner.qualified_kind, owner.name) for pod in pods if (owner := pod.metadata.controller)
+    }
     namespace = pods[0].namespace
     controllers = (view.get(KINDS[kind], name, namespace) for kind, name in owners if kind in KINDS)
     return sum(getattr(getattr(owner, "spec", None), "replicas", 0) or 0 for owner in controllers)

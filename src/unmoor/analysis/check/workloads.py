@@ -5,6 +5,7 @@ Findings are reported per workload, not per pod.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from unmoor.analysis.check.finding import CheckContext, Finding
@@ -19,7 +20,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES
-from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption import do_not_disrupt, job_failure
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain
 
@@ -38,6 +39,26 @@ def check_bare_pods(cluster: CheckContext) -> Iterator[Finding]:
         message = f"it runs on {pod.node_name} and has no controller to recreate it"
         fix = "run it from a Deployment, StatefulSet or Job"
         yield cluster.make_finding("pod-without-owner", f"pod/{'/'.join(pod.key)}", message, fix)
+
+
+def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
+    """Find Jobs that the drain of one node would fail, unless their pods are protected."""
+    counts = Counter((pod.node_name, pod.metadata.controller) for pod in cluster.evictable)
+
+    def describe(pod: Pod) -> str:
+        evictions = counts[pod.node_name, pod.metadata.controller]
+        return job_failure.describe_job_failure(cluster.view, pod, evictions)
+
+    exposed = (pod for pod in cluster.evictable if describe(pod) and not _is_protected(pod))
+    for name, pods in cluster.group_by_workload(exposed).items():
+        nodes = (pod.node_name for pod in pods)
+        yield cluster.make_finding(
+            "eviction-fails-job", name, describe(pods[0]), job_failure.REMEDY, nodes
+        )
+
+
+def _is_protected(pod: Pod) -> bool:
+    return pod.is_do_not_evict or pod.metadata.annotations.get(names.DO_NOT_DISRUPT) == names.TRUE
 
 
 def check_cordon_tolerations(cluster: CheckContext) -> Iterator[Finding]:

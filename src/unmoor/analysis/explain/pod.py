@@ -153,7 +153,7 @@ def _build_explanation(
         or tuple(gate for gate in checks if gate.name == gates.PLACEMENT)
         or section.gates[:1],
         facts={
-            "owner": f"{owner.kind} {owner.name}" if owner else "none",
+            "owner": f"{owner.qualified_kind} {owner.name}" if owner else "none",
             "requests": join_limited(requests) or "none",
             "grace": f"{format_duration(pod.grace_s)}",
         },

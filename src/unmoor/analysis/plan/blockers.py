@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import partial
+from itertools import filterfalse
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from unmoor.analysis.plan.schema import PlanBlocker
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import SETTINGS
 from unmoor.model.core.meta import Object
+from unmoor.model.core.pdb import ignores_pdbs
 from unmoor.model.karpenter.provisioner import Consolidation, Provisioner
 from unmoor.policy import observe_mode, pause, pods
 from unmoor.policy.consolidation.method import STRANDED_POD_REASONS
@@ -235,7 +237,7 @@ def _pod_causes(view: Projection, candidate: Candidate) -> Iterator[tuple[_Cause
     too_strict = pdb_deadlock.find_too_strict_pdbs(
         filter(pods.tolerates_cordon, candidate.pods), get_pdbs
     )
-    for pod in candidate.pods:
+    for pod in filterfalse(ignores_pdbs, candidate.pods):
         for index, pdb in enumerate(drain.get_pdbs(view, pod)):
             if index:
                 details = (Reason.MULTIPLE_PDBS, "make sure that only one PDB selects these pods")

@@ -20,7 +20,7 @@ from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.policy import pods
-from unmoor.policy.disruption import budget_accounting, pdb_deadlock
+from unmoor.policy.disruption import budget_accounting, job_failure, pdb_deadlock
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
@@ -73,10 +73,13 @@ def execute_and_describe(
         *_get_pdb_use(projection, evicted.values()),
     )
     evictions = [(node, pod) for node in nodes for pod in pods_by_node[node.name]]
+    by_owner = Counter(pod.metadata.controller for pod in evicted.values())
     risks = tuple(
         PlanRisk(kind, "/".join(pod.key), message)
         for node, pod in evictions
-        for kind, message in _find_risks(projection, command, node, pod)
+        for kind, message in _find_risks(
+            projection, command, node, pod, by_owner[pod.metadata.controller]
+        )
     )
     cost = sum(get_disruption_cost(candidate, projection.moment) for candidate in candidates)
     grace_s = [_get_effective_grace_s(projection, node, pod) for node, pod in evictions]
@@ -222,21 +225,23 @@ def _get_effective_grace_s(projection: Projection, node: Node, pod: Pod) -> floa
 
 
 def _find_risks(
-    view: Projection, command: Command, node: Node, pod: Pod
+    view: Projection, command: Command, node: Node, pod: Pod, owner_evictions: int
 ) -> Iterator[tuple[RiskKind, str]]:
+    """Yield a pod's risks. The command evicts ``owner_evictions`` pods of the same controller."""
     owner = pod.metadata.controller
     if owner is None:
         message = "it has no controller, so it is not recreated after eviction"
         yield (RiskKind.BARE_POD, "; ".join((message, *_describe_deadlocks(view, command, pod))))
+    elif failure := job_failure.describe_job_failure(view, pod, owner_evictions):
+        yield RiskKind.JOB_FAILS, f"{failure}, so no replacement pod is created"
     elif pod.key not in command.plan.placements:
         yield (
             RiskKind.UNSCHEDULABLE,
             "it fits on no existing or new node, so its replacement stays Pending",
         )
     elif not _has_ready_sibling(view, pod, owner.uid):
-        message = (
-            f"the only ready pod of {owner.kind} {owner.name}, which is down while the pod moves"
-        )
+        workload = f"{owner.qualified_kind} {owner.name}"
+        message = f"the only ready pod of {workload}, which is down while the pod moves"
         yield RiskKind.SINGLE_REPLICA, message
     if (grace_s := _get_effective_grace_s(view, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)

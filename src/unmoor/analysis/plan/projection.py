@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewMachine
 from unmoor.engine.scheduling.instance_selection import predict_launch
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
@@ -44,6 +45,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption import job_failure
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
@@ -163,7 +165,9 @@ class Projection(View):
                 if (to := command.plan.placements.get(pod.key)) is None:
                     self._delete_pod(pod)
                 else:
-                    self._move(pod, launched[to].name if to in launched else to)
+                    self._count_job_failure(pod)
+                    replacement = predict_replacement(self, pod)
+                    self._move(replacement, launched[to].name if to in launched else to)
             for attachment in self.attachments_on(ref.name):
                 self.drop(attachment)
             self._drop(kinds.NODES.kind, ("", ref.name))
@@ -174,6 +178,10 @@ class Projection(View):
         self.advance_time(duration_s)
         self._mark_succeeded(disruption)
         return launched
+
+    def _count_job_failure(self, pod: Pod) -> None:
+        if (job := job_failure.get_affected_job(self, pod)) is not None:
+            self.put(replace(job, status=replace(job.status, failed=job.status.failed + 1)))
 
     def _mark_succeeded(self, command: Disruption) -> None:
         status = DisruptionStatus(phase=DisruptionPhase.SUCCEEDED, finished_at=self.moment.wall)

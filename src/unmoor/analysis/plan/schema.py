@@ -88,6 +88,7 @@ class RiskKind(StrEnum):
     """A risk to review before a command runs."""
 
     SINGLE_REPLICA = "single-replica"
+    JOB_FAILS = "job-fails"
     BARE_POD = "naked-pod"
     LONG_GRACE = "long-grace"
     CUT_OFF = "cut-off"
@@ -271,6 +272,7 @@ class PlanDocument(ReportStruct):
     prices: str = "unknown"
     substitute_price_region: str | msgspec.UnsetType = msgspec.UNSET
     is_safe: bool = True
+    unsafe_cause: str = ""
     warnings: tuple[str, ...] = ()
     left_out: tuple[PlanIgnoredInput, ...] = ()
     api_version: str = API_VERSION

@@ -180,6 +180,7 @@ def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> PlanDocumen
         prices=snapshot.prices,
         substitute_price_region=snapshot.substitute_price_region or msgspec.UNSET,
         is_safe=snapshot.is_safe,
+        unsafe_cause=snapshot.unsafe_cause,
         warnings=(*input_warnings, *warnings, *result.warnings),
         left_out=tuple(
             PlanIgnoredInput(skipped.file, skipped.position, skipped.object, skipped.problem)

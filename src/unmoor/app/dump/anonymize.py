@@ -150,7 +150,13 @@ _KEPT_VALUES = {
     "schedulerName": {"default-scheduler"},
     "priorityClassName": {names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL},
     "apiVersion": {resource.api_version for resource in INPUT_KINDS.values()}
-    | {"karpenter.sh/v1beta1"},
+    | {
+        "karpenter.sh/v1beta1",
+        "extensions/v1beta1",
+        "apps/v1beta1",
+        "apps/v1beta2",
+        "batch/v1beta1",
+    },
 }
 _DESCRIPTIVE_LABELS = {
     *(names.PROVIDER_LABELS - {names.PROVISIONER_NAME}),

@@ -17,7 +17,7 @@ from unmoor.model import names
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Object
 from unmoor.model.core.storage import PersistentVolumeClaim
-from unmoor.model.core.workload import PodTemplate
+from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
 
 FieldTree: TypeAlias = "dict[str, FieldTree] | None"
@@ -31,6 +31,7 @@ ANNOTATION_PREFIXES = (
     f"{names.SIM_GROUP}/",
     "cluster-autoscaler.kubernetes.io/",
     "deployment.kubernetes.io/",
+    names.JOB_INDEX_FAILURES,
     names.MIRROR_POD,
     names.POD_DELETION_COST,
     names.SELECTED_NODE,
@@ -50,12 +51,13 @@ _REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "Container": {"image": Any},
     "PodSpec": {"restartPolicy": Any, "preemptionPolicy": Any},
     "ConditionState": {"lastTransitionTime": Any},
-    "WorkloadSpec": {
-        "template": PodTemplate,
+    "ReplicaTemplate": {"metadata": TemplateMeta},
+    "WorkloadSpec": dict.fromkeys(("strategy", "minReadySeconds"), Any),
+    "StatefulSetSpec": {
         "volumeClaimTemplates": PersistentVolumeClaim,
-        **dict.fromkeys(("strategy", "serviceName", "podManagementPolicy", "minReadySeconds"), Any),
+        **dict.fromkeys(("serviceName", "podManagementPolicy", "minReadySeconds"), Any),
     },
-    "JobSpec": {"template": PodTemplate, "selector": Any, "suspend": Any},
+    "JobSpec": {"selector": Any, "suspend": Any},
     "ClaimSpec": {"resources": Any},
     "PersistentVolumeClaim": {"status": {"phase": None}},
     "PersistentVolume": {"status": {"phase": None}},

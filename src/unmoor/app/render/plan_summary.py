@@ -75,6 +75,7 @@ BLOCKER_PHRASES: dict[str, str] = {
 """Phrases for the reason codes that are unclear on their own."""
 RISK_PHRASES: dict[str, str] = {
     RiskKind.SINGLE_REPLICA: "downtime of a single replica",
+    RiskKind.JOB_FAILS: "Job fails",
     RiskKind.BARE_POD: "pod is not recreated",
     RiskKind.LONG_GRACE: "long grace period",
     RiskKind.CUT_OFF: "cut off by the drain deadline",
@@ -246,6 +247,8 @@ def _span_s(commands: Sequence[PlanCommand]) -> int:
 def list_cautions(plan: PlanDocument) -> list[str]:
     """List the caveats that qualify the headline."""
     messages = [] if plan.is_safe else [UNSAFE_WARNING]
+    if plan.unsafe_cause:
+        messages.insert(0, f"Incomplete input: {plan.unsafe_cause}")
     if plan.controller != "unmoor":
         suffix = "No autoscaler" if plan.controller == "none" else plan.controller.capitalize()
         messages.append(f"{suffix} manages this cluster. This plan shows what unmoor would do.")

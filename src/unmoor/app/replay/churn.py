@@ -27,7 +27,7 @@ class Churn:
             for pod in env.ctx.store.sorted(kinds.PODS)
             if pod.key in env.successors.origin
             and pod.metadata.controller is not None
-            and pod.metadata.controller.kind == kinds.REPLICA_SETS.kind
+            and pod.metadata.controller.qualified_kind == kinds.REPLICA_SETS.kind
         ]
         self.events = 0
 

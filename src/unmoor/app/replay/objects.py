@@ -14,7 +14,7 @@ from unmoor.app.snapshot import export
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds, names
 from unmoor.model.config.aliases import override
-from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.meta import JSON, OwnerReference, Ref
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.machine import MACHINE_DRIFTED
 from unmoor.model.state.snapshot import View
@@ -70,7 +70,7 @@ def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
     owners = []
     for owner in meta.pop("ownerReferences", ()):
         resource = kinds.KINDS.get(owner.get("kind"))
-        if resource is None:
+        if resource is None or _is_namesake(owner):
             owners.append(owner)
             continue
         owner_ref = resource.ref(
@@ -84,11 +84,24 @@ def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
         meta["ownerReferences"] = owners
 
 
+def _is_namesake(owner: JSON) -> bool:
+    """Return whether a reference is to a custom kind that is named like a built-in one."""
+    ref = OwnerReference(
+        kind=owner["kind"], name="", uid="", api_version=owner.get("apiVersion", "")
+    )
+    return ref.qualified_kind != ref.kind
+
+
 def _build_placeholder_owner(view: View, ref: Ref, uid: str) -> JSON:
-    """Build an owner with as many replicas as it has pods, whose template fits no node."""
+    """Build an owner with as many replicas as it has pods.
+
+    A DaemonSet's template fits no node. Other templates add nothing to the pods that are copied.
+    """
     labels = {PLACEHOLDER_LABEL: names.TRUE}
     size = sum(not (pod.is_terminal or pod.is_deleting) for pod in view.pods_owned_by(uid))
-    pod = {"nodeSelector": labels, "containers": [{"name": "unknown", "image": "unknown"}]}
+    pod: JSON = {"containers": [{"name": "unknown", "image": "unknown"}]}
+    if ref.kind == "DaemonSet":
+        pod["nodeSelector"] = labels
     return {
         "apiVersion": kinds.KINDS[ref.kind].api_version,
         "kind": ref.kind,

@@ -35,10 +35,10 @@ OPTIONAL_KINDS = {
     "NodeClaim": "drift, and the time of each node's last pod event",
     "StorageClass": "where unbound volumes can be created",
     "VolumeAttachment": "volumes that are still attached",
-    "ReplicaSet": "replica counts",
-    "StatefulSet": "replica counts",
+    "ReplicaSet": "replica counts and pod templates",
+    "StatefulSet": "replica counts and pod templates",
     "Deployment": "replica counts",
-    "Job": "which jobs have finished",
+    "Job": "which jobs have finished, and which an eviction would fail",
     "AWSNodeTemplate": "the disks, images and zones of new nodes",
     "EC2NodeClass": "the kubelet settings, disks, images and zones of new nodes",
     "Lease": "node heartbeats",
@@ -76,7 +76,7 @@ def _expected_kinds(inventory: Inventory) -> Iterator[str]:
     yield from (p.spec.template.spec.node_class_ref.kind for p in inventory.sorted(NODE_POOLS))
     for pod in inventory.objects["Pod"].values():
         if (owner := pod.metadata.controller) is not None:
-            yield owner.kind
+            yield owner.qualified_kind
         if any(volume.persistent_volume_claim or volume.ephemeral for volume in pod.spec.volumes):
             yield from ("PersistentVolumeClaim", "PersistentVolume", "StorageClass", "CSINode")
         if _selects_namespaces(pod):
@@ -119,7 +119,7 @@ def _report_missing_pods(inventory: Inventory) -> None:
     is_full_dump = _is_full_dump(inventory)
     seen = {namespace for namespace, _ in inventory.objects["Pod"]}
     owners = {
-        (owner.kind, pod.namespace, owner.name)
+        (owner.qualified_kind, pod.namespace, owner.name)
         for pod in inventory.objects["Pod"].values()
         for owner in pod.metadata.owner_references
     }

@@ -109,15 +109,24 @@ class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
             return False
         return all(gap.is_safe for gap in self.unread) and all(gap.is_safe for gap in self.left_out)
 
+    @property
+    def unsafe_cause(self) -> str:
+        """The first reason why the input is not safe, or "".
+
+        A damaged file comes first, since it also explains the kinds that are missing.
+        """
+        gaps: tuple[SkippedInput | MissingKind, ...] = (*self.left_out, *self.unread)
+        fallback = "all pods are in one namespace" if self.is_one_namespace else ""
+        return next((str(gap) for gap in gaps if not gap.is_safe), fallback)
+
     def warnings(self, *, with_skipped: bool = True) -> list[str]:
         """Return the lines to print with any result, worst first."""
         lines = [] if self.is_safe else ["the input is incomplete, so savings are unverified"]
-        lines += map(str, self.unread)
         worst_first = sorted(self.left_out if with_skipped else (), key=lambda gap: gap.is_safe)
         lines += [f"skipped: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
         if omitted := worst_first[MAX_SKIPPED_SHOWN:]:
             lines.append(f"skipped: {len(omitted):,} more; -o json lists them")
-        return [*lines, *self.notes]
+        return [*lines, *map(str, self.unread), *self.notes]
 
     def summary(self) -> JSON:
         """Return everything but the objects, for ``-o json``."""

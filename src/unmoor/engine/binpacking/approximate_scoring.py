@@ -73,7 +73,7 @@ class ApproximateScorer:
     def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
         """Sort largest first; among equals, StatefulSet pods last, as they are recreated later."""
         owner = pod.metadata.controller
-        is_stateful = owner is not None and owner.kind == STATEFUL_SETS.kind
+        is_stateful = owner is not None and owner.qualified_kind == STATEFUL_SETS.kind
         return (-size_class(pod, pod_info.requests), is_stateful, pod.key)
 
     def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int:

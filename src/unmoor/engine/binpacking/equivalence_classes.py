@@ -18,6 +18,7 @@ from unmoor.engine.binpacking.interning import Interner
 from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate, StateNode
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.pods.pod_info import SIZE_FIELDS, PodInfo, build_base_info, with_size
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.pods.requests import RequestsCache
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -89,19 +90,26 @@ class EquivalenceClasses:
         self._profile_by_class: list[int] = []
         self._by_identity: dict[Hashable, int] = {}
         self._id_by_pod: dict[int, int] = {}
+        self._replacements: dict[int, Pod] = {}
+        """The predicted replacements that differ from their pods, by the id of the pod."""
         self._classes: dict[tuple[int, int], EquivalenceClass] = {}
         self._profiles: dict[tuple[int, int], PodProfile] = {}
         self._node_filter_ids: Interner[Hashable] = Interner()
 
     def set_view(self, view: View) -> None:
-        """Switch to a view that has the same namespaces and storage."""
+        """Switch to a view that has the same namespaces, storage and pod templates."""
         self.view = view
 
     def get_id(self, pod: Pod) -> int:
-        """Return the id of the pod's class, independent of relaxation."""
+        """Return the id of the pod's class, independent of relaxation.
+
+        A bound pod is in the class of its predicted replacement.
+        """
         class_id = self._id_by_pod.get(id(pod))
         if class_id is None:
-            class_id = self._id_by_pod[id(pod)] = self._intern(pod)
+            if (replacement := predict_replacement(self.view, pod)) is not pod:
+                self._replacements[id(pod)] = replacement
+            class_id = self._id_by_pod[id(pod)] = self._intern(replacement)
         return class_id
 
     def _intern(self, pod: Pod) -> int:
@@ -136,7 +144,7 @@ class EquivalenceClasses:
 
     def _build_class(self, pod: Pod, relaxation: int) -> EquivalenceClass:
         profile = self._get_profile(pod, relaxation)
-        info = with_size(profile.base_info, pod, self._requests)
+        info = with_size(profile.base_info, self._replacements.get(id(pod), pod), self._requests)
         limit = resources.MAX_AMOUNT
         requests = to_array([info.requests], self._columns)[0]
         return EquivalenceClass(
@@ -157,7 +165,10 @@ class EquivalenceClasses:
         profile = self._profiles.get(key)
         if profile is None:
             base_info = build_base_info(
-                pod, self.view, relaxation, has_soft_taints=self._has_soft_taints
+                self._replacements.get(id(pod), pod),
+                self.view,
+                relaxation,
+                has_soft_taints=self._has_soft_taints,
             )
             profile = self._profiles[key] = PodProfile(
                 number=len(self._profiles),

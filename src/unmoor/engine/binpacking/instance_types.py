@@ -407,6 +407,8 @@ class PriceIndex:
         self.types = types
         self.names = [instance_type.name for instance_type in types.all]
         self._ranked: dict[int, tuple[Numbers, Costs]] = {}
+        self._overflow_names: dict[bytes, tuple[str, ...]] = {}
+        """These long tuples are shared, since thousands of cached results hold one."""
 
     def rank(self, group: RequirementGroup) -> tuple[Numbers, Costs]:
         """Return the type indices, cheapest first, and the price of each type.
@@ -423,15 +425,22 @@ class PriceIndex:
             cached = self._ranked[group.number] = (order, cheapest)
         return cached
 
-    def select_for_launch(self, req_group: RequirementGroup, flags: Flags) -> Numbers:
-        """Return the indices of the types to request from the cloud, cheapest first.
+    def select_for_launch(
+        self, req_group: RequirementGroup, flags: Flags
+    ) -> tuple[Numbers, tuple[str, ...]]:
+        """Return the indices of the types to request from the cloud, cheapest first, and the names
+        of those that exceed the limit.
 
         Equivalent to ``cheapest_first`` when all flagged types fit.
         """
         order, _ = self.rank(req_group)
         ordinary = flags & ~self.types.is_exotic
         flags = ordinary if ordinary.any() else flags
-        return order[flags[order]][:MAX_INSTANCE_TYPES]
+        ranked = order[flags[order]]
+        overflow = ranked[MAX_INSTANCE_TYPES:]
+        if (key := overflow.tobytes()) not in self._overflow_names:
+            self._overflow_names[key] = tuple(self.names[index] for index in overflow.tolist())
+        return ranked[:MAX_INSTANCE_TYPES], self._overflow_names[key]
 
     def build_price_list(self, req_group: RequirementGroup, flags: Flags) -> PriceList:
         """Return the flagged types that have a price, in launch order."""

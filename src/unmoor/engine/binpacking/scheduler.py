@@ -42,6 +42,7 @@ from unmoor.engine.binpacking.topology_filter import TopologyFilter
 from unmoor.engine.cluster_state import ClusterState, InFlightMachine, MachineTemplate
 from unmoor.engine.pods.affinity_terms import AffinityTerm
 from unmoor.engine.pods.pod_info import PodInfo, max_relaxation
+from unmoor.engine.pods.replacement import get_template_resource_names
 from unmoor.engine.pods.volumes import count_by_driver, get_claim_names
 from unmoor.engine.reasons import FilterFailure, FilterFailures
 from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
@@ -233,7 +234,8 @@ def _to_new_machine(
     machine: PackedMachine, columns: Sequence[str], prices: PriceIndex
 ) -> NewMachine:
     _, cheapest = prices.rank(machine.req_group)
-    chosen = prices.select_for_launch(machine.req_group, machine.flags).tolist()
+    indices, overflow_types = prices.select_for_launch(machine.req_group, machine.flags)
+    chosen = indices.tolist()
     price = float(cheapest[chosen[0]])
     requested = set(machine.base.daemon_overhead)
     for pod_class in machine.pod_classes:
@@ -251,6 +253,7 @@ def _to_new_machine(
         pods=tuple(pod.key for pod in machine.pods),
         price_usd_per_h=None if price == inf else price,
         price_book=_find_price_book(prices.types.all[chosen[0]], machine.req_group.requirements),
+        overflow_types=overflow_types,
     )
 
 
@@ -305,6 +308,7 @@ class BinPacker:
         self.state = state
         usage = self.usage_cache = usage_cache or PodUsageCache()
         node_usages = [*map(usage.for_node, state.nodes)]
+        usage.requests.names |= get_template_resource_names(state.view)
         self.columns = collect_resource_names(state, pods, usage.requests)
         self.has_soft_taints = state.has_soft_taints
         self.classes = EquivalenceClasses(

@@ -51,7 +51,7 @@ class SchedulerPodCache(PodUsageCache):
         super().__init__()
         self._scored: dict[int, Resources] = {}
         self._view: View | None = None
-        self._pod_infos: dict[tuple[int, int | None], PodInfo] = {}
+        self._pod_infos: dict[tuple[int, int | None], tuple[Pod, PodInfo]] = {}
 
     def scoring_requests(self, pod: Pod) -> Resources:
         """Return a bound pod's requests as LeastAllocated counts them."""
@@ -70,13 +70,13 @@ class SchedulerPodCache(PodUsageCache):
         """
         if view is not self._view:
             self._view, self._pod_infos = view, {}
-        key = (id(pod), relaxation)  # The PodInfo keeps the pod alive.
+        key = (id(pod), relaxation)  # The entry keeps the pod alive.
         if key not in self._pod_infos:
             relaxation = (
                 max_relaxation(pod, has_soft_taints=True) if relaxation is None else relaxation
             )
-            self._pod_infos[key] = build_pod_info(pod, view, relaxation, has_soft_taints=True)
-        return self._pod_infos[key]
+            self._pod_infos[key] = pod, build_pod_info(pod, view, relaxation, has_soft_taints=True)
+        return self._pod_infos[key][1]
 
 
 class NodeInfo(ExistingNode):

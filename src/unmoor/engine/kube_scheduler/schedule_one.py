@@ -219,9 +219,9 @@ def _default_constraints(pod: Pod, view: View) -> tuple[TopologySpreadConstraint
 def _get_owner_selector(pod: Pod, view: View) -> LabelSelector | None:
     controller = pod.metadata.controller
     owner: ReplicaSet | StatefulSet | None = None
-    if controller is not None and controller.kind == REPLICA_SETS.kind:
+    if controller is not None and controller.qualified_kind == REPLICA_SETS.kind:
         owner = view.get(REPLICA_SETS, controller.name, pod.namespace)
-    elif controller is not None and controller.kind == STATEFUL_SETS.kind:
+    elif controller is not None and controller.qualified_kind == STATEFUL_SETS.kind:
         owner = view.get(STATEFUL_SETS, controller.name, pod.namespace)
     return None if owner is None else owner.spec.selector
 

@@ -29,6 +29,7 @@ from unmoor.engine.pods.affinity_terms import (
     build_terms,
 )
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.pods.replacement import describe_pinned_node, predict_replacement
 from unmoor.engine.pods.requests import (
     RequestsCache,
     check_int32_fields,
@@ -181,8 +182,10 @@ def build_pod_info(
     """Build the PodInfo of ``pod`` with ``relaxation`` preferences dropped.
 
     At ``max_relaxation(pod)`` only required constraints remain. ``has_soft_taints`` means that some
-    node or template has a PreferNoSchedule taint, which adds one level.
+    node or template has a PreferNoSchedule taint, which adds one level. A bound pod is only ever
+    scheduled after its eviction, so the result describes its replacement.
     """
+    pod = predict_replacement(view, pod)
     return with_size(build_base_info(pod, view, relaxation, has_soft_taints=has_soft_taints), pod)
 
 
@@ -255,6 +258,7 @@ def build_base_info(
         volumes=needs,
         problems=(
             *_check_gates(pod),
+            *_check_pinned_node(pod, view),
             *_check_resource_claims(pod),
             *check_int32_fields(pod, affinity),
             *problems,
@@ -389,6 +393,11 @@ def _check_gates(pod: Pod) -> Iterator[FilterFailure]:
     for gate in pod.spec.scheduling_gates:
         message = "the pod is gated"
         yield FilterFailure(Constraint.GATE, gate.name, message)
+
+
+def _check_pinned_node(pod: Pod, view: View) -> Iterator[FilterFailure]:
+    if message := describe_pinned_node(view, pod):
+        yield FilterFailure(Constraint.NODE_AFFINITY, "spec.template.spec.nodeName", message)
 
 
 def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:

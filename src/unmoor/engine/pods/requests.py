@@ -97,8 +97,7 @@ def pod_usage(pod: Pod) -> dict[str, int]:
     """Return what a pod uses on its node. Raises QuantityError.
 
     During an in-place resize, this is the per-resource maximum of desired, allocated and actual
-    requests. The desired requests are ignored if the resize is infeasible (KEP 1287). A replacement
-    pod has the desired requests.
+    requests. The desired requests are ignored if the resize is infeasible (KEP 1287).
     """
     if not is_resized(pod):
         return pod_requests(pod)

@@ -71,17 +71,20 @@ class OfferingChoice(msgspec.Struct, frozen=True):
 
 
 def cheapest_first(
-    types: Iterable[InstanceType], requirements: Requirements, requests: Resources = NO_REQUESTS
+    types: Iterable[InstanceType],
+    requirements: Requirements,
+    requests: Resources = NO_REQUESTS,
+    limit: int | None = MAX_INSTANCE_TYPES,
 ) -> tuple[OfferingChoice, ...]:
     """Return the types to request for a machine, each with its cheapest allowed offering.
 
     All fit ``requests`` (cpu in millicores, the rest in whole units). Bare metal, GPU and
-    accelerator types are dropped if any other remains. At most MAX_INSTANCE_TYPES are returned.
+    accelerator types are dropped if any other remains. At most ``limit`` are returned.
     """
     remaining = filter_instance_types(types, requirements, requests)
     remaining = tuple(it for it in remaining if not is_exotic(it)) or remaining
     ranked = [cheapest_offering(instance_type, requirements) for instance_type in remaining]
-    return tuple(sorted(ranked, key=_sort_key)[:MAX_INSTANCE_TYPES])
+    return tuple(sorted(ranked, key=_sort_key)[:limit])
 
 
 def cheapest_offering(instance_type: InstanceType, requirements: Requirements) -> OfferingChoice:

@@ -39,7 +39,7 @@ from unmoor.engine.scheduling.diagnosis import (
     no_instance_type_failure,
     without_type_defaults,
 )
-from unmoor.engine.scheduling.instance_selection import cheapest_first
+from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_first
 from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.engine.scheduling.nodes import (
     ExistingNode,
@@ -480,8 +480,9 @@ class ReferenceScheduler:
         for machine in self.machines:
             if not isinstance(machine.base, MachineTemplate):
                 continue
-            ranked = cheapest_first(machine.types, machine.requirements)
-            type_names = tuple(choice.type.name for choice in ranked)
+            ranked = cheapest_first(machine.types, machine.requirements, limit=None)
+            compatible = tuple(choice.type.name for choice in ranked)
+            type_names = compatible[:MAX_INSTANCE_TYPES]
             yield NewMachine(
                 name=machine.name,
                 provisioner=machine.provisioner,
@@ -491,4 +492,5 @@ class ReferenceScheduler:
                 pods=tuple(pod.key for pod in machine.pods),
                 price_usd_per_h=ranked[0].offering.price_usd_per_h,
                 price_book=ranked[0].price_book,
+                overflow_types=compatible[MAX_INSTANCE_TYPES:],
             )

@@ -238,7 +238,7 @@ def daemon_set_uids(pod: Pod) -> tuple[str, ...]:
     """Return the UIDs of the pod's controlling DaemonSets, normally at most one."""
     uids: tuple[str, ...] = ()
     for reference in pod.metadata.owner_references:
-        if reference.kind == DAEMON_SETS.kind and reference.controller:
+        if reference.qualified_kind == DAEMON_SETS.kind and reference.controller:
             uids += (reference.uid,)
     return uids
 

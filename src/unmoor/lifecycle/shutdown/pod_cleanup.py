@@ -59,12 +59,12 @@ def _filter_replaced(view: View, ended: list[Pod], pods: list[Pod]) -> list[Pod]
     others = [pod for pod in pods if not is_ended_by_shutdown(pod)]
     ready = [pod for pod in others if pod.is_ready]
     owner, namespace = ended[0].metadata.controller, ended[0].namespace
-    if owner is None or owner.kind == STATEFUL_SETS.kind:
+    if owner is None or owner.qualified_kind == STATEFUL_SETS.kind:
         return []  # A StatefulSet deletes such a pod itself, since the replacement needs its name.
-    if owner.kind == DAEMON_SETS.kind:
+    if owner.qualified_kind == DAEMON_SETS.kind:
         covered_nodes = {pod.node_name for pod in ready}
         return [pod for pod in ended if pod.node_name in covered_nodes]
-    if owner.kind == JOBS.kind:
+    if owner.qualified_kind == JOBS.kind:
         job = view.get(JOBS, owner.name, namespace)
         return ended if job and job.uid == owner.uid and _is_job_satisfied(job, len(ready)) else []
     replica_set = view.get(REPLICA_SETS, owner.name, namespace)

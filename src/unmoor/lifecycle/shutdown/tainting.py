@@ -62,9 +62,9 @@ def add(
     at = moment.wall.replace(microsecond=0)  # the API keeps whole seconds
     to_delete = get_lost_node_status(view, node, moment).pods_left
     workloads = {
-        (owner.kind, pod.namespace, owner.name)
+        (owner.qualified_kind, pod.namespace, owner.name)
         for pod in view.pods_on(node.name)
-        if (owner := pod.metadata.controller) is not None and owner.kind in WORKLOAD_KINDS
+        if (owner := pod.metadata.controller) is not None and owner.qualified_kind in WORKLOAD_KINDS
         if "/".join(pod.key) in to_delete
     }
     record = TaintRecord(by, at, proof.detail, tuple(sorted(workloads)), view.identity.cluster)

@@ -224,7 +224,7 @@ def _returning_verdicts(
         if not is_returning(view, memory, pod):
             continue
         owner = pod.metadata.controller
-        workload = f"{owner.kind} {pod.namespace}/{owner.name}" if owner else pod.name
+        workload = f"{owner.qualified_kind} {pod.namespace}/{owner.name}" if owner else pod.name
         rounds = _completed_rounds(memory, pod)
         verdict = drain_warning(
             node,

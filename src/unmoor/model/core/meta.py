@@ -41,6 +41,15 @@ class Struct(
     """A part of an API object: immutable, camelCase on the wire, defaults left out."""
 
 
+_BUILT_IN_OWNER_GROUPS: dict[str, tuple[str, ...]] = {
+    **dict.fromkeys(
+        ("DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"), ("apps", "extensions")
+    ),
+    **dict.fromkeys(("CronJob", "Job"), ("batch",)),
+    **dict.fromkeys(("Node", "Pod", "ReplicationController"), ("",)),
+}
+
+
 class OwnerReference(Struct):
     """API reference: metav1.OwnerReference."""
 
@@ -50,6 +59,19 @@ class OwnerReference(Struct):
     api_version: str = ""
     controller: bool | None = None
     block_owner_deletion: bool | None = None
+
+    @property
+    def qualified_kind(self) -> str:
+        """The kind, with its API group if it only shares its name with a built-in kind.
+
+        Compare this instead of ``kind``: OpenKruise's ``StatefulSet.apps.kruise.io`` is not a
+        ``StatefulSet``. A reference without a group is taken to be built in.
+        """
+        if self.api_version == "apps/v1":  # This is the common case on a hot path.
+            return self.kind
+        group = self.api_version.rpartition("/")[0]
+        groups = _BUILT_IN_OWNER_GROUPS.get(self.kind)
+        return f"{self.kind}.{group}" if group and groups and group not in groups else self.kind
 
 
 class ObjectMeta(Struct):

@@ -87,16 +87,28 @@ class Pod(Object):
 
     @property
     def is_daemon(self) -> bool:
-        """Whether a DaemonSet owns the pod, which therefore never moves to another node (R1)."""
+        """Whether a DaemonSet owns the pod, which therefore never moves to another node (R1).
+
+        A custom kind of the same name counts only if it ties the pod to its node, as the built-in
+        one does.
+        """
         owner = self.metadata.controller
-        return owner is not None and owner.kind == "DaemonSet"
+        if owner is None or owner.kind != "DaemonSet":
+            return False
+        return owner.qualified_kind == "DaemonSet" or self._requires_node_by_name
+
+    @property
+    def _requires_node_by_name(self) -> bool:
+        affinity = self.spec.affinity.node_affinity if self.spec.affinity else None
+        terms = affinity.required.node_selector_terms if affinity and affinity.required else ()
+        return bool(terms) and all(any(f.operator == "In" for f in t.match_fields) for t in terms)
 
     @property
     def is_static(self) -> bool:
         if names.MIRROR_POD in self.metadata.annotations:
             return True
-        for owner in self.metadata.owner_references:  # noqa: SIM110  # hot path
-            if owner.kind == "Node":
+        for owner in self.metadata.owner_references:  # This is a hot path.
+            if owner.kind == "Node" and owner.qualified_kind == "Node":
                 return True
         return False
 

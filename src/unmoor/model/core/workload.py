@@ -1,7 +1,7 @@
 """Workload controllers: ReplicaSet, Deployment, StatefulSet, DaemonSet and Job.
 
-The structs hold only the fields needed for reports, for the simulated controllers and to tell when
-evicted workloads are ready again (R3).
+The structs hold only the fields needed for reports, for the simulated controllers, to predict
+replacement pods, and to tell when evicted workloads are ready again (R3).
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from unmoor.model import names
 from unmoor.model.core import taint
 from unmoor.model.core.label_selector import LabelSelector
 from unmoor.model.core.meta import Condition, Object, Struct
-from unmoor.model.core.pod import PodSpec
+from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.taint import Toleration
+from unmoor.model.requirement import parse_int
 
 DAEMON_TOLERATIONS = tuple(
     Toleration(key=key, operator=taint.EXISTS, effect=effect)
@@ -25,13 +26,22 @@ DAEMON_TOLERATIONS = tuple(
     )
 )
 """The tolerations that the DaemonSet controller adds to every pod."""
+_TEMPLATE_HASH = "pod-template-hash"
+_REVISION_HASH = "controller-revision-hash"
+
+
+class ReplicaTemplate(Struct):
+    """A pod template without metadata, so that revisions with equal specs share one object."""
+
+    spec: PodSpec = PodSpec()
 
 
 class WorkloadSpec(Struct):
-    """A workload's desired replica count and its pod selector."""
+    """A workload's desired replica count, its pod selector and its pod template."""
 
     replicas: int | None = None
     selector: LabelSelector | None = None
+    template: ReplicaTemplate | None = None
 
     @property
     def desired(self) -> int:
@@ -52,6 +62,14 @@ class ReplicaSet(Object):
     spec: WorkloadSpec = WorkloadSpec()
     status: WorkloadStatus = WorkloadStatus()
 
+    def is_current(self, pod: Pod) -> bool:
+        """Return whether the pod is known to come from the present template.
+
+        A Deployment creates another ReplicaSet instead of changing a template.
+        """
+        revision = self.metadata.labels.get(_TEMPLATE_HASH)
+        return revision is not None and revision == pod.metadata.labels.get(_TEMPLATE_HASH)
+
 
 class Deployment(Object):
     """API reference: apps/v1 Deployment."""
@@ -61,16 +79,61 @@ class Deployment(Object):
 
 
 class StatefulSetStatus(WorkloadStatus):
-    """Observed counts of a StatefulSet, and its ``current_revision``."""
+    """Observed counts of a StatefulSet, and the revisions before and after its rollout."""
 
     current_revision: str = ""
+    update_revision: str = ""
+
+
+class RollingUpdate(Struct):
+    """API reference: apps/v1 RollingUpdateStatefulSetStrategy."""
+
+    partition: int = 0
+
+
+class UpdateStrategy(Struct):
+    """API reference: apps/v1 StatefulSetUpdateStrategy."""
+
+    type: str = "RollingUpdate"
+    rolling_update: RollingUpdate = RollingUpdate()
+
+
+class Ordinals(Struct):
+    """API reference: apps/v1 StatefulSetOrdinals."""
+
+    start: int = 0
+
+
+class StatefulSetSpec(WorkloadSpec):
+    """API reference: apps/v1 StatefulSetSpec."""
+
+    update_strategy: UpdateStrategy = UpdateStrategy()
+    ordinals: Ordinals = Ordinals()
 
 
 class StatefulSet(Object):
     """API reference: apps/v1 StatefulSet."""
 
-    spec: WorkloadSpec = WorkloadSpec()
+    spec: StatefulSetSpec = StatefulSetSpec()
     status: StatefulSetStatus = StatefulSetStatus()
+
+    def is_current(self, pod: Pod) -> bool:
+        """Return whether the pod is known to come from the present template."""
+        return self.status.update_revision == pod.metadata.labels.get(_REVISION_HASH)
+
+    def may_be_outdated(self, pod: Pod) -> bool:
+        """Return whether the revisions, or else the strategy, suggest an older template."""
+        if self.status.update_revision and _REVISION_HASH in pod.metadata.labels:
+            return not self.is_current(pod)
+        return self.spec.update_strategy.type == "OnDelete"
+
+    def keeps_old_revision(self, pod_name: str) -> bool:
+        """Return whether a partition makes the controller recreate a pod from an older template."""
+        partition, status = self.spec.update_strategy.rolling_update.partition, self.status
+        if not partition or "" != status.current_revision == status.update_revision:
+            return False
+        ordinal = parse_int(pod_name.rpartition("-")[2])
+        return ordinal is not None and ordinal < self.spec.ordinals.start + partition
 
 
 class TemplateMeta(Struct):
@@ -117,11 +180,43 @@ class JobStatus(Struct):
     conditions: tuple[Condition, ...] = ()
 
 
+class ExitCodesPattern(Struct):
+    """API reference: batch/v1 PodFailurePolicyOnExitCodesRequirement."""
+
+    operator: str = ""
+    values: tuple[int, ...] = ()
+
+
+class PodConditionPattern(Struct):
+    """API reference: batch/v1 PodFailurePolicyOnPodConditionsPattern."""
+
+    type: str = ""
+    status: str = "True"
+
+
+class PodFailureRule(Struct):
+    """API reference: batch/v1 PodFailurePolicyRule."""
+
+    action: str = ""
+    on_exit_codes: ExitCodesPattern | None = None
+    on_pod_conditions: tuple[PodConditionPattern, ...] = ()
+
+
+class PodFailurePolicy(Struct):
+    """API reference: batch/v1 PodFailurePolicy. The first matching rule applies."""
+
+    rules: tuple[PodFailureRule, ...] = ()
+
+
 class JobSpec(Struct):
-    """Desired counts of a Job."""
+    """A Job's desired counts, its pod template, and the failures that it tolerates."""
 
     parallelism: int | None = None
     completions: int | None = None
+    template: ReplicaTemplate | None = None
+    backoff_limit: int | None = None
+    backoff_limit_per_index: int | None = None
+    pod_failure_policy: PodFailurePolicy = PodFailurePolicy()
 
 
 class Job(Object):

@@ -13,7 +13,7 @@ from math import inf
 import msgspec
 
 from unmoor.engine.results import NewMachine, SchedulingResult
-from unmoor.engine.scheduling.instance_selection import cheapest_offering
+from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_offering
 from unmoor.engine.scheduling.nodes import available_offerings
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -161,12 +161,15 @@ def _filter_cheaper_types(
 ) -> NewMachine | RemovalRejection:
     """Restrict the planned machine to instance types that are cheaper than the nodes."""
     requirements, types = planned.requirements, simulation.get_instance_types(planned.provisioner)
-    prices = {n: get_worst_launch_price(types[n], requirements) for n in planned.instance_types}
-    type_names = [name for name in planned.instance_types if prices[name] < price]
+    is_spot = any(map(cooldown.is_spot, nodes))
+    # Types without a cheaper spot offering may fill the launch request, so all types are counted.
+    is_spot_to_spot = is_spot and ctx.view.settings.spot_to_spot
+    options = planned.compatible_types if is_spot_to_spot else planned.instance_types
+    prices = {name: get_worst_launch_price(types[name], requirements) for name in options}
+    type_names = [name for name in options if prices[name] < price]
     if not type_names:
         return RemovalRejection(Reason.NOT_CHEAPER, "can't replace with a cheaper node")
-    is_spot = any(map(cooldown.is_spot, nodes))
-    if is_spot and not ctx.view.settings.spot_to_spot:
+    if is_spot and not is_spot_to_spot:
         message = f"spot nodes are only deleted, never replaced ({SPOT_TO_SPOT_SETTING} is off)"
         return RemovalRejection(Reason.SPOT_TO_SPOT, message, {"setting": SPOT_TO_SPOT_SETTING})
     # Require spot: failing to launch is better than a more expensive on-demand fallback.
@@ -192,10 +195,10 @@ def _filter_cheaper_types(
     others = [name for name in type_names if name not in cooling_down]
     if len(others) < (MIN_SPOT_TO_SPOT_TYPES if is_spot else 1):
         return next(cooling_down[name] for name in type_names if name in cooling_down)
-    planned = msgspec.structs.replace(planned, requirements=requirements)
+    planned = msgspec.structs.replace(planned, requirements=requirements, overflow_types=())
     if is_spot:
         others.sort(key=lambda name: cheapest_offering(types[name], requirements).sort_key)
-        others = _take_cheapest_spot_types(ctx, nodes, planned, others)
+        others = _take_cheapest_spot_types(ctx, nodes, planned, others[:MAX_INSTANCE_TYPES])
     return msgspec.structs.replace(
         planned, instance_types=tuple(others), price_usd_per_h=min(prices[name] for name in others)
     )

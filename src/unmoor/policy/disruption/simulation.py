@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from unmoor.engine.cluster_state import ClusterState, Exclusions, MachineTemplate, StateNode
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailure, FilterFailures
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling.nodes import PodUsageCache
@@ -435,7 +436,9 @@ def _with_nominated_pods(
     nominated: dict[str, list[Pod]] = {}
     for pod in pods:
         if pod.key in placements:
-            nominated.setdefault(placements[pod.key], []).append(pod)
+            nominated.setdefault(placements[pod.key], []).append(
+                predict_replacement(state.view, pod)
+            )
     state_nodes = tuple(
         msgspec.structs.replace(n, pods=(*n.pods, *nominated[n.name])) if n.name in nominated else n
         for n in state.nodes

@@ -15,7 +15,7 @@ import msgspec
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.workload import Job
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
-from unmoor.model.kinds import KINDS
+from unmoor.model.kinds import KINDS, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
@@ -51,7 +51,7 @@ def record_baseline(
         if owner is None or owner.uid in owners:
             continue
         moved = MovedOwner(
-            kind=owner.kind,
+            kind=owner.qualified_kind,
             namespace=pod.namespace,
             name=owner.name,
             uid=owner.uid,
@@ -105,8 +105,12 @@ def _count_ready(view: View, uid: str) -> int:
 def get_desired_ready(view: View, owner: MovedOwner) -> int:
     """Return how many ready pods the owner needs to count as recovered.
 
-    That is its count before the command, capped by its current replicas, or 0 if it is gone.
+    That is its count before the command, capped by its current replicas, or 0 if it is gone. A
+    custom owner is not watched, so its pods stand in for its replicas. That does not work for a
+    custom StatefulSet, which has no pod in place of an evicted one for a moment.
     """
+    if owner.kind.startswith(f"{STATEFUL_SETS.kind}."):
+        return owner.ready
     if owner.kind not in KINDS:
         return min(owner.ready, len(view.pods_owned_by(owner.uid)))
     controller = view.get(KINDS[owner.kind], owner.name, owner.namespace)

@@ -132,7 +132,7 @@ def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
         return f"its pods would need {needed}{extra_note}{planned_note}"
     if len(expected) == 1:
         # The pods must still fit on every instance type that the cloud may pick.
-        too_small = set(expected[0].instance_types) - set(outcome.machines[0].instance_types)
+        too_small = set(expected[0].instance_types) - set(outcome.machines[0].compatible_types)
         if too_small:
             return f"its pods no longer fit on instance type {min(too_small)}"
     return ""

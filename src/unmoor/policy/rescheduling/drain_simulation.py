@@ -18,6 +18,7 @@ from unmoor.engine.kube_scheduler.filter import feasible_nodes, filter_one_node
 from unmoor.engine.kube_scheduler.schedule_one import bind_until_stable, score_nodes
 from unmoor.engine.kube_scheduler.score import weighted_totals
 from unmoor.engine.pods.pod_info import PodInfo
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.instance_selection import predict_launch
@@ -309,7 +310,7 @@ def simulate_remainder(
     view, placed = simulation.state.view, binder.placements
     incoming: dict[str, list[Pod]] = {}
     for key, to in placed.items():
-        incoming.setdefault(to, []).append(view.all(kinds.PODS)[key])
+        incoming.setdefault(to, []).append(predict_replacement(view, view.all(kinds.PODS)[key]))
     return simulation.with_nodes(
         replace(
             node,

@@ -147,7 +147,7 @@ def _promote_owners(
     """
     promoted = {
         owner.uid: EvictionPriority(
-            kind=owner.kind, namespace=pod.namespace, name=owner.name, uid=owner.uid
+            kind=owner.qualified_kind, namespace=pod.namespace, name=owner.name, uid=owner.uid
         )
         for pod in unschedulable
         if (owner := pod.metadata.controller) and not (drain.get_tier(pod) or tolerates_cordon(pod))

@@ -25,6 +25,7 @@ from unmoor.engine.kube_scheduler.schedule_one import (
 )
 from unmoor.engine.pods.affinity_terms import PodSelector, build_term
 from unmoor.engine.pods.pod_info import build_required_pod_info
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.model import kinds
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
@@ -62,7 +63,9 @@ def describe_unschedulable(ctx: DisruptionContext, request: Drain) -> str:
     view, simulation, request = ctx.view, ctx.simulation, replace(request, tainted=())
     if simulation is None:
         return ""
-    moved = [view.all(kinds.PODS)[key] for key in request.plan.placements]
+    moved = [
+        predict_replacement(view, view.all(kinds.PODS)[key]) for key in request.plan.placements
+    ]
     is_small = len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
     if is_small and (message := _check_pending_competitors(ctx, simulation, request, moved)):
         return message

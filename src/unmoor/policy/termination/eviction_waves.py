@@ -113,4 +113,4 @@ def is_stateful(pod: Pod) -> bool:
     gone.
     """
     owner = pod.metadata.controller
-    return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
+    return owner is not None and owner.qualified_kind == kinds.STATEFUL_SETS.kind

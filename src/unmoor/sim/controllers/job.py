@@ -49,7 +49,7 @@ class JobController(WorkloadController):
         if kind == PODS.kind:
             pod = new if new is not None else old
             controller = pod.metadata.controller if pod is not None else None
-            if pod is None or controller is None or controller.kind != JOBS.kind:
+            if pod is None or controller is None or controller.qualified_kind != JOBS.kind:
                 return
             if pod.status.phase == "Succeeded":
                 self._succeeded.setdefault(controller.uid, set()).add(pod.uid)

@@ -119,9 +119,9 @@ class PdbController(SimController):
 
     def _get_controller(self, obj: Object, kinds: tuple[str, ...]) -> Any | None:
         reference = obj.metadata.controller
-        if reference is None or reference.kind not in kinds:
+        if reference is None or reference.qualified_kind not in kinds:
             return None
-        owner = self.store.get(KINDS[reference.kind], reference.name, obj.namespace)
+        owner = self.store.get(KINDS[reference.qualified_kind], reference.name, obj.namespace)
         return owner if owner is not None and owner.uid == reference.uid else None
 
 

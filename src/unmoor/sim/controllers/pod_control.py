@@ -45,7 +45,7 @@ class WorkloadController(SimController):
         keys: list[Key] = []
         for obj in objects:
             controller = obj.metadata.controller if obj is not None else None
-            if obj is None or controller is None or controller.kind != self.owner.kind:
+            if obj is None or controller is None or controller.qualified_kind != self.owner.kind:
                 continue
             key = (obj.namespace, controller.name)
             if key not in keys:

@@ -1,7 +1,8 @@
 """Controllers for a cluster restored from a dump.
 
 A dump can lack owners and templates, and no operators run. A deleted pod is therefore replaced by a
-copy of itself, whatever its controller. Restored pods and running nodes are never modified.
+copy of itself, whatever its controller, with the changes that a known template implies. Restored
+pods and running nodes are never modified.
 
 Not simulated: rollouts, Job completion, owner status and volume attachment.
 """
@@ -15,6 +16,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from unmoor.analysis.plan.scale_up import get_ready_at
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
@@ -109,7 +111,21 @@ class PodReplacer(SimController):
         self._bodies[ref.key], self.origin[ref.key] = body, origin or ref.key
         meta = {key: value for key, value in body["metadata"].items() if key in _COPIED}
         spec = {key: value for key, value in body.get("spec", {}).items() if key not in _NOT_COPIED}
+        spec |= _get_template_changes(pod, predict_replacement(self.store, pod), spec)
         await self.ctx.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
+
+
+def _get_template_changes(pod: Pod, replacement: Pod, body: JSON) -> JSON:
+    """Return the spec fields in which a replacement differs. ``body`` is the pod's full spec."""
+    old, new = msgspec.to_builtins(pod.spec), msgspec.to_builtins(replacement.spec)
+    changes = {key: value for key, value in new.items() if value != old.get(key)}
+    for key in changes.keys() & {"containers", "initContainers", "volumes"}:
+        # The structs lack fields that the API server requires.
+        full = {item.get("name"): item for item in body.get(key, ())}
+        default = {} if key == "volumes" else {"image": "unknown"}
+        changes[key] = [full.get(item.get("name"), default) | item for item in changes[key]]
+    copied: JSON = msgspec.json.decode(msgspec.json.encode(changes))
+    return copied
 
 
 class ReplayPdbController(PdbController):

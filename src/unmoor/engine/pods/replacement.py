@@ -1,0 +1,287 @@
+"""Predicts the pod that a controller creates in place of an evicted one.
+
+The replacement comes from the owner's template, which can differ from the running pod: the pod was
+resized in place, or the template changed without a rollout. Admission then adds what the template
+lacks, such as sidecars, default requests, overhead and selectors, and only the running pod shows
+that. So the prediction has the larger of each request and the required constraints of both. A pod
+that was resized up keeps its size, since an autoscaler may give the replacement that size too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from operator import attrgetter
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from unmoor.engine.pods.requests import pod_requests
+from unmoor.model import kinds, names, resources
+from unmoor.model.core.node_selector import FIELD_NAME, NodeSelector, NodeSelectorTerm
+from unmoor.model.core.pod import Pod, PodSpec
+from unmoor.model.core.pod_spec import (
+    SCHEDULE_ANYWAY,
+    Affinity,
+    Container,
+    NodeAffinity,
+    PodAffinity,
+    PodAffinityTerm,
+    ResourceRequirements,
+    TopologySpreadConstraint,
+)
+from unmoor.model.core.workload import Job, ReplicaSet, StatefulSet
+from unmoor.model.quantity import QuantityError
+from unmoor.model.requirement import IN, NodeSelectorRequirement
+from unmoor.model.resources import Quantities, parse_amount
+from unmoor.model.state.snapshot import View
+
+T = TypeVar("T")
+Owner = ReplicaSet | StatefulSet | Job
+OWNER_KINDS = {kind: kinds.KINDS[kind] for kind in ("ReplicaSet", "StatefulSet", "Job")}
+"""The kinds whose pod templates are known."""
+_get_name = attrgetter("name")
+_DEFAULT_TOLERATION_KEYS = (names.NOT_READY, names.UNREACHABLE)
+
+
+def get_owner(view: View, pod: Pod) -> Owner | None:
+    """Return the built-in ReplicaSet, StatefulSet or Job that controls the pod, if it is known."""
+    meta = pod.metadata
+    ref = meta.controller
+    if ref is None or (kind := OWNER_KINDS.get(ref.qualified_kind)) is None:
+        return None
+    owner: Owner | None = view.get(kind, ref.name, meta.namespace)
+    return owner if owner is not None and owner.metadata.uid == ref.uid else None
+
+
+def _get_template(owner: Owner | None, pod: Pod) -> PodSpec | None:
+    if owner is None or owner.spec.template is None or not pod.spec.node_name:
+        return None
+    if isinstance(owner, StatefulSet) and owner.keeps_old_revision(pod.name):
+        return None
+    return owner.spec.template.spec
+
+
+def describe_pinned_node(view: View, pod: Pod) -> str:
+    """Return a message if the pod's replacement bypasses the scheduler, and "" otherwise."""
+    owner = get_owner(view, pod)
+    template = _get_template(owner, pod)
+    if owner is None or template is None or not template.node_name:
+        return ""
+    return (
+        f"the template of {type(owner).__name__} {'/'.join(owner.key)} binds every replacement "
+        f"pod to node {template.node_name}; remove that field"
+    )
+
+
+def predict_replacement(view: View, pod: Pod) -> Pod:
+    """Return a bound pod with the spec that its replacement is expected to have.
+
+    The result keeps the pod's name and node. It is the same object if the pod is not bound, if the
+    template is unknown, or if the template adds nothing.
+    """
+    owner = get_owner(view, pod)
+    template, spec = _get_template(owner, pod), pod.spec
+    if owner is None or template is None:
+        return pod
+    is_current = not isinstance(owner, Job) and owner.is_current(pod)
+    # A value that differs from an unchanged template was set by admission, and is set again.
+    older, newer = (template, spec) if is_current else (spec, template)
+    merged = replace(
+        spec,
+        containers=_merge_containers(spec.containers, template.containers),
+        init_containers=_merge_containers(spec.init_containers, template.init_containers),
+        node_selector=older.node_selector | newer.node_selector,
+        affinity=_merge_affinity(spec.affinity, template, is_current=is_current),
+        topology_spread_constraints=_add_missing(
+            spec.topology_spread_constraints,
+            [*filter(_is_hard, template.topology_spread_constraints)],
+            _get_term_identity,
+        ),
+        volumes=_add_missing(spec.volumes, template.volumes, _get_name),
+        resource_claims=_add_missing(spec.resource_claims, template.resource_claims, _get_name),
+        host_network=spec.host_network or template.host_network,
+    )
+    if merged.resources is not None or template.resources is not None:
+        merged = _merge_pod_resources(merged, template)
+    if isinstance(owner, StatefulSet) and owner.may_be_outdated(pod):
+        merged = _with_template_tolerations(merged, template)
+    return pod if merged == spec else replace(pod, spec=merged)
+
+
+def _is_hard(spread: TopologySpreadConstraint) -> bool:
+    return spread.when_unsatisfiable != SCHEDULE_ANYWAY
+
+
+def _get_term_identity(term: PodAffinityTerm | TopologySpreadConstraint) -> object:
+    """Ignore a selector into which the API server merges the pod's own label values."""
+    is_merged = term.match_label_keys or getattr(term, "mismatch_label_keys", ())
+    return replace(term, label_selector=None) if is_merged else term
+
+
+def _add_missing(
+    items: tuple[T, ...], others: tuple[T, ...] | list[T], identify: Callable[[T], object]
+) -> tuple[T, ...]:
+    if not others or items == others:
+        return items
+    known = [*map(identify, items)]
+    return items + tuple(other for other in others if identify(other) not in known)
+
+
+def _merge_containers(
+    running: tuple[Container, ...], template: tuple[Container, ...]
+) -> tuple[Container, ...]:
+    """Pair containers by name, and keep those that only one side has."""
+    if running == template or not template:
+        return running
+    if len(running) == len(template) == 1:  # It may have been renamed.
+        return (_merge_container(running[0], template[0]),)
+    by_name = {container.name: container for container in template}
+    merged = [_merge_container(c, by_name.pop(c.name)) if c.name in by_name else c for c in running]
+    return (*merged, *(c for c in by_name.values() if c != Container(name=c.name)))
+
+
+def _merge_container(running: Container, template: Container) -> Container:
+    if running == template:
+        return running
+    declared, wanted = running.resources, template.resources
+    raised = _find_larger(declared.limits | declared.requests, wanted.limits | wanted.requests)
+    return replace(
+        running,
+        resources=replace(declared, requests=declared.requests | raised),
+        ports=_add_missing(
+            running.ports, template.ports, lambda p: (p.host_port, p.container_port)
+        ),
+        restart_policy=running.restart_policy or template.restart_policy,
+    )
+
+
+def _find_larger(current: Quantities, wanted: Quantities) -> dict[str, str | int | float]:
+    """Return the wanted quantities that exceed the current ones, or that cannot be compared."""
+    larger = dict(wanted)
+    for name, value in wanted.items():
+        with suppress(QuantityError):
+            old = current.get(name, 0)
+            if old == value or parse_amount(name, value) <= parse_amount(name, old):
+                del larger[name]
+    return larger
+
+
+def _merge_pod_resources(merged: PodSpec, template: PodSpec) -> PodSpec:
+    """Raise the pod-level requests, which replace the sum of the containers' requests."""
+    specs = (merged, template, replace(merged, resources=None))
+    try:
+        sizes = [pod_requests(Pod(spec=replace(spec, overhead={}))) for spec in specs]
+    except QuantityError:
+        return merged
+    raised = {
+        n: size for n, size in resources.max_resources(*sizes).items() if size > sizes[0].get(n, 0)
+    }
+    if not raised:
+        return merged
+    declared = merged.resources or ResourceRequirements()
+    requests = {**declared.requests, **resources.render(raised)}
+    return replace(merged, resources=replace(declared, requests=requests))
+
+
+def _with_template_tolerations(spec: PodSpec, template: PodSpec) -> PodSpec:
+    """Use the template's tolerations, plus those that Kubernetes' own admission plugins add."""
+    added = {*_DEFAULT_TOLERATION_KEYS, *_list_resource_names(spec)}
+    kept = tuple(t for t in spec.tolerations if t in template.tolerations or t.key in added)
+    return replace(spec, tolerations=_add_missing(kept, template.tolerations, lambda t: t))
+
+
+def _merge_affinity(
+    running: Affinity | None, template: PodSpec, *, is_current: bool
+) -> Affinity | None:
+    """Add the template's required terms. Its ``nodeName`` becomes a node affinity term."""
+    if not template.node_name and (template.affinity is None or template.affinity == running):
+        return running
+    before, wanted = running or Affinity(), template.affinity or Affinity()
+    nodes = before.node_affinity or NodeAffinity()
+    required = wanted.node_affinity.required if wanted.node_affinity else None
+    if template.node_name:
+        name = NodeSelectorRequirement(key=FIELD_NAME, operator=IN, values=(template.node_name,))
+        pinned = NodeSelector(node_selector_terms=(NodeSelectorTerm(match_fields=(name,)),))
+        nodes = replace(nodes, required=pinned)
+    elif required is not None and not (is_current and nodes.required):
+        nodes = replace(nodes, required=_merge_node_terms(nodes.required, required))
+    merged = Affinity(
+        node_affinity=nodes if nodes.required else before.node_affinity,
+        pod_affinity=_merge_pod_terms(before.pod_affinity, wanted.pod_affinity),
+        pod_anti_affinity=_merge_pod_terms(before.pod_anti_affinity, wanted.pod_anti_affinity),
+    )
+    return running if merged == before else merged
+
+
+def _merge_node_terms(running: NodeSelector | None, template: NodeSelector) -> NodeSelector:
+    """Require the template's terms, and the running pod's expressions on other labels."""
+    if running is None:
+        return template
+    old_terms, new_terms = running.node_selector_terms, template.node_selector_terms
+    if all(any(_includes(old, new) for new in new_terms) for old in old_terms):
+        return running
+    keys = {e.key for new in new_terms for e in new.match_expressions}
+    terms: list[NodeSelectorTerm] = []
+    for old in old_terms:
+        kept = tuple(e for e in old.match_expressions if e.key not in keys)
+        combined = [replace(n, match_expressions=n.match_expressions + kept) for n in new_terms]
+        terms += [term for term in combined if term not in terms]
+    return NodeSelector(node_selector_terms=tuple(terms))
+
+
+def _includes(term: NodeSelectorTerm, part: NodeSelectorTerm) -> bool:
+    present = term.match_expressions + term.match_fields
+    return all(e in present for e in part.match_expressions + part.match_fields)
+
+
+def _merge_pod_terms(
+    running: PodAffinity | None, template: PodAffinity | None
+) -> PodAffinity | None:
+    if template is None or not template.required:
+        return running
+    before = running or PodAffinity()
+    return replace(
+        before, required=_add_missing(before.required, template.required, _get_term_identity)
+    )
+
+
+def _list_resource_names(spec: PodSpec) -> Iterator[str]:
+    for container in spec.containers + spec.init_containers:
+        yield from container.resources.requests
+        yield from container.resources.limits
+
+
+def get_template_resource_names(view: View) -> set[str]:
+    """Return the resources that the owners' templates request, even if no pod does yet."""
+    templates = {
+        id(template): template
+        for kind in OWNER_KINDS.values()
+        for owner in view.all(kind).values()
+        if (template := owner.spec.template) is not None
+    }
+    return {name for template in templates.values() for name in _list_resource_names(template.spec)}
+
+
+def are_templates_unchanged(current: View, previous: View) -> bool:
+    """Check that the pods which both views have would get the same replacements."""
+    for kind in OWNER_KINDS.values():
+        before, after = previous.all(kind), current.all(kind)
+        changed = current.changed_since(previous, kind)
+        for key in (*before, *after) if changed is None else changed:
+            old, new = before.get(key), after.get(key)
+            if _get_prediction_inputs(old) != _get_prediction_inputs(new) and any(
+                previous.pods_owned_by(owner.uid) and current.pods_owned_by(owner.uid)
+                for owner in filter(None, (old, new))
+            ):
+                return False
+    return True
+
+
+def _get_prediction_inputs(owner: Owner | None) -> tuple[object, ...]:
+    if owner is None or owner.spec.template is None:
+        return ()
+    if isinstance(owner, StatefulSet):
+        revisions = (owner.status.current_revision, owner.status.update_revision)
+        return (owner.uid, replace(owner.spec, replicas=None), revisions)
+    return (owner.uid, owner.spec.template)
