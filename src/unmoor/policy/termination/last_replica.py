@@ -18,7 +18,6 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.model import kinds
-from unmoor.model.core.meta import OwnerReference
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
@@ -69,27 +68,23 @@ class Workload(msgspec.Struct, frozen=True):
 def get_workload(view: View, pod: Pod) -> Workload | None:
     """Return the workload of which the pod is a replica, or None if the pod is not covered."""
     owner = pod.metadata.controller
-    if owner is None or pod.is_daemon_or_static or _is_builtin(owner, "batch", kinds.JOBS.kind):
+    if owner is None or pod.is_daemon_or_static or owner.qualified_kind == kinds.JOBS.kind:
         return None
     controller: ReplicaSet | StatefulSet | None = None
-    if _is_builtin(owner, "apps", kinds.REPLICA_SETS.kind):
+    if owner.qualified_kind == kinds.REPLICA_SETS.kind:
         controller = view.get(kinds.REPLICA_SETS, owner.name, pod.namespace)
-    elif _is_builtin(owner, "apps", kinds.STATEFUL_SETS.kind):
+    elif owner.qualified_kind == kinds.STATEFUL_SETS.kind:
         controller = view.get(kinds.STATEFUL_SETS, owner.name, pod.namespace)
     if controller is None or controller.uid != owner.uid:
-        return Workload(owner.kind, pod.namespace, owner.name, (owner.uid,))
+        return Workload(owner.qualified_kind, pod.namespace, owner.name, (owner.uid,))
     parent = controller.metadata.controller
     if parent is None or isinstance(controller, StatefulSet):
         replicas = controller.spec.desired
-        return Workload(owner.kind, pod.namespace, owner.name, (owner.uid,), replicas)
+        return Workload(owner.qualified_kind, pod.namespace, owner.name, (owner.uid,), replicas)
     revisions = view.replica_sets_owned_by(parent.uid)
     uids = tuple(revision.uid for revision in revisions)
     replicas = sum(revision.spec.desired for revision in revisions)
     return Workload(parent.kind, pod.namespace, parent.name, uids, replicas)
-
-
-def _is_builtin(owner: OwnerReference, group: str, kind: str) -> bool:
-    return owner.kind == kind and owner.api_version.partition("/")[0] in {group, ""}
 
 
 def get_draining_command(view: View, node: Node) -> Disruption | None:
