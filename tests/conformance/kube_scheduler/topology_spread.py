@@ -16,13 +16,16 @@ from tests.support.conformance.objects import (
     node,
     pod,
     required_node_affinity,
+    required_pod_affinity,
     spread,
     spreads,
+    term,
 )
 from unmoor.model.core.meta import JSON
 
 SKEW = "didn't match pod topology spread constraints"
 NO_LABEL = "didn't match pod topology spread constraints (missing required label)"
+CORDON = "node.kubernetes.io/unschedulable"
 WEB = {"app": "web"}
 
 
@@ -260,3 +263,44 @@ def custom_topology_key() -> ConformanceCase:
 
 def unknown_topology_key_fits_no_node() -> ConformanceCase:
     return ConformanceCase(_zones(), _new(spread("rack")), "", NO_LABEL)
+
+
+def _during_drain(*on_drained: JSON) -> list[JSON]:
+    """Zones 1 and 2 have two pods each. Node c, the last one of zone 3, is cordoned."""
+    drained = node("c", zone="3", unschedulable=True, taints=f"{CORDON}:NoSchedule")
+    pods = (_web(f"{name}{index}", name) for name in "ab" for index in range(2))
+    return [*_zones()[:2], drained, *pods, *on_drained]
+
+
+def drained_node_with_a_remaining_pod_is_the_minimum() -> ConformanceCase:
+    return ConformanceCase(_during_drain(_web("x", "c")), _new(spread()), "", SKEW)
+
+
+def drained_node_is_a_hostname_domain() -> ConformanceCase:
+    return ConformanceCase(_during_drain(_web("x", "c")), _new(spread(HOSTNAME)), "", SKEW)
+
+
+def pods_on_a_drained_node_raise_the_minimum() -> ConformanceCase:
+    return ConformanceCase(_during_drain(_web("x", "c"), _web("y", "c")), _new(spread()), "a b")
+
+
+def replacement_in_the_zone_of_a_drained_node_takes_the_pod() -> ConformanceCase:
+    cluster = [*_during_drain(_web("x", "c")), node("d", zone="3")]
+    return ConformanceCase(cluster, _new(spread()), "d", SKEW)
+
+
+def taints_policy_honor_excludes_a_drained_node() -> ConformanceCase:
+    pod_spec = _new(spread(nodeTaintsPolicy="Honor"))
+    return ConformanceCase(_during_drain(_web("x", "c")), pod_spec, "a b")
+
+
+def excluded_drained_node_does_not_count_for_min_domains() -> ConformanceCase:
+    pod_spec = _new(spread(nodeTaintsPolicy="Honor", minDomains=3))
+    return ConformanceCase(_during_drain(_web("x", "c"), _web("y", "c")), pod_spec, "", SKEW)
+
+
+def pod_on_a_drained_node_keeps_its_affinity_peers_in_the_zone() -> ConformanceCase:
+    cluster = [*_during_drain(pod("x", on="c", labels={"app": "db"})), node("d", zone="3")]
+    return ConformanceCase(
+        cluster, pod("new", labels={"app": "db"}, **required_pod_affinity(term())), "d"
+    )

@@ -29,10 +29,11 @@ from unmoor.model.disruption import Disruption, EvictionPriority
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
-from unmoor.policy.disruption.types import Command
+from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.orchestration import soft_taint
 from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
+from unmoor.policy.verdict import Method
 
 
 class PlacementPredictor:
@@ -49,6 +50,8 @@ class PlacementPredictor:
         """Pods of the last command that kube-scheduler's default scoring may leave Pending."""
         self.evict_first: tuple[EvictionPriority, ...] = ()
         """Owners whose pods the last command evicts first."""
+        self.deadlock: RemovalRejection | None = None
+        """Why the last command, if it is a manual deletion, would never finish."""
 
     def predict(self, command: Command, ctx: DisruptionContext) -> Command:
         """Return the command with its pods placed as the scheduler would place them.
@@ -56,7 +59,10 @@ class PlacementPredictor:
         ``ctx`` is the context that proposed it. The command is unchanged in a cluster with more
         than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
         """
-        self.unschedulable, self.evict_first = frozenset(), ()
+        self.unschedulable, self.evict_first, self.deadlock = frozenset(), (), None
+        node_names = [ref.name for ref in command.nodes]
+        if command.method is Method.TERMINATION:
+            self.deadlock = predict_drain(ctx, Drain(node_names, command.plan)).deadlock
         if not self._is_enabled or len(self._projection.all(kinds.NODES)) > MAX_ORDER_SEARCH_NODES:
             return command
         projection = Projection(self._projection, self._projection.moment)
@@ -70,7 +76,7 @@ class PlacementPredictor:
         }
         method_specs = select_methods({command.method})  # empty for a manual node deletion
         request = Drain(
-            [ref.name for ref in command.nodes],
+            node_names,
             command.plan,
             is_cost_driven=any(spec.is_cost_driven for spec in method_specs),
             has_command=bool(method_specs),

@@ -120,6 +120,9 @@ class Planner:
                 projection, command, start_s, is_estimate=is_estimate
             )
             risks = (*commands.find_pending_risks(step, self._predictor.unschedulable), *step.risks)
+            if (deadlock := self._predictor.deadlock) is not None:
+                kind, pod = schema.RiskKind.UNSCHEDULABLE, deadlock.evidence["pod"]
+                risks = (schema.PlanRisk(kind, pod, deadlock.message), *risks)
             reserved = _build_reservations(self._nominations, command, step)
             evict_first = self._predictor.evict_first
             yield replace(step, risks=risks, reserved=reserved, evict_first=evict_first)

@@ -248,6 +248,20 @@ class Cache:
         if self._has(pod):
             self._count(pod, {pod.node_name: -1}, is_terminating=True)
 
+    def remove_pod(self, pod: Pod) -> None:
+        """Take a pod off its node, if it is there. Its resources are not freed."""
+        node = self.nodes.get(pod.node_name)
+        if node and (bound := next((p for p in node.pods if p.key == pod.key), None)):
+            node.pods = [other for other in node.pods if other is not bound]
+            self._count(bound, {node.name: -1})
+
+    def remove_node(self, name: str) -> None:
+        """Remove a node and its pods, so that it is no longer a topology domain."""
+        if (node := self.nodes.pop(name, None)) is not None:
+            for pod in node.pods:
+                self._count(pod, {name: -1})
+            self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
+
     def _has(self, pod: Pod) -> bool:
         node = self.nodes.get(pod.node_name)
         return node is not None and any(bound is pod for bound in node.pods)

@@ -10,6 +10,7 @@ on the other nodes, or on those plus one cheaper replacement. Only provisioners 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 
@@ -37,6 +38,7 @@ from unmoor.policy.disruption.removal import (
     get_offering_price,
     get_total_price,
     reject_unschedulable,
+    try_removal,
 )
 from unmoor.policy.disruption.types import (
     MAX_COMMAND_NODES,
@@ -51,7 +53,7 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import nomination
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.rescheduling.prediction import Drain, DrainPrediction, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
@@ -67,6 +69,8 @@ STRANDED_POD_REASONS = CAPACITY_REASONS | {
     Reason.NODE_POOL_CONSTRAINT,
 }
 """Rejection reasons that can result from pods that fit on no other existing node."""
+MAX_SHRINK_ATTEMPTS = 12
+"""How often a rejected multi-node removal is made smaller before single nodes are tried."""
 UNINITIALIZED_HINT = "its pods would fit on a node that is not initialized yet"
 
 
@@ -113,12 +117,28 @@ def propose(ctx: DisruptionContext) -> Proposal:
     combinable = pdb_deadlock.filter_deadlock_free(
         pdb_deadlock.filter_safe_from_returning_pods((*empty, *non_empty), get_pdbs), get_pdbs
     )
-    removal = multi_node.find_best_removal(
-        ctx, combinable, lambda option: _check_blocked(ctx, option) is None
-    )
+    removal = multi_node.find_best_removal(ctx, combinable, partial(_shrink_until_allowed, ctx))
     if removal is not None:
         return _propose_removal(scan, removal)
     return _propose_single_node(ctx, full_scan, (*empties, *others))
+
+
+def _shrink_until_allowed(ctx: DisruptionContext, removal: Removal) -> Removal | None:
+    """Return the removal, or one without the nodes that deadlock or are too much to simulate."""
+    for _ in range(MAX_SHRINK_ATTEMPTS):
+        prediction = _predict(ctx, removal)
+        if not (omitted := prediction.nodes_to_omit):
+            return None if _check_blocked(ctx, removal, prediction) else removal
+        nodes = [candidate for candidate in removal.nodes if candidate.node.name not in omitted]
+        if len(nodes) < multi_node.MIN_NODES or (smaller := try_removal(ctx, nodes)) is None:
+            break
+        removal = smaller
+    return None
+
+
+def _predict(ctx: DisruptionContext, removal: Removal) -> DrainPrediction:
+    node_names = [candidate.node.name for candidate in removal.nodes]
+    return predict_drain(ctx, Drain(node_names, removal.plan, is_cost_driven=True))
 
 
 def _propose_single_node(
@@ -153,10 +173,12 @@ def _try_removal(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal 
     removal = evaluate_removal(ctx, nodes)
     if isinstance(removal, RemovalRejection):
         return removal
-    return _check_blocked(ctx, removal) or removal
+    return _check_blocked(ctx, removal, _predict(ctx, removal)) or removal
 
 
-def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+def _check_blocked(
+    ctx: DisruptionContext, removal: Removal, prediction: DrainPrediction
+) -> RemovalRejection | None:
     # A drain that never ends blocks every later command, which no saving justifies (R3).
     tolerating = (pod for c in removal.nodes for pod in c.pods if tolerates_cordon(pod))
     for pdb_key, needed in pdb_deadlock.find_too_strict_pdbs(
@@ -166,9 +188,7 @@ def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection
             f"the drain might never finish: {pdb_deadlock.describe_returning_pods(pdb_key, needed)}"
         )
         return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
-    node_names = [candidate.node.name for candidate in removal.nodes]
-    request = Drain(node_names, removal.plan, is_cost_driven=True)
-    return check_backoff(ctx, removal, METHOD) or predict_drain(ctx, request).rejection
+    return check_backoff(ctx, removal, METHOD) or prediction.rejection
 
 
 def get_budget_reason(candidate: Candidate) -> str:

@@ -34,18 +34,14 @@ binary search.
 """
 
 
-def _allow_all(_: Removal) -> bool:
-    return True
-
-
 def find_best_removal(
     ctx: DisruptionContext,
     candidates: Sequence[Candidate],
-    is_allowed: Callable[[Removal], bool] = _allow_all,
+    restrict: Callable[[Removal], Removal | None] = lambda removal: removal,
 ) -> Removal | None:
     """Return the best multi-node removal among the ordered ``candidates``.
 
-    ``is_allowed`` filters out removals that are blocked at the moment.
+    ``restrict`` returns the part of a removal that is not blocked at the moment, if any.
     """
     if len(candidates) < MIN_NODES:
         return None
@@ -54,12 +50,12 @@ def find_best_removal(
         return None
     precheck = CapacityPrecheck(simulation, candidates)
     subset_budget, prefix_budget = WorkBudget(MAX_PLACEMENTS), WorkBudget(MAX_PLACEMENTS)
-    removals = [
-        r for r in find_best_subsets(ctx, precheck, candidates, subset_budget) if is_allowed(r)
-    ]
+    subsets = find_best_subsets(ctx, precheck, candidates, subset_budget)
+    removals = list(filter(None, map(restrict, subsets)))
     best_saving = max((removal.saving_usd_per_h or 0.0 for removal in removals), default=0.0)
     prefix = binary_search(ctx, candidates, precheck, prefix_budget, best_saving)
-    if prefix is not None and is_allowed(prefix) and fits_with_default_scoring(simulation, prefix):
+    prefix = None if prefix is None else restrict(prefix)
+    if prefix is not None and fits_with_default_scoring(simulation, prefix):
         removals.append(prefix)
     best = max(removals, key=_rank, default=None)
     # If one node saves as much, leave it to single-node consolidation.

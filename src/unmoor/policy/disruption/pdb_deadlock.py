@@ -1,15 +1,16 @@
 """Detects drains that would deadlock on a PDB which currently allows evictions.
 
-After an eviction, a PDB allows the next one when the replacement pod is ready, but a pod without a
-controller (a bare pod) is never replaced (R69). Pods that tolerate the cordon may keep returning to
-the node, so their PDB must allow evicting all of them at once (R1).
+After an eviction, a PDB allows the next one when the replacement pod is ready. That never happens
+for a pod without a controller (a bare pod, R69), or if the replacement cannot be scheduled until
+the drain ends. Pods that tolerate the cordon may keep returning to the node, so their PDB must
+allow evicting all of them at once (R1).
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeAlias
+from typing import NamedTuple, Protocol, TypeAlias
 
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pdb import PodDisruptionBudget
@@ -17,20 +18,96 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.termination.drain import get_tier
 
 PdbLookup: TypeAlias = Callable[[Pod], Sequence[PodDisruptionBudget]]
 
 
+class Deadlock(NamedTuple):
+    """A PDB, the pods that it holds for good, and its evicted pods that are never replaced."""
+
+    pdb: PodDisruptionBudget
+    held: list[Pod]
+    waiting: list[Pod]
+
+
+class DrainingCluster(Protocol):
+    """The cluster in which a simulated drain takes place."""
+
+    def evict(self, pod: Pod) -> None: ...
+
+    def delete_node(self, name: str) -> None: ...
+
+    def schedule(self, pods: list[Pod]) -> list[Pod]:
+        """Start replacements for these evicted pods, and return the pods that get none now."""
+
+    def provision(self, pods: list[Pod]) -> list[Pod]:
+        """Do the same on new machines."""
+
+
+class _UnlimitedCluster:
+    """A cluster with room for every pod."""
+
+    def evict(self, pod: Pod) -> None:
+        pass
+
+    def delete_node(self, name: str) -> None:
+        pass
+
+    def schedule(self, pods: list[Pod]) -> list[Pod]:
+        return list(filter(_is_ready_bare_pod, pods))
+
+    provision = schedule
+
+
+def simulate_evictions(
+    pods: Sequence[Pod], get_pdbs: PdbLookup, cluster: DrainingCluster
+) -> list[Deadlock]:
+    """Evict the pods as fast as their PDBs and tiers allow, and return what stops the drain.
+
+    Bare pods go first, which is the worst case, and the others in the given order. A node is
+    deleted after its last pod. A PDB that allows nothing now is assumed to recover.
+    """
+    pdbs = {pod.key: [pdb for pdb in get_pdbs(pod) if pdb.is_consumed_by(pod)] for pod in pods}
+    used = {pdb.key: pdb for covering in pdbs.values() for pdb in covering}
+    allowed = {key: max(pdb.status.disruptions_allowed, 1) for key, pdb in used.items()}
+    running, waiting = sorted(pods, key=lambda pod: not _is_ready_bare_pod(pod)), list[Pod]()
+    while running:
+        left = Counter(allowed)
+        left.subtract(pdb.key for pod in waiting for pdb in pdbs[pod.key])
+        tiers = {p.node_name: get_tier(p) for p in sorted(running, key=get_tier, reverse=True)}
+        held = []
+        for pod in running:
+            keys = [pdb.key for pdb in pdbs[pod.key]]
+            if get_tier(pod) > tiers[pod.node_name] or any(left[key] <= 0 for key in keys):
+                held.append(pod)
+                continue
+            left.subtract(keys)
+            cluster.evict(pod)
+            waiting.append(pod)
+        pending = cluster.schedule(waiting)
+        for name in sorted(tiers.keys() - {pod.node_name for pod in held}):
+            cluster.delete_node(name)
+        is_stuck = len(held) == len(running) and len(pending) == len(waiting)
+        if is_stuck and len(pending := cluster.provision(pending)) == len(waiting):
+            exhausted = (pdb for key, pdb in used.items() if left[key] <= 0)
+            return [
+                Deadlock(pdb, blocked, [pod for pod in pending if pdb in pdbs[pod.key]])
+                for pdb in exhausted
+                if (blocked := [pod for pod in held if pdb in pdbs[pod.key]])
+            ]
+        running, waiting = held, pending
+    return []
+
+
 def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[PodDisruptionBudget]:
-    """Return the PDBs that would block one of these pods forever in some eviction order."""
-    consumed = [pdb for pod in evicted if _is_ready_bare_pod(pod) for pdb in get_pdbs(pod)]
-    if not consumed:
+    """Return the PDBs that bare pods would exhaust before all these pods are evicted."""
+    at_risk = _get_pdb_keys(filter(_is_ready_bare_pod, evicted), get_pdbs)
+    if not at_risk:
         return []
-    needed = Counter(pdb.key for pdb in consumed)
-    others = (pod for pod in evicted if not _is_ready_bare_pod(pod))
-    needed.update({pdb.key for pod in others for pdb in get_pdbs(pod) if pdb.is_consumed_by(pod)})
-    pdbs = {pdb.key: pdb for pdb in consumed}.values()
-    return [pdb for pdb in pdbs if 0 < pdb.status.disruptions_allowed < needed[pdb.key]]
+    covered = [pod for pod in evicted if at_risk & _get_pdb_keys([pod], get_pdbs)]
+    deadlocks = simulate_evictions(covered, get_pdbs, _UnlimitedCluster())
+    return [found.pdb for found in deadlocks if found.pdb.status.disruptions_allowed > 0]
 
 
 def filter_deadlock_free(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:

@@ -34,7 +34,7 @@ from unmoor.policy.disruption.types import (
     build_blocked_verdict,
     build_proposal,
 )
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
@@ -73,8 +73,8 @@ def rank_outcomes(
 
     ``default`` is the outcome with all nodes schedulable. An outcome is better if it moves no pod
     onto a node that the method will replace later, but limits or capacity errors may rule it out.
-    If kube-scheduler would leave a pod Pending in an outcome, a variant with extra machines is
-    yielded before it.
+    If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
+    variant with extra machines is yielded before it.
     """
     is_enabled = ctx.view.settings.soft_taints
     due = {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
@@ -85,6 +85,8 @@ def rank_outcomes(
         prediction = predict_drain(ctx, Drain(nodes, outcome.plan, tainted=due))
         if prediction.with_extra_machines is not None:
             yield SchedulingOutcome(prediction.with_extra_machines)
+        if prediction.without_deadlock is not None:
+            yield SchedulingOutcome(prediction.without_deadlock)
         yield outcome
 
 
@@ -154,30 +156,41 @@ def propose(
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
         outcome = ctx.simulation.simulate_removal([candidate.node.name])
-        if outcome.is_feasible and (rejection := _check_blocked(ctx, spec, candidate, outcome)):
+        if not outcome.is_feasible:
+            details = ctx.explain_unschedulable(outcome)
+            details += causes.explain_stranded_pods(ctx, candidate.node.name)
+            rejections[candidate.node.uid] = _unschedulable_verdict(candidate, spec, details)
+            continue
+        chosen = _choose_outcome(ctx, spec, should_disrupt, candidate, outcome)
+        if isinstance(chosen, RemovalRejection):
             rejections[candidate.node.uid] = _to_event_verdict(
-                candidate, spec.method, rejection.reason, rejection.message, **rejection.evidence
+                candidate, spec.method, chosen.reason, chosen.message, **chosen.evidence
             )
             continue
-        if outcome.is_feasible:
-            alternatives = rank_outcomes(
-                ctx, spec.method, should_disrupt, [candidate.node.name], default := outcome
-            )
-            outcome = next(
-                option
-                for option in alternatives
-                if option is default or not _check_blocked(ctx, spec, candidate, option)
-            )
-            work = _describe_work(candidate, len(outcome.machines))
-            reason = format_reason(reasons[candidate.node.uid], work)
-            return build_proposal(scan.with_verdicts(rejections), [candidate], reason, outcome.plan)
-        rejections[candidate.node.uid] = _unschedulable_verdict(
-            candidate,
-            spec,
-            ctx.explain_unschedulable(outcome)
-            + causes.explain_stranded_pods(ctx, candidate.node.name),
-        )
+        work = _describe_work(candidate, len(chosen.machines))
+        reason = format_reason(reasons[candidate.node.uid], work)
+        return build_proposal(scan.with_verdicts(rejections), [candidate], reason, chosen.plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
+
+
+def _choose_outcome(
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    should_disrupt: candidates.ShouldDisrupt,
+    candidate: Candidate,
+    default: SchedulingOutcome,
+) -> SchedulingOutcome | RemovalRejection:
+    """Return the best outcome that nothing blocks, or why ``default`` is blocked.
+
+    Another outcome can only get around a deadlock.
+    """
+    rejection = _check_blocked(ctx, spec, candidate, default)
+    if rejection is not None and HELD_NODE not in rejection.evidence:
+        return rejection
+    options = rank_outcomes(ctx, spec.method, should_disrupt, [candidate.node.name], default)
+    others = (option for option in options if option is not default)
+    allowed = (option for option in others if not _check_blocked(ctx, spec, candidate, option))
+    return next(allowed, rejection or default)
 
 
 def _check_blocked(

@@ -1,14 +1,16 @@
 """Validates a command against fresh state before its nodes are deleted.
 
 The simulation is repeated. All pods must fit with the planned number of replacements, or with none
-once those are ready. The method's own checks run before any replacement is launched, and again if
-nodes were excluded afterwards.
+once those are ready, and then the drain must not deadlock. The method's own checks run before any
+replacement is launched, and again if nodes were excluded afterwards.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+
+from msgspec.structs import replace
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import pluralize
@@ -21,6 +23,7 @@ from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import reservations
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Reason, Verdict
 
@@ -61,6 +64,12 @@ def validate_command(
             reservations.get_recorded_placements(ctx.view, command)
         ).simulate_removal(node_names)
         message = "" if recorded.is_feasible and not recorded.machines else message
+    is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
+    if not (message or is_launch_due):
+        deadlock = predict_drain(
+            ctx, Drain(node_names, replace(outcome.plan, machines=()))
+        ).deadlock
+        message = deadlock.message if deadlock else ""
     if message:
         return _cancelled_verdict(command, message)
     if spec is None:

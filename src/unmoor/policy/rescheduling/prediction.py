@@ -2,22 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from functools import cached_property
 
 from msgspec.structs import replace
 
+from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
+from unmoor.model.kinds import NODES
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
-from unmoor.policy.rescheduling import order_search, surge, unschedulable_check
+from unmoor.policy.rescheduling import deadlock_check, order_search, surge, unschedulable_check
 from unmoor.policy.rescheduling.drain_simulation import Drain, DrainSimulation
 from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
 from unmoor.policy.verdict import Reason
 
-__all__ = ["MAX_ORDER_SEARCH_NODES", "Drain", "DrainPrediction", "predict_drain"]
+__all__ = ["HELD_NODE", "MAX_ORDER_SEARCH_NODES", "Drain", "DrainPrediction", "predict_drain"]
+
+MAX_REQUIRED_SCORES = 30_000
+"""Caps moved pods times nodes for a command of several nodes whose every move must be simulated."""
+MAX_PODS_AT_RISK = 300
+"""Caps the pods in the deadlock check of a command of several nodes."""
+HELD_NODE = "heldNode"
+"""The evidence key for the node that a deadlock would keep."""
 
 
 def predict_drain(ctx: DisruptionContext, request: Drain) -> DrainPrediction:
@@ -51,9 +62,64 @@ class DrainPrediction:
 
     @cached_property
     def rejection(self) -> RemovalRejection | None:
-        """Why the drain must not begin: a pod is expected to stay Pending."""
+        """Why the drain must not begin: it would not finish, or a pod would stay Pending."""
+        if self._over_budget:
+            message = "too many pods would move at once to simulate their drain"
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+        if self.deadlock is not None:
+            return self.deadlock
         message = unschedulable_check.describe_unschedulable(self._ctx, self._request)
         return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message) if message else None
+
+    @cached_property
+    def deadlock(self) -> RemovalRejection | None:
+        """Why a PDB and a topology constraint would keep the drain from finishing."""
+        found = deadlock_check.find_deadlock(self._ctx, self._request, self._pods_at_risk)
+        if found is None:
+            return None
+        evidence = {
+            "pod": "/".join(found.pod.key),
+            "budget": "/".join(found.deadlock.pdb.key),
+            HELD_NODE: found.deadlock.held[0].node_name,
+        }
+        if found.failure is not None:
+            evidence |= {
+                "constraint": str(found.failure.constraint),
+                "topologyKey": found.failure.subject,
+            }
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, found.message, evidence)
+
+    @cached_property
+    def without_deadlock(self) -> SchedulingResult | None:
+        """The plan with the machines that prevent a deadlock, if any are needed and help."""
+        return surge.add_deadlock_machines(self._ctx, self._request, self._pods_at_risk)
+
+    @cached_property
+    def _pods_at_risk(self) -> list[Pod]:
+        return deadlock_check.select_pods_at_risk(self._ctx.view, self._request.node_names)
+
+    @property
+    def nodes_to_omit(self) -> Collection[str]:
+        """The nodes without which a rejected drain may be accepted. Empty if none are known."""
+        if self._over_budget or self.deadlock is None:
+            return self._over_budget
+        return (self.deadlock.evidence[HELD_NODE],)
+
+    @cached_property
+    def _over_budget(self) -> Collection[str]:
+        """The nodes to leave to later commands, because simulating them too is too much work.
+
+        A single node is always simulated, and so is any drain in a small cluster.
+        """
+        ctx, node_names = self._ctx, self._request.node_names
+        size = len(ctx.view.all(NODES))
+        if len(node_names) == 1 or size <= MAX_FULLY_SCORED_NODES or not ctx.simulation:
+            return ()
+        pods = self._pods_at_risk if len(self._pods_at_risk) > MAX_PODS_AT_RISK else []
+        if len(self._moved) * size > MAX_REQUIRED_SCORES:
+            pods = [*pods, *unschedulable_check.list_pods_to_simulate(ctx, self._request)]
+        costly, half = {pod.node_name for pod in pods}, len(node_names) // 2
+        return costly if len(costly) <= half else node_names[half:]
 
     @cached_property
     def placed(self) -> SchedulingResult | None:

@@ -1,28 +1,104 @@
 """Adds surge machines to a rolling replacement: extra machines beyond what bin packing needs.
 
 If kube-scheduler is expected to leave a pod Pending in every eviction order, provisioning would
-launch a machine for it after the eviction. That machine is launched beforehand instead.
+launch a machine for it after the eviction. That machine is launched beforehand instead. So are
+machines without which the drain would deadlock on a PDB.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+
 from msgspec.structs import replace
 
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewMachine, SchedulingResult, placeholder_name
 from unmoor.engine.scheduling.nodes import ZONE_AND_CAPACITY_TYPE, available_offerings
 from unmoor.model import resources
 from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.provisioning import reservations
-from unmoor.policy.rescheduling import drain_simulation, order_search
+from unmoor.policy.rescheduling import deadlock_check, drain_simulation, order_search
 from unmoor.policy.rescheduling.drain_simulation import Drain, SimulationResult
 
 MAX_ROUNDS = 2
 """How many times machines may be added. Once may not suffice, since an empty machine attracts pods
 and changes where others fit.
 """
+MAX_DEADLOCK_MACHINES = 8
+"""The most machines that are added to prevent a deadlock."""
+_EVICTED_NODE = "evicted pods"
+"""A name that no real node can have."""
+
+
+def add_deadlock_machines(
+    ctx: DisruptionContext, request: Drain, at_risk: Sequence[Pod]
+) -> SchedulingResult | None:
+    """Return the plan with machines in the domains where its pods would wait for good.
+
+    Return None if none is needed, none helps or limits allow none.
+    """
+    simulation, plan = ctx.simulation, request.plan
+    added: dict[Key, NewMachine] = {}
+    while found := deadlock_check.find_deadlock(ctx, replace(request, plan=plan), at_risk):
+        assert simulation is not None, "the drain was simulated"
+        if (key := found.pod.key) in added or len(added) == MAX_DEADLOCK_MACHINES:
+            return None
+        evicted = StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=(found.pod,))
+        outcome = simulation.with_nodes([*found.nodes, evicted]).simulate_removal([_EVICTED_NODE])
+        if not outcome.machines:
+            return None
+        machine = replace(outcome.machines[0], name=placeholder_name(len(added)))
+        added[key] = _pin_machine(ctx, machine, (key,))
+        plan = _pack_others(ctx, request.node_names, added)
+        if plan.unschedulable or reservations.find_over_limits(
+            ctx.view, request.node_names, plan.machines
+        ):
+            return None
+    return plan if added else None
+
+
+def _pack_others(
+    ctx: DisruptionContext, node_names: Sequence[str], added: Mapping[Key, NewMachine]
+) -> SchedulingResult:
+    """Return a plan in which each of these pods is on its machine.
+
+    Other pods may join it if its instance type is certain.
+    """
+    simulation, pods = ctx.simulation, ctx.view.all(PODS)
+    assert simulation is not None, "the drain was simulated"
+    nodes = [
+        replace(node, pods=tuple(pod for pod in node.pods if pod.key not in added))
+        if node.name in node_names
+        else node
+        for node in simulation.state.nodes
+    ]
+    renamed = {}
+    for key, machine in added.items():
+        node = drain_simulation.build_expected_node(simulation, machine)
+        is_closed = len(machine.instance_types) > 1
+        nodes.append(
+            replace(
+                node,
+                pods=(predict_replacement(ctx.view, pods[key]),),
+                is_marked_for_deletion=is_closed,
+            )
+        )
+        renamed[node.name] = machine.name
+    rest = simulation.with_nodes(nodes).simulate_removal(node_names).plan
+    renamed |= {m.name: placeholder_name(i) for i, m in enumerate(rest.machines, len(added))}
+    placements = {key: machine.name for key, machine in added.items()}
+    placements |= {key: renamed.get(to, to) for key, to in rest.placements.items()}
+    machines = [
+        _pin_machine(ctx, machine, tuple(k for k, to in placements.items() if to == machine.name))
+        for machine in added.values()
+    ]
+    machines += [replace(machine, name=renamed[machine.name]) for machine in rest.machines]
+    return replace(rest, machines=tuple(machines), placements=placements)
 
 
 def add_surge_machines(ctx: DisruptionContext, request: Drain) -> SchedulingResult | None:

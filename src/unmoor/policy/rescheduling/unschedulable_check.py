@@ -2,34 +2,32 @@
 
 kube-scheduler binds one pod at a time. If pod A has a required affinity to pod B (its peer), the
 scheduler may put B where A cannot follow, or fill the capacity next to B. Such removals are
-simulated again with default scoring and without PreferNoSchedule (soft) taints, in clusters of up
-to ``MAX_FULLY_SCORED_NODES`` nodes.
+simulated again with default scoring and without PreferNoSchedule (soft) taints.
 
-Three more cases are checked: a PDB may keep B on its cordoned node, a pending pod that the eviction
-unblocks may take the capacity first, and a pod that tolerates every taint may be bound to a
-NotReady node.
+So are removals in which a pod that tolerates every taint may be bound to a NotReady node, or return
+and create a volume, and those of pods that no new machine could take. A pending pod that the
+eviction unblocks may take the capacity first. These checks run in a cluster of any size.
 
-Consolidation's removals are simulated even if their pods have no affinity.
+In small clusters, all of consolidation's removals are simulated.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.kube_scheduler.cache import Cache
-from unmoor.engine.kube_scheduler.schedule_one import (
-    MAX_FULLY_SCORED_NODES,
-)
+from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
 from unmoor.engine.pods.affinity_terms import PodSelector, build_term
 from unmoor.engine.pods.pod_info import build_required_pod_info
 from unmoor.engine.pods.replacement import predict_replacement
-from unmoor.model import kinds
+from unmoor.model import kinds, names
+from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PodAffinityTerm
+from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingSimulation
@@ -49,10 +47,6 @@ from unmoor.policy.rescheduling.drain_simulation import (
 )
 from unmoor.policy.rescheduling.order_search import OrderSearchMode
 from unmoor.policy.termination import drain
-from unmoor.policy.termination.eviction_waves import build_eviction_waves
-
-_EVICTED_NODE = "evicted pods"
-"""A name that no real node can have."""
 
 
 def describe_unschedulable(ctx: DisruptionContext, request: Drain) -> str:
@@ -63,40 +57,87 @@ def describe_unschedulable(ctx: DisruptionContext, request: Drain) -> str:
     view, simulation, request = ctx.view, ctx.simulation, replace(request, tainted=())
     if simulation is None:
         return ""
-    moved = [
-        predict_replacement(view, view.all(kinds.PODS)[key]) for key in request.plan.placements
-    ]
-    is_small = len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
-    if is_small and (message := _check_pending_competitors(ctx, simulation, request, moved)):
-        return message
-    has_peers = any(map(_get_required_affinity, moved))
-    if has_peers and (message := _check_affinity_deadlock(view, simulation, request)):
+    moved = _list_moved(view, request)
+    if message := _check_pending_competitors(ctx, simulation, request, moved):
         return message
     result = order_search.simulate_best_order(ctx, request) if request.is_cost_driven else None
-    if is_small and (has_peers or _may_bind_to_down_node(view, moved)):
-        # These cases are simulated regardless of the pass's budget.
-        forced = (
-            result
-            or order_search.find_best_order(
-                DrainSimulation(ctx, with_expected_nodes(simulation, request)),
-                request.plan.placements,
-                OrderSearchMode.IF_UNSCHEDULABLE,
-            ).result
-        )
-        if message := _check_separated_peers(simulation, request, forced):
-            return message
-        if forced.binder.on_down_node and view.settings.simulate_drains:
-            return _describe_down_node(*min(forced.binder.on_down_node.items()))
-    if result is None:
+    if result is None and not list_pods_to_simulate(ctx, request):
         return ""
-    if result.unschedulable:
-        return _describe_fragmentation(result.unschedulable[0])
-    pinned = filter(has_ephemeral_volume, result.binder.returned)
+    forced = (
+        result
+        or order_search.find_best_order(
+            DrainSimulation(ctx, with_expected_nodes(simulation, request)),
+            request.plan.placements,
+            OrderSearchMode.IF_UNSCHEDULABLE,
+        ).result
+    )
+    message = _check_separated_peers(simulation, request, forced)
+    if message or not view.settings.simulate_drains:
+        return message
+    if forced.binder.on_down_node:
+        return _describe_down_node(*min(forced.binder.on_down_node.items()))
+    for pod in forced.unschedulable:
+        if result is not None or _needs_existing_node(ctx, pod):
+            return _describe_fragmentation(pod)
+    pinned = filter(has_ephemeral_volume, forced.binder.returned if request.is_cost_driven else ())
     return next(map(_describe_pinned_volume, pinned), "")
 
 
-def _may_bind_to_down_node(view: View, moved: Sequence[Pod]) -> bool:
-    return any(map(tolerates_cordon, moved)) and any(map(is_down, view.all(kinds.NODES).values()))
+def _list_moved(view: View, request: Drain) -> list[Pod]:
+    return [predict_replacement(view, view.all(kinds.PODS)[key]) for key in request.plan.placements]
+
+
+def list_pods_to_simulate(ctx: DisruptionContext, request: Drain) -> list[Pod]:
+    """Return the moved pods that could stay Pending for good.
+
+    If there are any, the drain is simulated whatever the size of the cluster and the work left in
+    the pass.
+    """
+    view = ctx.view
+    is_small = len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
+    down = [node for node in view.all(kinds.NODES).values() if is_down(node)]
+
+    def depends_on_scoring(pod: Pod) -> bool:
+        if tolerates_cordon(pod) and (
+            (request.is_cost_driven and has_ephemeral_volume(pod))
+            or any(taint.tolerates_all(pod.spec.tolerations, node.spec.taints) for node in down)
+        ):
+            return True
+        return bool(drain.get_pdbs(view, pod)) and _needs_existing_node(ctx, pod)
+
+    return [
+        pod
+        for pod in _list_moved(view, request)
+        if (_get_required_affinity(pod) and (is_small or not _can_follow_peers(ctx, pod)))
+        or (view.settings.simulate_drains and depends_on_scoring(pod))
+    ]
+
+
+def _can_follow_peers(ctx: DisruptionContext, pod: Pod) -> bool:
+    """Return whether a new machine could take the pod in whichever zone its peers move to."""
+    info, terms = ctx.usage.get_pod_info(pod, ctx.view), _get_required_affinity(pod)
+    repelling = (term for term in info.pod_anti_affinity if term.key != names.HOSTNAME)
+    if len(terms) > 1 or terms[0].topology_key != names.ZONE or info.spreads or any(repelling):
+        return False
+    options = [option.get(names.ZONE) for option in _list_launch_options(ctx, pod)]
+    zones = {node.metadata.labels.get(names.ZONE) for node in ctx.view.all(kinds.NODES).values()}
+    return all(any(option.allows(zone) for option in options) for zone in zones if zone)
+
+
+def _needs_existing_node(ctx: DisruptionContext, pod: Pod) -> bool:
+    return not any(True for _ in _list_launch_options(ctx, pod))
+
+
+def _list_launch_options(ctx: DisruptionContext, pod: Pod) -> Iterator[Requirements]:
+    """Yield the requirements of each kind of new machine whose labels and taints suit the pod."""
+    assert ctx.simulation is not None, "the pod was bin packed"
+    info = ctx.usage.get_pod_info(pod, ctx.view)
+    for template in ctx.simulation.state.templates:
+        if template.problem or not taint.tolerates_all(info.tolerations, template.taints):
+            continue
+        for required in info.alternatives:
+            if template.requirements.is_compatible(required, undefined=names.PROVIDER_LABELS):
+                yield template.requirements.intersection(required)
 
 
 def _describe_down_node(pod: Key, node: str) -> str:
@@ -166,109 +207,29 @@ def _find_competitors(
 ) -> list[Pod]:
     """Return the unplaced pending pods that repel a moved pod or are repelled by one."""
     view = ctx.view
-    pending = pending_pods.get_pending_pods(view, ctx.moment).unschedulable if moved else ()
-    if not pending:
+    unbound = pending_pods.get_pending_pods(view, ctx.moment).unschedulable if moved else ()
+    if not unbound:
         return []
     placed = {pod.key for node in simulation.state.nodes for pod in node.pods}
-    repelled = [selector for pod in moved for selector in _get_repelled_selectors(view, pod)]
+    pending = [pod for pod in unbound if pod.key not in placed]
+    repelled = [s for pod in moved if pending for s in _get_repelled_selectors(view, pod)]
     return [
         pod
         for pod in pending
-        if pod.key not in placed
-        and (
-            any(selector.matches_pod(pod) for selector in repelled)
-            or any(s.matches_pod(p) for s in _get_repelled_selectors(view, pod) for p in moved)
-        )
+        if any(selector.matches_pod(pod) for selector in repelled)
+        or any(s.matches_pod(p) for s in _get_repelled_selectors(view, pod) for p in moved)
     ]
 
 
 def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
     """Return the selectors of the pod's required anti-affinity and hard topology spread."""
+    if not (pod.spec.affinity or pod.spec.topology_spread_constraints):
+        return []
     info = build_required_pod_info(pod, view)
     return [
         *(term.pod_selector for term in info.pod_anti_affinity),
         *(term.pod_selector for term in info.spreads),
     ]
-
-
-def _check_affinity_deadlock(view: View, simulation: SchedulingSimulation, request: Drain) -> str:
-    """Return why a PDB and a required pod affinity would deadlock the drain, or "".
-
-    An evicted pod cannot be bound until the pod that it has affinity to has moved, but their PDB
-    blocks that eviction until the first pod is ready.
-    """
-    waves = build_eviction_waves(
-        view, request.node_names, request.plan.placements, largest_first=request.is_cost_driven
-    )
-    node_names, moved = set(request.node_names), [pod for wave in waves for pod in wave]
-    state_nodes = list_nodes(simulation, request.plan)
-    remaining = [node for name, node in state_nodes.items() if name not in node_names]
-    covered: dict[Key, list[Pod]] = {}
-    for pod in (pod for pod in moved if pod.is_ready and pod.node_name in node_names):
-        for pdb in drain.get_pdbs(view, pod):
-            covered.setdefault(pdb.key, []).append(pod)
-    for key, pods in covered.items():
-        allowed = max(view.all(kinds.PDBS)[key].status.disruptions_allowed, 1)
-        # Pods that wait for the last one may exhaust the PDB before it is evicted.
-        *earlier, last = pods
-        while_blocked = [replace(state_nodes[last.node_name], pods=(last,)), *remaining]
-        waiting = [
-            pod.key
-            for pod in earlier
-            if _find_peers(view, pod, [last])
-            and not _has_peers_in_domain(
-                view, pod, state_nodes.get(request.plan.placements[pod.key]), while_blocked
-            )
-        ]
-        if len(waiting) < allowed:
-            continue
-        stuck = _find_unschedulable(
-            simulation, state_nodes.values(), node_names, [pod for pod in moved if pod is not last]
-        )
-        if len(waiting := [pod for pod in waiting if pod in stuck]) >= allowed:
-            return (
-                f"pod {'/'.join(waiting[0])} would stay Pending: its required podAffinity selects "
-                f"pod {'/'.join(last.key)}, which PodDisruptionBudget {'/'.join(key)} would keep "
-                f"on the cordoned node {last.node_name}; let the PDB allow {len(waiting) + 1} "
-                "disruptions, or make the affinity preferred"
-            )
-    return ""
-
-
-def _has_peers_in_domain(
-    view: View, pod: Pod, target: StateNode | None, state_nodes: Sequence[StateNode]
-) -> bool:
-    """Return whether each required term matches a pod in the topology domain of ``target``."""
-    if target is None:
-        return False
-    for term in _get_required_affinity(pod):
-        key, selection = term.topology_key, build_term(pod, term, view).pod_selector
-        in_domain = (n for n in state_nodes if n.labels.get(key) == target.labels.get(key))
-        if not any(selection.matches_pod(other) for n in in_domain for other in n.pods):
-            return False
-    return True
-
-
-def _find_unschedulable(
-    simulation: SchedulingSimulation,
-    original: Iterable[StateNode],
-    node_names: Collection[str],
-    evicted: Sequence[Pod],
-) -> Collection[Key]:
-    """Return the evicted pods that do not fit while the others remain on cordoned nodes.
-
-    New machines do not count: provisioning assumes that those pods have left, and launches none.
-    """
-    keys = {pod.key for pod in evicted}
-    nodes = [
-        replace(n, is_cordoned=True, pods=tuple(pod for pod in n.pods if pod.key not in keys))
-        if n.name in node_names
-        else n
-        for n in original
-    ]
-    nodes.append(StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=tuple(evicted)))
-    outcome = simulation.with_nodes(nodes).simulate_removal([_EVICTED_NODE])
-    return {*outcome.unschedulable, *(pod for machine in outcome.machines for pod in machine.pods)}
 
 
 def _check_separated_peers(

@@ -1,0 +1,285 @@
+"""Finds drains that cannot finish, by simulating the cluster as it is during the drain.
+
+A drained node is cordoned, but it stays a topology domain until it is deleted, and its pods count
+for spread and affinity until they are evicted. Bin packing and provisioning both look at the
+cluster without such nodes. So a replacement pod can stay Pending while its PDB keeps the next pod,
+and with it the node, in place, and no machine is launched to end that.
+
+Only pods that can take part in such a deadlock are simulated. The others are assumed to be on their
+planned nodes. Most drains have no such pods and need no simulation.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from unmoor.engine.cluster_state import StateNode
+from unmoor.engine.kube_scheduler.cache import Cache, SchedulerPodCache
+from unmoor.engine.kube_scheduler.filter import feasible_nodes, topology_from_cache
+from unmoor.engine.kube_scheduler.schedule_one import (
+    MAX_FULLY_SCORED_NODES,
+    bind_until_stable,
+    score_nodes,
+)
+from unmoor.engine.kube_scheduler.score import select_best
+from unmoor.engine.pods.affinity_terms import PodSelector
+from unmoor.engine.pods.pod_info import PodInfo, build_required_pod_info, required_anti_affinity
+from unmoor.engine.pods.replacement import predict_replacement
+from unmoor.engine.reasons import FilterFailure
+from unmoor.engine.scheduling.topology import filter_topology
+from unmoor.model import names
+from unmoor.model.core.meta import Key
+from unmoor.model.core.pod import Pod
+from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
+from unmoor.model.formatting import pluralize
+from unmoor.model.kinds import PODS
+from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership
+from unmoor.policy.disruption import pdb_deadlock
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.pdb_deadlock import Deadlock
+from unmoor.policy.disruption.simulation import is_reschedulable
+from unmoor.policy.rescheduling.drain_simulation import Drain, list_nodes, with_cordon
+from unmoor.policy.termination import drain
+
+
+class TopologyDeadlock(NamedTuple):
+    """A deadlock, the pod that stays Pending in it, why it does, and the nodes at that time."""
+
+    deadlock: Deadlock
+    pod: Pod
+    failure: FilterFailure | None
+    nodes: Sequence[StateNode]
+
+    @property
+    def message(self) -> str:
+        pdb, held, waiting = self.deadlock
+        pdb_name, needed = "/".join(pdb.key), pluralize(len(waiting) + len(held), "disruption")
+        cause = "it fits on no other node"
+        if (failure := self.failure) is not None:
+            cause = f"its {failure.constraint} on {failure.subject} rejects the other nodes"
+            cause += f" ({failure.message})"
+        return (
+            f"the drain would never finish: pod {'/'.join(self.pod.key)} would stay Pending, "
+            f"because {cause} while the cordoned node {held[0].node_name} exists, and "
+            f"PodDisruptionBudget {pdb_name} would keep pod {'/'.join(held[0].key)} on that node; "
+            f"let the PDB allow {needed}, or relax the constraint"
+        )
+
+
+def select_pods_at_risk(view: View, node_names: Sequence[str]) -> list[Pod]:
+    """Return the pods of these nodes that a deadlock could involve, in node order.
+
+    They are the pods of each PDB that cannot release them all at once and covers a pod with a
+    topology constraint, and the pods that those constraints count.
+    """
+    pods = [
+        predict_replacement(view, pod)
+        for name in node_names
+        for pod in view.pods_on(name)
+        if not (pod.is_daemon_or_static or pod.is_terminal or pod.is_deleting)
+    ]
+    repelling = [(pod, selector) for pod in pods for selector in _get_repelled(view, pod)]
+    if not repelling and not any(map(_has_spread_or_affinity, pods)):
+        return []
+    pdbs = {pod.key: drain.get_consumed_pdbs(view, pod) for pod in pods}
+    counts = Counter(pdb.key for covering in pdbs.values() for pdb in covering)
+    repelled = {selector.content: selector for _, selector in repelling}.values()
+    at_risk = {
+        pdb.key
+        for pod in pods
+        for pdb in pdbs[pod.key]
+        if counts[pdb.key] > max(pdb.status.disruptions_allowed, 1)
+        and (_is_constrained(view, pod) or any(s.matches_pod(pod) for s in repelled))
+    }
+    while True:  # A counted pod can be held by another PDB, whose pods then matter too.
+        covered = [pod for pod in pods if any(pdb.key in at_risk for pdb in pdbs[pod.key])]
+        counted = {s.content: s for pod in covered for s in _list_selectors(view, pod)}.values()
+        keys = {pod.key for pod in covered}
+        keys |= {pod.key for pod in pods if any(s.matches_pod(pod) for s in counted)}
+        keys |= {pod.key for pod, s in repelling if any(map(s.matches_pod, covered))}
+        if (involved := {pdb.key for key in keys for pdb in pdbs[key]}) <= at_risk:
+            return [view.all(PODS)[pod.key] for pod in pods if pod.key in keys]
+        at_risk |= involved
+
+
+def _has_spread_or_affinity(pod: Pod) -> bool:
+    affinity, spreads = pod.spec.affinity, pod.spec.topology_spread_constraints
+    return bool(affinity and affinity.pod_affinity and affinity.pod_affinity.required) or any(
+        spread.when_unsatisfiable != SCHEDULE_ANYWAY for spread in spreads
+    )
+
+
+def _get_repelled(view: View, pod: Pod) -> list[PodSelector]:
+    """Return the pod's required anti-affinity, except on hostname, which ends at its own node."""
+    terms = required_anti_affinity(pod, view)
+    return [term.pod_selector for term in terms if term.key != names.HOSTNAME]
+
+
+def _is_constrained(view: View, pod: Pod) -> bool:
+    return _has_spread_or_affinity(pod) or bool(_get_repelled(view, pod))
+
+
+def _list_selectors(view: View, pod: Pod) -> Iterator[PodSelector]:
+    yield from _get_repelled(view, pod)
+    if _has_spread_or_affinity(pod):
+        info = build_required_pod_info(pod, view)
+        yield from (spread.pod_selector for spread in info.spreads)
+        yield from (term.pod_selector for group in info.pod_affinity for term in group)
+
+
+def find_deadlock(
+    ctx: DisruptionContext, request: Drain, pods: Sequence[Pod]
+) -> TopologyDeadlock | None:
+    """Return a deadlock among the ``pods`` at risk once the planned replacements are ready."""
+    if not pods or ctx.simulation is None:
+        return None
+    nodes = list_nodes(ctx.simulation, request.plan)
+    placements = {pod: nodes[to].name for pod, to in request.plan.placements.items() if to in nodes}
+    existing = [node for node in nodes.values() if node.is_node]
+    drained = frozenset(request.node_names)
+    return DeadlockCheck(ctx.view, ctx.usage, existing, drained, placements).find(pods)
+
+
+class DeadlockCheck(NamedTuple):
+    """One drain. ``nodes`` include the replacements, and ``placements`` are the planned moves."""
+
+    view: View
+    usage: SchedulerPodCache
+    nodes: Collection[StateNode]
+    drained: Collection[str]
+    placements: Mapping[Key, str]
+
+    def find(self, pods: Sequence[Pod]) -> TopologyDeadlock | None:
+        """Return a deadlock among the ``pods`` at risk, or None.
+
+        Evictions under one PDB race with each other, so several orders are simulated, and the drain
+        must finish in all of them.
+        """
+        nodes = self._build_nodes(pods)
+        for order in _list_orders(pods):
+            cluster = _DrainingCluster(self, nodes)
+            get_pdbs = partial(drain.get_pdbs, self.view)
+            for deadlock in pdb_deadlock.simulate_evictions(order, get_pdbs, cluster):
+                for pod in filter(is_reschedulable, deadlock.waiting):
+                    return TopologyDeadlock(
+                        deadlock, pod, cluster.find_failure(pod), cluster.list_nodes()
+                    )
+        return None
+
+    def _build_nodes(self, pods: Sequence[Pod]) -> list[StateNode]:
+        """Return the nodes once all but these pods have moved, without those that are then gone."""
+        keys, occupied = {pod.key for pod in pods}, {pod.node_name for pod in pods}
+        incoming: dict[str, list[Pod]] = {}
+        for node in (node for node in self.nodes if node.name in self.drained):
+            for pod in node.pods:
+                if pod.key in self.placements and pod.key not in keys:
+                    incoming.setdefault(self.placements[pod.key], []).append(
+                        predict_replacement(self.view, pod)
+                    )
+        nodes = []
+        for node in self.nodes:
+            if node.name in occupied:
+                left = (pod for pod in node.pods if pod.key in keys or pod.is_daemon_or_static)
+                nodes.append(with_cordon(replace(node, pods=tuple(left))))
+            elif node.name in incoming:
+                nodes.append(replace(node, pods=(*node.pods, *incoming[node.name])))
+            elif node.name not in self.drained and not self._is_about_to_go(node.name):
+                nodes.append(node)
+        return nodes
+
+    def _is_about_to_go(self, name: str) -> bool:
+        """Return whether the node is in another drain, which no PDB can hold up."""
+        node, view = self.view.node(name), self.view
+        if node is None or not node.is_deleting or not ownership.is_managed_node(view, node):
+            return False
+        return not any(drain.get_consumed_pdbs(view, pod) for pod in view.pods_on(name))
+
+
+def _list_orders(pods: Sequence[Pod]) -> Iterator[Sequence[Pod]]:
+    """Yield the pods node by node, reversed, and so that each node keeps a pod longest."""
+    yield pods
+    yield pods[::-1]
+    seen, rank = Counter[str](), {}
+    for pod in pods:
+        seen[pod.node_name] += 1
+        rank[pod.key] = -seen[pod.node_name]
+    if 1 < len(seen) < len(pods):
+        yield sorted(pods, key=lambda pod: rank[pod.key])
+
+
+class _DrainingCluster:
+    """The scheduler's cache during one simulated drain."""
+
+    def __init__(self, check: DeadlockCheck, nodes: Iterable[StateNode]) -> None:
+        self._check = check
+        self._cache = Cache.from_nodes(check.view, nodes, check.usage)
+
+    def evict(self, pod: Pod) -> None:
+        self._cache.remove_pod(pod)
+
+    def delete_node(self, name: str) -> None:
+        self._cache.remove_node(name)
+
+    def schedule(self, pods: list[Pod]) -> list[Pod]:
+        return bind_until_stable(pods, self._bind)
+
+    def _get_info(self, pod: Pod) -> PodInfo:
+        return self._check.usage.get_pod_info(pod, self._check.view)
+
+    def _bind(self, pod: Pod) -> bool:
+        """Bind the pod as kube-scheduler would. Returning to a drained node is no progress."""
+        if not is_reschedulable(pod):
+            return False
+        info, cache = self._get_info(pod), self._cache
+        nodes = [n for n in feasible_nodes(info, cache) if n.name not in self._check.drained]
+        if nodes := nodes[:MAX_FULLY_SCORED_NODES]:
+            cache.assume(
+                select_best([n.name for n in nodes], score_nodes(info, nodes, cache)), info
+            )
+        return bool(nodes)
+
+    def provision(self, pods: list[Pod]) -> list[Pod]:
+        """Place the pods that lack only capacity and that provisioning would launch a machine for.
+
+        It does so only if they also fit nowhere without the drained nodes. A full node of the right
+        domain stands in for that machine.
+        """
+        check = self._check
+        remaining = (node for node in self.list_nodes() if node.name not in check.drained)
+        after = Cache.from_nodes(check.view, remaining, check.usage)
+
+        def launch(pod: Pod) -> bool:
+            info = self._get_info(pod)
+            if not is_reschedulable(pod) or feasible_nodes(info, after):
+                return False
+            name = next((name for name, failed in self._filter_topology(info) if not failed), None)
+            if name is not None:
+                self._cache.assume(name, info)
+            return name is not None
+
+        return [pod for pod in pods if not launch(pod)]
+
+    def _filter_topology(self, info: PodInfo) -> Iterator[tuple[str, tuple[FilterFailure, ...]]]:
+        """Yield the topology failures of each remaining node that the pod could otherwise use."""
+        topology = topology_from_cache(info, self._cache)
+        for node in self._cache.matching_nodes(info):
+            if node.name not in self._check.drained:
+                yield node.name, filter_topology(topology, node)
+
+    def find_failure(self, pod: Pod) -> FilterFailure | None:
+        failures = self._filter_topology(self._get_info(pod))
+        return next((failed[0] for _, failed in failures if failed), None)
+
+    def list_nodes(self) -> list[StateNode]:
+        return [
+            replace(node.state_node, pods=tuple(node.pods))
+            if len(node.pods) != len(node.state_node.pods)
+            else node.state_node
+            for node in self._cache.nodes.values()
+        ]

@@ -1,0 +1,207 @@
+"""Tests that no drain starts which a PDB and a topology constraint would keep from finishing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.analysis.plan_vs_run import PlanTrial
+from tests.support.analysis.random_dumps import run_plan
+from tests.support.app.node_group_dumps import (
+    load_snapshot,
+    node,
+    pdb,
+    pod,
+    pod_affinity,
+    protected_node,
+    write_dump,
+)
+from tests.support.model import v1_manifests
+from unmoor.analysis.plan.planner import Planner, PlanScope
+from unmoor.analysis.plan.projection import Projection
+from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.policy.consolidation import method as consolidation_method
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.verdict import Method
+
+EXPIRATION = frozenset({Method.EXPIRATION})
+BIG = "m5.4xlarge"
+
+
+def in_zone(manifest: JSON, zone: str) -> JSON:
+    manifest["metadata"]["labels"][names.ZONE] = f"us-east-1{zone}"
+    return manifest
+
+
+def spread_pods(counts: dict[str, int], key: str = names.ZONE, **extra: object) -> list[JSON]:
+    constraint = {
+        "topologyKey": key,
+        "maxSkew": 1,
+        "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": {"matchLabels": {"app": "web"}},
+        **extra,
+    }
+    return [
+        pod(f"web-{name}{index}", name, topologySpreadConstraints=[constraint])
+        for name, count in counts.items()
+        for index in range(count)
+    ]
+
+
+def three_zones(*last_zone: str) -> list[JSON]:
+    kept = [in_zone(protected_node(name, BIG), name) for name in "ab"]
+    return [*kept, *(in_zone(node(name, BIG), "c") for name in last_zone)]
+
+
+def padding() -> list[JSON]:
+    return [protected_node(f"n-{number}") for number in range(MAX_FULLY_SCORED_NODES)]
+
+
+def build_context(directory: Path, *objects: JSON) -> DisruptionContext:
+    snapshot = load_snapshot(directory, *objects)
+    return DisruptionContext(snapshot.store, snapshot.moment)
+
+
+def find_deadlock(directory: Path, drained: list[str], *objects: JSON):
+    """Drain the nodes without a replacement."""
+    return predict_drain(build_context(directory, *objects), Drain(drained)).deadlock
+
+
+@pytest.mark.parametrize("key", [names.ZONE, names.HOSTNAME])
+@pytest.mark.parametrize(
+    ("extra", "allowed", "is_deadlocked"),
+    [
+        ({}, 1, True),
+        ({}, 2, False),
+        ({}, None, False),
+        ({"maxSkew": 2}, 1, False),
+        ({"whenUnsatisfiable": "ScheduleAnyway"}, 1, False),
+        ({"nodeTaintsPolicy": "Honor"}, 1, False),
+        ({"nodeTaintsPolicy": "Honor", "minDomains": 3}, 1, True),
+    ],
+)
+def test_cordoned_node_is_still_a_domain(
+    tmp_path: Path, key: str, extra: JSON, allowed: int | None, *, is_deadlocked: bool
+) -> None:
+    pods = spread_pods({"a": 2, "b": 2, "c": 2}, key, **extra)
+    pdbs = [pdb("web", allowed)] if allowed else []
+    found = find_deadlock(tmp_path, ["c"], *three_zones("c"), *pods, *pdbs)
+    assert (found is not None) == is_deadlocked
+    if found:
+        parts = (f"topology spread on {key}", "pod default/web-c0", "Budget default/web")
+        assert all(part in found.message for part in parts)
+
+
+@pytest.mark.parametrize(("policy", "is_deadlocked"), [("Honor", False), ("Ignore", True)])
+def test_node_affinity_policy(tmp_path: Path, policy: str, *, is_deadlocked: bool) -> None:
+    nodes, pods = three_zones("c"), spread_pods({"a": 2, "b": 2, "c": 2}, nodeAffinityPolicy=policy)
+    for manifest in nodes[:2]:
+        manifest["metadata"]["labels"]["tier"] = "web"
+    for manifest in pods:
+        manifest["spec"]["nodeSelector"] = {"tier": "web"}
+    assert bool(find_deadlock(tmp_path, ["c"], *nodes, *pods, pdb("web", 1))) == is_deadlocked
+
+
+@pytest.mark.parametrize(("drained", "is_deadlocked"), [(["c"], False), (["c", "d"], True)])
+def test_nodes_that_are_a_domain_together(
+    tmp_path: Path, drained: list[str], *, is_deadlocked: bool
+) -> None:
+    pods = spread_pods({"a": 2, "b": 2, "c": 1, "d": 1})
+    found = find_deadlock(tmp_path, drained, *three_zones("c", "d"), *pods, pdb("web", 1))
+    assert bool(found) == is_deadlocked
+
+
+def test_emptied_node_stops_being_a_domain(tmp_path: Path) -> None:
+    """Each pod is Pending only until its own node is deleted."""
+    pods = spread_pods(dict.fromkeys("abcd", 1), names.HOSTNAME)
+    assert not find_deadlock(tmp_path, ["c", "d"], *three_zones("c", "d"), *pods, pdb("web", 1))
+
+
+@pytest.mark.parametrize(("allowed", "is_deadlocked"), [(2, True), (3, False)])
+def test_bare_pod_and_pending_pod_exhaust_the_pdb_together(
+    tmp_path: Path, allowed: int, *, is_deadlocked: bool
+) -> None:
+    pods = [*spread_pods({"a": 3, "b": 3, "c": 2}), pod("web-bare", "c", owner="")]
+    found = find_deadlock(tmp_path, ["c"], *three_zones("c"), *pods, pdb("web", allowed))
+    assert bool(found) == is_deadlocked
+
+
+def test_pod_that_is_not_evicted_yet_repels_the_replacement(tmp_path: Path) -> None:
+    anti_affinity = {"podAntiAffinity": pod_affinity("web", names.ZONE)["podAffinity"]}
+    pods = pod("web-0", "old", affinity=anti_affinity), pod("web-1", "old")
+    found = find_deadlock(tmp_path, ["old"], node("old"), node("a"), *pods, pdb("web", 1))
+    assert "pod anti-affinity" in found.message
+
+
+def test_deadlocked_node_is_left_out_of_a_command(tmp_path: Path) -> None:
+    """The pods have affinity to each other, so the first cannot leave the second."""
+    pods = [pod(f"web-{n}", "held", affinity=pod_affinity("web")) for n in range(2)]
+    pods += [pod(f"{name}-0", name) for name in "xy"]
+    nodes = [protected_node("a", BIG), *map(node, ("held", "x", "y"))]
+    ctx = build_context(tmp_path, *nodes, *pods, pdb("web", 1))
+    assert {ref.name for ref in consolidation_method.propose(ctx).command.nodes} == {"x", "y"}
+
+
+def test_separated_peers_are_detected_in_large_cluster(tmp_path: Path) -> None:
+    nodes = [node("old", BIG), protected_node("large", BIG), *padding()]
+    pods = [pod("db-0", "old"), pod("web-0", "old", "2", affinity=pod_affinity("db"))]
+    ctx = build_context(tmp_path, *nodes, *pods, pod("x-0", "large", "13"))
+    plan = ctx.simulation.simulate_removal(["old"]).plan
+    assert "where it cannot follow" in predict_drain(ctx, Drain(["old"], plan)).rejection.message
+
+
+def test_command_that_is_too_large_to_simulate_gets_smaller(tmp_path: Path) -> None:
+    drained = [f"old-{number}" for number in range(12)]
+    pods = [pod(f"web-{name}-{n}", name, "10m") for name in drained for n in range(25)]
+    pods += [pod("db-0", "n-0"), pod("api-0", "old-3", affinity=pod_affinity("db"))]
+    ctx = build_context(tmp_path, *padding(), *map(node, drained), *pods)
+    prediction = predict_drain(ctx, Drain(drained, ctx.simulation.simulate_removal(drained).plan))
+    assert prediction.rejection is not None
+    assert set(prediction.nodes_to_omit) == {"old-3"}
+
+
+def last_zone_dump(pods: list[JSON], zones: str) -> list[JSON]:
+    """A NodePool that launches in ``zones``, an expired node c, and the pods with owner and PDB."""
+    requirements = [
+        {"key": names.ZONE, "operator": "In", "values": [f"us-east-1{zone}" for zone in zones]},
+        {"key": names.INSTANCE_TYPE, "operator": "In", "values": [BIG]},
+        {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]},
+    ]
+    pool = v1_manifests.node_pool()
+    pool["spec"]["template"]["spec"] |= {"requirements": requirements, "expireAfter": "720h"}
+    pool["spec"]["disruption"] = {"consolidateAfter": "Never"}
+    nodes = three_zones("c")
+    labels = nodes[-1]["metadata"]["labels"]
+    del labels["eks.amazonaws.com/nodegroup"]
+    labels |= {"karpenter.sh/nodepool": "default", names.INITIALIZED: "true"}
+    nodes[-1]["metadata"]["creationTimestamp"] = "2024-01-01T00:00:00Z"
+    return [pool, v1_manifests.ec2_node_class(), *nodes, *pods, pdb("web", 1)]
+
+
+def test_last_node_of_a_zone_is_kept_with_the_cause(tmp_path: Path) -> None:
+    objects = last_zone_dump(spread_pods({"a": 2, "b": 2, "c": 2}), "ab")
+    snapshot = load_snapshot(tmp_path, *objects)
+    planner = Planner(Projection(snapshot.store, snapshot.moment), PlanScope(methods=EXPIRATION))
+    assert not list(planner)
+    (evidence,) = (v.evidence for v in planner.verdicts if "would never finish" in v.message)
+    assert (evidence["constraint"], evidence["budget"]) == ("topology spread", "default/web")
+
+
+def test_manual_deletion_is_a_named_risk(tmp_path: Path) -> None:
+    dump = write_dump(tmp_path, *last_zone_dump(spread_pods({"a": 2, "b": 2, "c": 2}), "ab"))
+    (command,) = run_plan(dump, "--delete=node/c", "--steps=1")["commands"]
+    assert any("would never finish" in risk["message"] for risk in command["risks"])
+
+
+def test_replacement_is_launched_in_the_zone_that_lets_the_drain_finish(tmp_path: Path) -> None:
+    """Both pods fit on node a, but the first must stay in the zone of the second."""
+    pods = [pod(f"web-{n}", "c", affinity=pod_affinity("web", names.ZONE)) for n in range(2)]
+    snapshot = load_snapshot(tmp_path, *last_zone_dump(pods, "abc"))
+    trial = PlanTrial(snapshot, binds_as_planned=False, is_warm=False)
+    assert trial.compare().is_equal
+    assert [replacement.zone for replacement in trial.plan[0].replacements] == ["us-east-1c"]
+    assert next(iter(trial.commands.values())).phase == "Succeeded"
