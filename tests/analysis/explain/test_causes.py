@@ -226,3 +226,11 @@ def test_pass_diagnoses_a_limited_number_of_nodes():
 def test_compared_amounts_share_a_unit():
     assert resources.format_usage("memory", 512 << 20, 16 << 30) == "memory 0.5Gi of 16Gi"
     assert resources.format_usage("memory", 0, 16 << 30) == "memory 0 of 16Gi"
+
+
+def test_plan_tells_nodes_with_different_constraints_apart():
+    objects = (A, B, web(**AVOID_WEB), other(), node("c", SMALL), pod("web-3", "c", "1950m"))
+
+    by_node = {n.name: n.skip_reasons[-1].constraints for n in plan(*objects).nodes}
+
+    assert by_node == {"a": "pod anti-affinity", "b": "", "c": "resources"}

@@ -249,7 +249,7 @@ def _explain_blocked(
     simulation = ctx.simulation
     blocking = simulation.find_unremovable([node.name]).get(node.name) if simulation else None
     if blocking and not failed_gates & _SIMULATED_GATES:
-        cause = causes.explain_blocking_pod(ctx, node.name, blocking)
+        cause = causes.reject_blocking_pod(ctx, node.name, blocking).message
         return _drop_remedies(report, f"the node would stay even without that: {cause}")
     multi_node = {str(spec.method) for spec in methods_registry.METHODS if spec.is_cost_driven}
     if any(

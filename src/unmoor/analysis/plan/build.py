@@ -143,7 +143,10 @@ def _build_nodes(
     }
     skip_reasons: dict[str, list[schema.PlanSkipReason]] = {}
     for verdict in planner.verdicts:
-        skip = schema.PlanSkipReason(str(verdict.method), str(verdict.reason), verdict.message)
+        constraints = str(verdict.evidence.get("constraints", ""))
+        skip = schema.PlanSkipReason(
+            str(verdict.method), str(verdict.reason), verdict.message, constraints
+        )
         if not verdict.is_blocking:
             message = "it is a candidate, but the plan ends before reaching it"
             skip = replace(skip, reason=str(Reason.AWAITING_NEXT_COMMAND), message=message)

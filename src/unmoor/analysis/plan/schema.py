@@ -201,11 +201,15 @@ class PlanPod(ReportStruct):
 
 
 class PlanSkipReason(ReportStruct):
-    """Why a method does not disrupt a node at the end of the plan."""
+    """Why a method does not disrupt a node at the end of the plan.
+
+    ``constraints`` lists why the closest other node refuses one of its pods, if that is the cause.
+    """
 
     method: str
     reason: str
     message: str
+    constraints: str = ""
 
 
 class PlanNode(ReportStruct):

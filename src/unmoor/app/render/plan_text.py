@@ -298,12 +298,17 @@ def _print_blockers(out: _Printer, plan: PlanDocument) -> None:
 
 
 def _print_remaining_nodes(out: _Printer, plan: PlanDocument) -> None:
-    groups: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    # Node names by reason, constraints and message. Nodes are similar if the first two are equal.
+    groups: dict[str, dict[str, dict[str, list[str]]]] = defaultdict(
+        lambda: defaultdict(lambda: defaultdict(list))
+    )
     sizes: Counter[str] = Counter()
     for node in plan.nodes:
         if node.removed_by is None and not node.is_new:
             reason, message = plan_summary.pick_stay_reason(node)
-            groups[reason][message].append(node.name)
+            skips = (skip for skip in node.skip_reasons if skip.message == message)
+            constraints = next((skip.constraints for skip in skips), "")
+            groups[reason][constraints][message].append(node.name)
             sizes[reason] += 1
     if groups:
         out.heading(
@@ -312,14 +317,14 @@ def _print_remaining_nodes(out: _Printer, plan: PlanDocument) -> None:
         )
     for reason, size in out.truncate(sizes.most_common(), MAX_NOTES, "reason"):
         out.paragraph(f"{reason} ({pluralize(size, 'node')})", "  ", "bold")
-        messages = list(groups[reason].items())
-        shown = messages if size <= MAX_NOTES else messages[: out.limit(1)]
-        for message, names in shown:
-            out.paragraph(
-                f"{plan_summary.join_names(names, out.limit(MAX_NOTES))}: {message}", "    - "
-            )
-        if remaining := [name for _, names in messages[len(shown) :] for name in names]:
-            out.paragraph(f"similar: {plan_summary.join_names(remaining, MAX_NOTES)}", "    - ")
+        for names_by_message in groups[reason].values():
+            messages = list(names_by_message.items())
+            shown = messages if size <= MAX_NOTES else messages[: out.limit(1)]
+            for message, names in shown:
+                nodes = plan_summary.join_names(names, out.limit(MAX_NOTES))
+                out.paragraph(f"{nodes}: {message}", "    - ")
+            if remaining := [name for _, names in messages[len(shown) :] for name in names]:
+                out.paragraph(f"similar: {plan_summary.join_names(remaining, MAX_NOTES)}", "    - ")
 
 
 def _print_warnings(out: _Printer, plan: PlanDocument) -> None:

@@ -48,14 +48,15 @@ def find_refusals(packer: BinPacker, pod: Pod, relaxed: tuple[str, ...] | None) 
     classes = [packer.classes.get(pod, level) for level in range(last + 1)]
     pod_class = next((c for c in classes if c.pod_info.relaxed == relaxed), classes[-1])
     existing = packer.existing
-    by_cause: dict[object, FilterFailures] = {}
+    by_cause: dict[frozenset[object], FilterFailures] = {}
     for index in _sample_nodes(packer, pod_class):
         failures = _filter_node(packer, pod_class, index)
         if not failures:
             return None
         name = existing.state_nodes[index].name
-        cause = tuple((f.constraint, "" if f.subject == name else f.subject) for f in failures)
-        by_cause.setdefault(cause, with_destination(name, failures))
+        cause = frozenset((f.constraint, "" if f.subject == name else f.subject) for f in failures)
+        if not any(known <= cause for known in by_cause):
+            by_cause[cause] = with_destination(name, failures)
     closest = tuple(by_cause.values())[:MAX_REPORTED_NODES]
     return Refusals(pod.key, existing.count - len(existing.removed), closest)
 

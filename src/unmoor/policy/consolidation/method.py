@@ -37,7 +37,6 @@ from unmoor.policy.disruption.removal import (
     evaluate_removal,
     get_offering_price,
     get_total_price,
-    reject_unschedulable,
     try_removal,
 )
 from unmoor.policy.disruption.types import (
@@ -161,11 +160,9 @@ def _propose_single_node(
     # Causes are looked up only now, because a pass that finds a command does not report them.
     for node in (candidate.node for candidate in eligible):
         if blocking := unremovable.get(node.name):
-            cause = causes.explain_blocking_pod(ctx, node.name, blocking)
-            rejections[node.uid] = reject_unschedulable(cause)
-        elif (rejection := rejections[node.uid]).reason in STRANDED_POD_REASONS:
-            message = rejection.message + causes.explain_stranded_pods(ctx, node.name)
-            rejections[node.uid] = msgspec.structs.replace(rejection, message=message)
+            rejections[node.uid] = causes.reject_blocking_pod(ctx, node.name, blocking)
+        elif rejections[node.uid].reason in STRANDED_POD_REASONS:
+            rejections[node.uid] = causes.add_cause(ctx, node.name, rejections[node.uid])
     return build_proposal(_apply_rejections(ctx, scan, rejections), (), "")
 
 

@@ -17,7 +17,9 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import join_limited, pluralize
 from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import reject_unschedulable
 from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.types import RemovalRejection
 
 if TYPE_CHECKING:
     from unmoor.engine.removal.refusals import Refusals
@@ -35,7 +37,9 @@ def find_pods(simulation: SchedulingSimulation, node: str, keys: Iterable[Key]) 
     return [pods[key] for key in keys if key in pods]
 
 
-def explain_blocking_pod(ctx: DisruptionContext, node: str, blocking: BlockingPod) -> str:
+def reject_blocking_pod(
+    ctx: DisruptionContext, node: str, blocking: BlockingPod
+) -> RemovalRejection:
     """Explain why a pod that ``find_unremovable`` reported fits on no new or existing node."""
     from unmoor.engine.removal.unremovable import NO_DESTINATION  # noqa: PLC0415 - imports numpy
 
@@ -45,28 +49,37 @@ def explain_blocking_pod(ctx: DisruptionContext, node: str, blocking: BlockingPo
     if blocking.failure is NO_DESTINATION:
         failures = ctx.simulation.explain_launch(pod) if ctx.refusals_left > 0 else ()
         cause = join_limited(map(str, failures), "; ") or blocking.failure.message
-    return f"pod {'/'.join(pod.key)}: {cause}{_explain_refusals(ctx, node, [pod])}"
+    rejection = reject_unschedulable(f"pod {'/'.join(pod.key)}: {cause}")
+    return _add_refusals(ctx, node, [pod], rejection)
 
 
-def explain_stranded_pods(ctx: DisruptionContext, node: str) -> str:
-    """Return a suffix for a verdict on why the node's pods do not all fit on the other nodes."""
+def add_cause(ctx: DisruptionContext, node: str, rejection: RemovalRejection) -> RemovalRejection:
+    """Add why the node's pods do not all fit on the other nodes, unless they do."""
     if ctx.simulation is None:
-        return ""
+        return rejection
     keys = list_stranded_pods(ctx.simulation.simulate_removal([node]).plan)
-    return _explain_refusals(ctx, node, find_pods(ctx.simulation, node, keys)) if keys else ""
+    return _add_refusals(ctx, node, find_pods(ctx.simulation, node, keys), rejection)
 
 
-def _explain_refusals(ctx: DisruptionContext, node: str, pods: list[Pod]) -> str:
+def _add_refusals(
+    ctx: DisruptionContext, node: str, pods: list[Pod], rejection: RemovalRejection
+) -> RemovalRejection:
     if ctx.simulation is None or not pods:
-        return ""
+        return rejection
     if ctx.refusals_left <= 0:
-        return f"; unmoor explain node/{node} shows why other nodes refuse its pods"
+        hint = f"unmoor explain node/{node} shows why other nodes refuse its pods"
+        return replace(rejection, message=f"{rejection.message}; {hint}")
     ctx.refusals_left -= 1
     refusals = ctx.simulation.find_refusals(node, pods[0])
     if refusals is None:
-        return ""
+        return rejection
     more = f", and {pluralize(len(pods) - 1, 'more pod')} cannot move either" * (len(pods) > 1)
-    return f"; {describe_refusals(refusals)}{more}"
+    constraints = {str(f.constraint) for failures in refusals.closest[:1] for f in failures}
+    return replace(
+        rejection,
+        message=f"{rejection.message}; {describe_refusals(refusals)}{more}",
+        evidence=rejection.evidence | {"constraints": ", ".join(sorted(constraints))},
+    )
 
 
 def describe_refusals(refusals: Refusals) -> str:

@@ -24,7 +24,7 @@ from unmoor.policy import observe_mode
 from unmoor.policy.disruption import budget_accounting, candidates, causes, pool_limits
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.disruption.removal import Removal
+from unmoor.policy.disruption.removal import Removal, reject_unschedulable
 from unmoor.policy.disruption.simulation import SchedulingOutcome
 from unmoor.policy.disruption.types import (
     Candidate,
@@ -157,9 +157,9 @@ def propose(
             continue
         outcome = ctx.simulation.simulate_removal([candidate.node.name])
         if not outcome.is_feasible:
-            details = ctx.explain_unschedulable(outcome)
-            details += causes.explain_stranded_pods(ctx, candidate.node.name)
-            rejections[candidate.node.uid] = _unschedulable_verdict(candidate, spec, details)
+            rejection = reject_unschedulable(ctx.explain_unschedulable(outcome))
+            rejection = causes.add_cause(ctx, candidate.node.name, rejection)
+            rejections[candidate.node.uid] = _unschedulable_verdict(candidate, spec, rejection)
             continue
         chosen = _choose_outcome(ctx, spec, should_disrupt, candidate, outcome)
         if isinstance(chosen, RemovalRejection):
@@ -213,16 +213,19 @@ def _find_unremovable(
     pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
     return {
         candidate.node.uid: _unschedulable_verdict(
-            candidate, spec, causes.explain_blocking_pod(ctx, candidate.node.name, blocking)
+            candidate, spec, causes.reject_blocking_pod(ctx, candidate.node.name, blocking)
         )
         for candidate, blocking in pairs
         if blocking is not None
     }
 
 
-def _unschedulable_verdict(candidate: Candidate, spec: RollingMethod, details: str) -> Verdict:
-    message = f"not all pods would schedule: {details}"
-    return _to_event_verdict(candidate, spec.method, Reason.PODS_UNSCHEDULABLE, message)
+def _unschedulable_verdict(
+    candidate: Candidate, spec: RollingMethod, rejection: RemovalRejection
+) -> Verdict:
+    return _to_event_verdict(
+        candidate, spec.method, rejection.reason, rejection.message, **rejection.evidence
+    )
 
 
 def scan_candidates(
