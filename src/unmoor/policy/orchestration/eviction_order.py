@@ -15,7 +15,8 @@ The drain simulation uses the same order.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from math import inf
 
 import msgspec
@@ -62,38 +63,42 @@ def apply_eviction_order(
     group = inf if priority_owner is None else priority_owner.batch
     due = [pod for pod in plan.to_evict if get_group(pod) <= group]
     waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
+    is_kept = partial(_is_kept, view, command)
     if _is_largest_first(command) and (workloads := [pod for pod in due if not get_tier(pod)]):
         awaited = (p for p in _list_awaited_pods(view, command, moment) if get_group(p) <= group)
-        earlier = (
-            pod
-            for pod in _list_earlier_pods(view, node)
-            if get_group(pod) <= group and not _is_kept(view, command, pod)
-        )
-        largest = _select_largest(workloads, awaited, earlier)
+        earlier = (pod for pod in _list_earlier_pods(view, node) if get_group(pod) <= group)
+        largest = _select_largest(workloads, awaited, earlier, is_kept)
         ready_uids = {
             pod.uid for pod in _defer_behind_stateful_sets(view, command, largest, group, moment)
         }
         due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
     # Critical pods go last across all nodes of the command (R19).
-    elsewhere = (pod.node_name != node.name for pod in _list_awaited_pods(view, command, moment))
+    elsewhere = (
+        pod.node_name != node.name and not is_kept(pod)
+        for pod in _list_awaited_pods(view, command, moment)
+    )
     if any(map(get_tier, due)) and any(elsewhere):
         due = [pod for pod in due if not get_tier(pod)]
     return msgspec.structs.replace(plan, to_evict=tuple(due), waiting_for=waiting_for)
 
 
-def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Pod]) -> list[Pod]:
+def _select_largest(
+    due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Pod], is_kept: Callable[[Pod], bool]
+) -> list[Pod]:
     """Return the pods that are at least as large as every ``awaited`` pod.
 
-    A pod of the same size as one in ``earlier`` is left out, since that one goes first.
+    A pod of the same size as one in ``earlier`` is left out, since that one goes first. No pod
+    waits for one that ``is_kept``. That check is slow, so it runs only where it matters.
     """
     requests = RequestsCache()
     sizes = {pod.uid: get_pod_size(pod, requests) for pod in due}
-    min_size, largest = 0, max(sizes.values())
+    min_size, largest = min(sizes.values()), max(sizes.values())
     for pod in awaited:
-        min_size = max(min_size, get_pod_size(pod, requests))
+        if (size := get_pod_size(pod, requests)) > min_size and not is_kept(pod):
+            min_size = size
         if min_size > largest:
             return []
-    earlier_sizes = {get_pod_size(pod, requests) for pod in earlier}
+    earlier_sizes = {get_pod_size(pod, requests) for pod in earlier if not is_kept(pod)}
     return [
         pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in earlier_sizes
     ]
@@ -241,9 +246,7 @@ def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Itera
                     view, command, owners[owner]
                 )
             is_awaited = (
-                is_expected[owner]
-                if pod.is_deleting
-                else not (_is_eviction_rejected(view, pod) or _is_kept(view, command, pod))
+                is_expected[owner] if pod.is_deleting else not _is_eviction_rejected(view, pod)
             )
             if is_awaited:
                 yield pod

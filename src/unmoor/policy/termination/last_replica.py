@@ -100,9 +100,9 @@ def get_draining_command(view: View, node: Node) -> Disruption | None:
 
 def _get_command(view: View, node: Node) -> Disruption | None:
     command = view.disruption(node.disruption)
-    if command is None or not command.is_running:
+    if command is None or not command.is_running or node.name in command.status.excluded:
         return None
-    return command if any(ref.uid == node.uid for ref in command.nodes) else None
+    return command if node.uid in [ref.uid for ref in command.spec.nodes] else None
 
 
 def find_kept_workload(view: View, pod: Pod, moved: Iterable[MovedOwner]) -> Workload | None:
