@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from tests.support import builders
 from tests.support.builders import pdb as budget
 from tests.support.builders import replace_fields
 from tests.support.engine.states import instance_type
@@ -40,6 +41,17 @@ def make_plan(*objects: Any, scope: PlanScope = PlanScope(), **overrides: Any) -
 
 def disrupted_nodes(plan: PlanDocument) -> list[tuple[str, ...]]:
     return [entry.nodes for entry in plan.commands]
+
+
+@pytest.mark.parametrize(("kind", "wait_s"), [("ReplicaSet", 10), ("StatefulSet", 40)])
+def test_duration_includes_the_wait_for_a_ready_replica(kind: str, wait_s: int) -> None:
+    owners = (builders.owner(kind, "web"),)
+    replicas = [builders.pod(f"web-{number}", on="a", owners=owners) for number in (1, 2)]
+    waiting, not_waiting = (
+        make_plan(node("a"), *replicas, settings=Settings(last_replica_wait_s=limit_s)).commands[0]
+        for limit_s in (300.0, None)
+    )
+    assert waiting.duration_seconds - not_waiting.duration_seconds == wait_s
 
 
 def test_commands_continue_until_no_saving_remains() -> None:
