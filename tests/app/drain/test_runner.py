@@ -1,5 +1,6 @@
 """The drain of one node in virtual time: progress events, result and final state."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
@@ -14,7 +15,7 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
-from unmoor.model.kinds import EVENTS, PODS
+from unmoor.model.kinds import EVENTS, JOBS, PODS
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import fixtures, virtual_time
@@ -416,5 +417,27 @@ def test_dry_run_counts_bare_pods_together(min_available: int, *, is_drainable: 
 
         assert dry_run.is_drainable == is_drainable
         assert ["would stall" in pod.reason for pod in dry_run.pods] == [not is_drainable] * 2
+
+    run_scenario(scenario)
+
+
+def test_dry_run_names_a_failing_job_and_a_pinned_template() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        pod = {
+            "nodeName": "a",
+            "restartPolicy": "Never",
+            "containers": [{"name": "c", "image": "c"}],
+        }
+        spec = {"backoffLimit": 0, "template": {"spec": pod}}
+        await harness.api.create(*fixtures.manifest(JOBS, "run", spec, "default"))
+        async with asyncio.timeout(60):
+            while not await harness.ready_pods():
+                await harness.env.clock.sleep(1)
+
+        dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
+
+        failure, pinned = dry_run.notes
+        assert "fails Job default/run" in failure
+        assert "binds every replacement pod to node a" in pinned
 
     run_scenario(scenario)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
@@ -18,7 +19,8 @@ import msgspec
 
 from unmoor.analysis.explain import outage
 from unmoor.app.errors import Failure
-from unmoor.model.core.meta import JSON
+from unmoor.engine.pods.replacement import OWNER_KINDS, describe_pinned_node
+from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
@@ -28,6 +30,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption import pdb_deadlock
+from unmoor.policy.disruption.job_failure import describe_job_failure
 from unmoor.policy.termination import drain, drain_warnings
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
@@ -96,8 +99,27 @@ async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
         is_cordoned=node.is_cordoned,
         pods=(*predictions, *unreadable),
         notes=outage.get_drain_notes(node)
-        + _describe_limiting_pdbs(view, view.pods_on(name), moment),
+        + _describe_limiting_pdbs(view, view.pods_on(name), moment)
+        + await _describe_lost_pods(api, evicted),
     )
+
+
+async def _describe_lost_pods(api: Api, evicted: tuple[Pod, ...]) -> tuple[str, ...]:
+    """Name the Jobs that the drain fails, and the templates that bind their pods to a node."""
+    by_owner: dict[Ref, list[Pod]] = {}
+    for pod in evicted:
+        if (owner := pod.metadata.controller) and (kind := OWNER_KINDS.get(owner.qualified_kind)):
+            by_owner.setdefault(kind.ref(owner.name, pod.namespace), []).append(pod)
+    notes = []
+    for ref, owned in by_owner.items():
+        # The drain itself needs no access to owners, so an unreadable one is skipped.
+        with suppress(ApiError):
+            query = Query(fields=f"metadata.name={ref.name},metadata.namespace={ref.namespace}")
+            owners, _ = await _list_all(api, OWNER_KINDS[ref.kind], query)
+            view = View.from_objects(*owners)
+            notes += [describe_job_failure(view, pod, len(owned)) for pod in owned]
+            notes.append(describe_pinned_node(view, owned[0]))
+    return tuple(dict.fromkeys(filter(None, notes)))
 
 
 async def get_node(api: Api, name: str) -> Node:
