@@ -10,7 +10,6 @@ Nodes are never updated in place. Replacement is blocked in three cases:
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
@@ -46,7 +45,7 @@ ROLLING_METHOD = RollingMethod(
 
 
 def propose(ctx: DisruptionContext) -> Proposal:
-    """Return a command for all empty drifted nodes, else for the one drifted longest."""
+    """Return a command for all empty drifted nodes, else for those drifted longest."""
     scan = _apply_drift_ratio_limit(
         ctx,
         _apply_feature_gate(
@@ -175,7 +174,7 @@ def _check_replacement_drifted(
     if created_at is None or ctx.moment.since_s(created_at) >= backoff_s:
         return None
     old_names = [name for node in command.spec.nodes for name in (node.name, node.machine)]
-    reason = _strip_names(command.spec.reason, old_names)
+    reason = rolling_replacement.strip_names(command.spec.reason, old_names)
     # A Disruption records the drift that it was meant to fix only as text, in spec.reason.
     if not rolling_replacement.has_cause(reason, _get_drift_signature(candidate)):
         return None
@@ -195,14 +194,7 @@ def _get_drift_signature(candidate: Candidate) -> str:
     """Return the drift reason and message without node and machine names."""
     condition = candidate.machine.condition(MACHINE_DRIFTED)
     message = "" if condition is None else f"{condition.reason}: {condition.message}"
-    return _strip_names(message, (candidate.node.name, candidate.machine.name))
-
-
-def _strip_names(text: str, object_names: Iterable[str]) -> str:
-    """Replace the names with a placeholder, so that messages about two nodes can be compared."""
-    for name in sorted(filter(None, object_names), key=len, reverse=True):
-        text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", "it", text)
-    return text
+    return rolling_replacement.strip_names(message, (candidate.node.name, candidate.machine.name))
 
 
 def _reject_without_event(

@@ -30,7 +30,7 @@ restart or a shortened TTL.
 
 
 def propose(ctx: DisruptionContext) -> Proposal:
-    """Return a command for all empty expired nodes, else for the one expired longest."""
+    """Return a command for all empty expired nodes, else for those expired longest."""
     scan = rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
     reasons = {
         candidate.node.uid: (

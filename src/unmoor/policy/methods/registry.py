@@ -62,7 +62,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
     ``validation_delay_s`` is the minimum time from cordon to validation.
 
     ``is_cost_driven`` marks a method that exists to save money, and so is subject to cooldowns.
-    ``rolling_method`` is set for a method that replaces nodes one at a time, and defines their
+    ``rolling_method`` is set for a method that replaces nodes in turn, and defines their
     order.
     """
 
@@ -78,7 +78,7 @@ class MethodSpec(msgspec.Struct, frozen=True):
 
     @property
     def is_rolling(self) -> bool:
-        """Whether the method replaces nodes one at a time, regardless of cost."""
+        """Whether the method replaces nodes in turn, regardless of cost."""
         return self.rolling_method is not None
 
 
@@ -120,10 +120,17 @@ def select_methods(only: Collection[str] = ()) -> list[MethodSpec]:
 
 
 def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
-    """Return the first command that a method proposes, with the verdicts of all that ran."""
+    """Return the first command that a method proposes, with the verdicts of all that ran.
+
+    Methods that save money wait for a running rollout, which would move their pods again.
+    """
+    running = (get_method_spec(command) for command in ctx.other_commands if not command.stall)
+    is_rolling_out = any(spec is not None and spec.is_rolling for spec in running)
     verdicts: list[Verdict] = []
     eligible: dict[Method, int] = {}
     for spec in select_methods(only):
+        if spec.is_cost_driven and is_rolling_out:
+            continue
         proposal = spec.propose(ctx)
         verdicts += proposal.verdicts
         eligible |= proposal.eligible

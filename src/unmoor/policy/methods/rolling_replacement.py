@@ -1,8 +1,9 @@
 """Rolling replacement, shared by expiration and drift.
 
-All empty nodes are deleted in one command. Otherwise one node is replaced, the one that has waited
-longest, with as many machines as its pods need, whatever they cost. A node whose pods would be
-unschedulable gets a verdict, and the next one is tried.
+All empty nodes are deleted in one command. Otherwise the node that has waited longest is replaced,
+with as many machines as its pods need, whatever they cost. A node whose pods would be unschedulable
+gets a verdict, and the next one is tried. If its pool allows concurrent commands and has a budget,
+further nodes join the command, as many as that budget allows.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
 would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way.
@@ -11,7 +12,9 @@ Turning off ``unmoor.softTaints`` disables both.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 import msgspec
 
@@ -21,7 +24,14 @@ from unmoor.model.formatting import pluralize
 from unmoor.model.karpenter.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import budget_accounting, candidates, causes, pool_limits
+from unmoor.policy.disruption import (
+    budget_accounting,
+    candidates,
+    causes,
+    concurrency,
+    pdb_deadlock,
+    pool_limits,
+)
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal, reject_unschedulable
@@ -39,6 +49,8 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
 """Reasons that block a node only briefly."""
+MAX_BATCH_NODES = 100
+"""The most non-empty nodes in one command. One failed replacement cancels all of them."""
 
 
 def find_due_nodes(
@@ -62,6 +74,13 @@ def find_due_nodes(
     return nodes
 
 
+def _find_avoided_nodes(
+    ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
+) -> set[str]:
+    is_enabled = ctx.view.settings.soft_taints
+    return {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
+
+
 def rank_outcomes(
     ctx: DisruptionContext,
     method: Method,
@@ -76,8 +95,7 @@ def rank_outcomes(
     If kube-scheduler would leave a pod Pending in an outcome, or its drain would deadlock, a
     variant with extra machines is yielded before it.
     """
-    is_enabled = ctx.view.settings.soft_taints
-    due = {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
+    due = _find_avoided_nodes(ctx, method, should_disrupt)
     alternatives = [default]
     if ctx.simulation is not None and not due.isdisjoint(default.plan.placements.values()):
         alternatives.insert(0, ctx.simulation.with_cordoned(due).simulate_removal(nodes))
@@ -167,9 +185,12 @@ def propose(
                 candidate, spec.method, chosen.reason, chosen.message, **chosen.evidence
             )
             continue
-        work = _describe_work(candidate, len(chosen.machines))
+        others = [c for c in allowed if c.node.uid not in rejections and c is not candidate]
+        batch = _select_batch(ctx, spec, scan, [candidate, *others], reasons)
+        batch, chosen = _plan_batch(ctx, spec, should_disrupt, batch) or ([candidate], chosen)
+        work = _describe_work(batch, len(chosen.machines))
         reason = format_reason(reasons[candidate.node.uid], work)
-        return build_proposal(scan.with_verdicts(rejections), [candidate], reason, chosen.plan)
+        return build_proposal(scan.with_verdicts(rejections), batch, reason, chosen.plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
 
 
@@ -184,22 +205,87 @@ def _choose_outcome(
 
     Another outcome can only get around a deadlock.
     """
-    rejection = _check_blocked(ctx, spec, candidate, default)
+    rejection = _check_blocked(ctx, spec, [candidate], default)
     if rejection is not None and HELD_NODE not in rejection.evidence:
         return rejection
     options = rank_outcomes(ctx, spec.method, should_disrupt, [candidate.node.name], default)
     others = (option for option in options if option is not default)
-    allowed = (option for option in others if not _check_blocked(ctx, spec, candidate, option))
+    allowed = (option for option in others if not _check_blocked(ctx, spec, [candidate], option))
     return next(allowed, rejection or default)
 
 
+def _select_batch(
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    scan: CandidateScan,
+    ordered: Sequence[Candidate],
+    reasons: Mapping[str, str],
+) -> Sequence[Candidate]:
+    """Return the first node, and the later ones of its pool that may be replaced with it.
+
+    They must have the same cause, since a command records only one (R54). Without a budget nothing
+    says how many nodes may be down at once, so the first node stays alone.
+    """
+    first, simulation = ordered[0], ctx.simulation
+    if simulation is None or not concurrency.allows_concurrency(ctx.view, first.provisioner):
+        return [first]
+    allowed = budget_accounting.get_allowed_disruptions(ctx, [first], lambda _: spec.budget_reason)
+
+    def get_cause(candidate: Candidate) -> tuple[str, str]:
+        own_names = (candidate.node.name, candidate.machine.name)
+        return candidate.provisioner.name, strip_names(reasons[candidate.node.uid], own_names)
+
+    cause = get_cause(first)
+    similar = (c for c in ordered if get_cause(c) == cause)
+    removable = (c for c in similar if simulation.simulate_removal([c.node.name]).is_feasible)
+    batch = [*islice(removable, min(allowed.get(first.provisioner.name, 1), MAX_BATCH_NODES))]
+    get_pdbs = ctx.candidate_cache.get_pdbs
+    batch = pdb_deadlock.filter_safe_from_returning_pods(batch, get_pdbs)
+    batch = pdb_deadlock.filter_deadlock_free(batch, get_pdbs)
+    _, selected = budget_accounting.select_within_budgets(ctx, scan, batch, spec.budget_reason)
+    return selected if selected and selected[0] is first else [first]
+
+
+def _plan_batch(
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    should_disrupt: candidates.ShouldDisrupt,
+    batch: Sequence[Candidate],
+) -> tuple[Sequence[Candidate], SchedulingOutcome] | None:
+    """Halve the batch until it can be drained without moving a pod to a node that is due too.
+
+    Return None if only one node is left.
+    """
+    assert ctx.simulation is not None, "the first node was simulated"
+    due = _find_avoided_nodes(ctx, spec.method, should_disrupt) if len(batch) > 1 else set()
+    while len(batch) > 1:
+        nodes = [candidate.node.name for candidate in batch]
+        default = ctx.simulation.simulate_removal(nodes)
+        for option in rank_outcomes(ctx, spec.method, should_disrupt, nodes, default):
+            is_final = due.isdisjoint(option.plan.placements.values())
+            if is_final and not _check_blocked(ctx, spec, batch, option):
+                return batch, option
+        batch = batch[: len(batch) // 2]
+    return None
+
+
+def strip_names(text: str, object_names: Iterable[str]) -> str:
+    """Replace the names with a placeholder, so that messages about two nodes can be compared."""
+    for name in sorted(filter(None, object_names), key=len, reverse=True):
+        text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", "it", text)
+    return text
+
+
 def _check_blocked(
-    ctx: DisruptionContext, spec: RollingMethod, candidate: Candidate, outcome: SchedulingOutcome
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    batch: Sequence[Candidate],
+    outcome: SchedulingOutcome,
 ) -> RemovalRejection | None:
-    if violation := pool_limits.check_launch_limits(ctx, [candidate], outcome.machines):
+    if violation := pool_limits.check_launch_limits(ctx, batch, outcome.machines):
         return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, violation.message, violation.evidence)
-    removal = Removal((candidate,), outcome.plan, None, None)
-    request = Drain([candidate.node.name], outcome.plan)
+    removal = Removal(tuple(batch), outcome.plan, None, None)
+    request = Drain([candidate.node.name for candidate in batch], outcome.plan)
     return check_backoff(ctx, removal, spec.method) or predict_drain(ctx, request).rejection
 
 
@@ -252,8 +338,8 @@ def get_sort_key(
     return since_s, created_s, node.name
 
 
-def _describe_work(candidate: Candidate, machines: int) -> str:
-    moved = pluralize(len(candidate.pods), "pod")
+def _describe_work(batch: Sequence[Candidate], machines: int) -> str:
+    moved = pluralize(sum(len(candidate.pods) for candidate in batch), "pod")
     if not machines:
         return f"evicting {moved} to existing nodes"
     return f"launching {pluralize(machines, 'replacement')}, then evicting {moved}"

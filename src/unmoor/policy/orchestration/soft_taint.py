@@ -33,6 +33,8 @@ HYSTERESIS = 0.1
 """Subtracted from the utilization of a node that is already tainted."""
 MAX_TAINTED_NODES = 50
 """Caps the tainted nodes, since each one costs two API writes."""
+MAX_TAINTED_NODES_CONCURRENT = 500
+"""The cap for pools with concurrent commands, which evict many more pods at once."""
 MAX_TAINTED_RATIO = 0.25
 """The largest fraction of consolidation candidates that is tainted. Tainting all would have no
 effect.
@@ -55,7 +57,8 @@ def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tu
         ):
             if not node.is_cordoned and node.name not in disrupting:
                 selected.setdefault(node.name, node)
-    return tuple(selected.values())[:MAX_TAINTED_NODES]
+    limit = MAX_TAINTED_NODES_CONCURRENT if command.spec.is_concurrent else MAX_TAINTED_NODES
+    return tuple(selected.values())[:limit]
 
 
 def _list_rolling_nodes(
