@@ -85,8 +85,10 @@ def _with_budgets(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manif
     for ref, body in provisioners:
         budgets = rng.choice(NODE_BUDGETS)
         if not is_on or rng.randrange(3) == 0:
-            yield ref, body
-            continue
+            if not _draw_concurrency_setting(seed):
+                yield ref, body
+                continue
+            budgets = [{"nodes": "4"}]  # Only a budget lets one command replace several nodes.
         budget_annotations = {names.BUDGETS: json.dumps(budgets)}
         yield ref, {**body, "metadata": {**body["metadata"], "annotations": budget_annotations}}
 
