@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from tests.support import builders
 from tests.support.builders import condition, instance, replace_fields
 from tests.support.lifecycle.environment import FakeEnvironment
@@ -162,3 +164,23 @@ def test_every_blocker_of_a_drifted_node_is_reported() -> None:
     assert annotation_message.startswith("drift is blocked: pod shop/db-1 has the annotation")
     assert "PDB shop/held: 0 disruptions allowed" in pdb_message
     assert set(messages["m-a"]) == {annotation_message, pdb_message}
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(None, 1), (2, 2), (5, 3)])
+def test_commands_launch_together_up_to_the_limit(limit: int | None, expected: int) -> None:
+    """Node ``d`` waits in any case, since it shares a workload with ``a``."""
+    pods = {"a": "web-1", "b": "api-1", "c": "db-1", "d": "web-2"}
+    env = FakeEnvironment(
+        provisioner("default"),
+        *(obj for name in pods for obj in due_node(name, Method.DRIFT)),
+        *(pod(pod_name, name, labels={}) for name, pod_name in pods.items()),
+        instances=[instance(name) for name in pods],
+        settings=Settings(max_concurrent_commands=limit),
+    )
+    env.types = TYPES
+    env.run(*RECONCILERS, for_s=20)
+    env.restart()
+    env.run(*RECONCILERS, for_s=40)
+
+    assert [name for name in pods if not is_uncordoned(env, name)] == [*"abc"[:expected]]
+    assert len(created_bodies(env, "Machine")) == expected

@@ -1,0 +1,58 @@
+"""The invariants for concurrent commands: their number, and the capacity that they reserve."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.sim.commands import create_ready_node
+from tests.support.sim.invariant_harness import InvariantHarness
+from tests.support.sim.nomination_harness import STALENESS_S
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.runtime.middleware import ApiCall
+
+
+def start_command(harness: InvariantHarness, node: str, cpu: str = "1", **status: object) -> None:
+    """Start a command that moves the only pod of a new node to the node ``target``."""
+    create_ready_node(harness, node)
+    harness.pod(f"on-{node}", cpu, on=node)
+    nodes = [{"name": node, "uid": harness.truth.get("Node", node)["metadata"]["uid"]}]
+    spec = {"method": "drift", "nodes": nodes, "moves": {"node/target": [f"default/on-{node}"]}}
+    ref, body = DISRUPTIONS.ref(node), {"metadata": {"name": node}, "spec": spec}
+    call = ApiCall("create", ref, body=body)
+    harness.write_as("unmoor-a", call, lambda: harness.server.create(ref, body))
+    harness.server.patch(ref, {"status": {"phase": "Launching", **status}}, subresource="status")
+    harness.time_s += 10 * STALENESS_S
+
+
+@pytest.mark.parametrize(
+    ("limit", "status", "violations"),
+    [
+        (None, {}, 1),
+        (1, {}, 1),
+        (2, {}, 0),
+        (None, {"phase": "Deleting", "stalled": {"reason": "Node"}}, 0),
+    ],
+)
+def test_the_limit_counts_commands_that_are_not_stalled(
+    limit: int | None, status: dict[str, object], violations: int
+) -> None:
+    harness = InvariantHarness()
+    harness.provisioner()
+    harness.checker.tolerances.max_concurrent_commands = limit
+    start_command(harness, "a", **status)
+    start_command(harness, "b")
+
+    assert len(harness.messages_for("one-command-at-a-time")) == violations
+
+
+@pytest.mark.parametrize(
+    ("cpu", "messages"),
+    [("1", []), ("2", ["the cpu of node target is reserved for another command"])],
+)
+def test_capacity_that_is_promised_twice_is_reported(cpu: str, messages: list[str]) -> None:
+    harness = InvariantHarness()
+    harness.node("target", cpu="4")
+    start_command(harness, "a", "3")
+    start_command(harness, "b", cpu)
+
+    assert harness.messages_for("no-capacity-is-promised-twice") == messages
