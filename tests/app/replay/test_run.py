@@ -111,7 +111,8 @@ def test_forced_drain_violations(tmp_path: Path) -> None:
     spread_pod["metadata"]["annotations"] = {names.DO_NOT_EVICT: "true"}
     deleting = node("b", deletionTimestamp=CREATED_AT, annotations={names.DRAIN_DEADLINE: "10s"})
     others = (pod("web-0", "a"), pod("big-0", "b", "1800m"), pdb("web", 0))
-    report = run_replay(tmp_path, protected_node("a"), deleting, spread_pod, *others)
+    pair = (pod("api-0", "b"), pod("api-1", "b"))
+    report = run_replay(tmp_path, protected_node("a"), deleting, spread_pod, *others, *pair)
     assert violation_kinds(report) == set(report.violation_counts) - {"nakedPodLost"}
 
 
