@@ -18,6 +18,7 @@ from tests.support.app.node_group_dumps import (
     write_dump,
 )
 from tests.support.model import v1_manifests
+from unmoor.analysis.apply.direct_mode import select_first_node
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.engine.kube_scheduler.schedule_one import MAX_FULLY_SCORED_NODES
@@ -25,7 +26,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.policy.consolidation import method as consolidation_method
 from unmoor.policy.disruption.context import DisruptionContext
-from unmoor.policy.rescheduling.prediction import Drain, predict_drain
+from unmoor.policy.rescheduling.prediction import Drain, may_deadlock, predict_drain
 from unmoor.policy.verdict import Method
 
 EXPIRATION = frozenset({Method.EXPIRATION})
@@ -205,3 +206,16 @@ def test_replacement_is_launched_in_the_zone_that_lets_the_drain_finish(tmp_path
     assert trial.compare().is_equal
     assert [replacement.zone for replacement in trial.plan[0].replacements] == ["us-east-1c"]
     assert next(iter(trial.commands.values())).phase == "Succeeded"
+
+
+@pytest.mark.parametrize(("allowed", "is_possible"), [(1, True), (2, False)])
+def test_risk_is_known_from_one_node(tmp_path: Path, allowed: int, *, is_possible: bool) -> None:
+    ctx = build_context(tmp_path, node("c"), *spread_pods({"c": 2}), pdb("web", allowed))
+    assert may_deadlock(ctx.view, "c") == is_possible
+
+
+def test_direct_mode_does_not_start_with_a_node_that_deadlocks(tmp_path: Path) -> None:
+    pods = [pod(f"web-{n}", "held", affinity=pod_affinity("web")) for n in range(2)]
+    nodes = [protected_node("a", BIG), node("held"), node("x")]
+    ctx = build_context(tmp_path, *nodes, *pods, pod("x-0", "x"), pdb("web", 1))
+    assert select_first_node(ctx, [ctx.view.node("held"), ctx.view.node("x")]).name == "x"

@@ -42,6 +42,7 @@ BUGS: list[tuple[type[Interceptor], str]] = [
     (disruption_bugs.NodeBudgetIgnored, "budgets-of-nodes-hold"),
     (disruption_bugs.CooldownIgnored, "a-workload-is-moved-once"),
     (disruption_bugs.RunningCommandsIgnored, "no-capacity-is-promised-twice"),
+    (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"),
     (disruption_bugs.StallNotMarked, stalls.INVARIANT),
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT),
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"),
@@ -64,10 +65,12 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (disruption_bugs.StallNotMarked, stalls.INVARIANT): 5,
     (disruption_bugs.StalledCommandStillBlocks, stalls.INVARIANT): 5,
     (disruption_bugs.LastReplicaEvicted, "one-replica-stays-ready"): 15,
+    (disruption_bugs.ExhaustedPdbIgnored, "a-started-drain-finishes"): 23,
 }
 """The seed at which the search for a bug starts."""
 
 SHORT_HOURS: dict[type[Interceptor], float] = {
+    disruption_bugs.ExhaustedPdbIgnored: 0.05,
     planted_bugs.BatchNeverEnds: 0.2,
     disruption_bugs.StallNotMarked: 0.05,
     disruption_bugs.StalledCommandStillBlocks: 0.05,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from copy import copy
 
 import msgspec
 
@@ -38,7 +39,7 @@ def has_workload(pods: Sequence[Pod]) -> bool:
 
 
 def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
-    """Return a node whose pods fit elsewhere while the other nodes stay cordoned.
+    """Return a node whose drain can finish while the other nodes stay cordoned.
 
     A command is simulated with all its nodes removed, but direct mode drains them one at a time,
     and a pod cannot follow an affinity peer that has not moved. A drain in progress comes first.
@@ -49,9 +50,12 @@ def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
         return ordered[0]
     assert ctx.simulation is not None, "a cluster snapshot includes instance types"
     simulation = ctx.simulation.with_cordoned({node.name for node in nodes})
+    cordoned = copy(ctx)
+    cordoned.simulation = simulation
     for node in ordered:
         outcome = simulation.simulate_removal([node.name])
-        if outcome.is_feasible and not outcome.machines:
+        prediction = predict_drain(cordoned, Drain([node.name], outcome.plan))
+        if outcome.is_feasible and not outcome.machines and prediction.deadlock is None:
             return node
     raise PreconditionError(
         "its pods fit elsewhere only if its nodes are drained together, which requires a running "

@@ -31,6 +31,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import pods
 from unmoor.policy.disruption import pdb_deadlock
 from unmoor.policy.disruption.job_failure import describe_job_failure
+from unmoor.policy.rescheduling.prediction import may_deadlock
 from unmoor.policy.termination import drain, drain_warnings
 from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
@@ -100,6 +101,7 @@ async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
         pods=(*predictions, *unreadable),
         notes=outage.get_drain_notes(node)
         + _describe_limiting_pdbs(view, view.pods_on(name), moment)
+        + _describe_topology_risk(view, name)
         + await _describe_lost_pods(api, evicted),
     )
 
@@ -120,6 +122,15 @@ async def _describe_lost_pods(api: Api, evicted: tuple[Pod, ...]) -> tuple[str, 
             notes += [describe_job_failure(view, pod, len(owned)) for pod in owned]
             notes.append(describe_pinned_node(view, owned[0]))
     return tuple(dict.fromkeys(filter(None, notes)))
+
+
+def _describe_topology_risk(view: View, name: str) -> tuple[str, ...]:
+    note = (
+        "pods with topology spread or pod affinity may stay Pending while this node exists, and "
+        "their PDB would then stop the drain; a dry run cannot tell, so run "
+        f"`unmoor plan --delete node/{name}`"
+    )
+    return (note,) if may_deadlock(view, name) else ()
 
 
 async def get_node(api: Api, name: str) -> Node:

@@ -13,6 +13,7 @@ from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.kinds import NODES
+from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
@@ -21,7 +22,14 @@ from unmoor.policy.rescheduling.drain_simulation import Drain, DrainSimulation
 from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
 from unmoor.policy.verdict import Reason
 
-__all__ = ["HELD_NODE", "MAX_ORDER_SEARCH_NODES", "Drain", "DrainPrediction", "predict_drain"]
+__all__ = [
+    "HELD_NODE",
+    "MAX_ORDER_SEARCH_NODES",
+    "Drain",
+    "DrainPrediction",
+    "may_deadlock",
+    "predict_drain",
+]
 
 MAX_REQUIRED_SCORES = 30_000
 """Caps moved pods times nodes for a command of several nodes whose every move must be simulated."""
@@ -33,6 +41,11 @@ HELD_NODE = "heldNode"
 
 def predict_drain(ctx: DisruptionContext, request: Drain) -> DrainPrediction:
     return DrainPrediction(ctx, request)
+
+
+def may_deadlock(view: View, node_name: str) -> bool:
+    """Return whether the node's pods and their PDBs alone leave a topology deadlock possible."""
+    return bool(deadlock_check.select_pods_at_risk(view, [node_name]))
 
 
 class DrainPrediction:

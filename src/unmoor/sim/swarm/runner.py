@@ -31,7 +31,7 @@ from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm import interruptions, stalls
+from unmoor.sim.swarm import interruptions, spread, stalls
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
@@ -158,6 +158,7 @@ class SwarmRun:
             )
             for replica in self._chaos.replicas:
                 replica.process.interruptions = self._interruptions
+        self._has_checked_spread = False
         self._stalls: stalls.StallInjector | None = None
         if self._may_stall and stalls.has_stalls(scenario.seed):
             self._stalls = stalls.StallInjector(self._user, self._checker, scenario.seed)
@@ -206,6 +207,7 @@ class SwarmRun:
         counts = self._interruptions.counts.items() if self._interruptions else ()
         return {
             **self._chaos.fault_counts(),
+            **({spread.COVERAGE_POINT: 1} if self._has_checked_spread else {}),
             **{f"interruptions {key}": count for key, count in counts if count},
             **{
                 f"stalls {key}": n
@@ -263,6 +265,10 @@ class SwarmRun:
             await self._until_quiet()
         if self._stalls is not None and self._is_quiet() and not self._checker.violations:
             await self._stalls.check_stalled_drain(self._scenario.settings)
+            await self._until_quiet()
+        has_spread = self._may_stall and spread.has_spread(self._scenario.seed)
+        if has_spread and self._is_quiet() and not self._checker.violations:
+            self._has_checked_spread = await spread.SpreadCheck(self._user, self._checker).run()
             await self._until_quiet()
         for invariant, message, ref in self._liveness_gaps():
             self._checker.report(invariant, message, ref)
