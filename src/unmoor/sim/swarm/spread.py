@@ -25,6 +25,8 @@ COVERAGE_POINT = "spread checked"
 NAME = "spread"
 """The name of the Provisioner, its taint, the workload and the PDB."""
 ZONES = ("us-east-1a", "us-east-1b", "us-east-1c")
+LIMITS = {"resources": {"cpu": "1000"}}
+"""Never reached. Other checks take a Provisioner without limits to have room for every pod."""
 WATCH_S = 1200.0
 """How long the drains are watched, and the workload may take to start."""
 STUCK_S = 600.0
@@ -60,7 +62,7 @@ class SpreadCheck:
             topologySpreadConstraints=[self._draw_constraint()],
         )
         await user.apply(
-            fixtures.provisioner(NAME, taints=[taint], requirements=_in_zones(3)),
+            fixtures.provisioner(NAME, taints=[taint], requirements=_in_zones(3), limits=LIMITS),
             fixtures.workload(kinds.DEPLOYMENTS, NAME, APPS_NAMESPACE, pod, replicas=replicas),
             fixtures.pdb(NAME, APPS_NAMESPACE, NAME, maxUnavailable=rng.choice((1, 1, 2))),
         )
