@@ -25,7 +25,8 @@ from unmoor.lifecycle.effects import Effect
 from unmoor.model.config.settings import SETTINGS, STARTUP_KEYS, Setting
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import definitions, validation_rules
-from unmoor.model.kinds import KINDS
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.kinds import KINDS, served_as
 from unmoor.runtime.operator import WATCHED_KINDS
 from unmoor.sim.apiserver.passive_kinds import PASSIVE_KINDS
 
@@ -178,10 +179,11 @@ def list_patch_constructors(body: list[ast.stmt]) -> Iterator[tuple[str, ...]]:
 
 def kinds_lines() -> Iterator[str]:
     """Every kind that unmoor or its simulator reads or writes. The controller lists and watches the
-    *watched* kinds; the others are read on demand, or only by the simulator. A simulated cluster
-    (`unmoor sim up`, `unmoor demo`) serves them all, and one of its components uses each.
+    *watched* kinds, Karpenter's in one API version; the others are read on demand, or only by the
+    simulator. A simulated cluster (`unmoor sim up`, `unmoor demo`) serves them all, likewise in one
+    version, and one of its components uses each.
     """
-    watched = {resource.kind for resource in WATCHED_KINDS}
+    watched = {served_as(r.kind, api).kind for r in WATCHED_KINDS for api in KarpenterApi}
     yield from table(
         ("kind", "API", "plural", "scope", "watched", "struct"),
         (

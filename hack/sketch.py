@@ -184,7 +184,7 @@ def _node_pool(name: str, pool: Pool) -> tuple[JSON, dict[str, str]]:
     """Return the NodePool and the annotations of its NodeClaims."""
     spec = _launch_spec(pool) | {"nodeClassRef": NODE_CLASS, "expireAfter": "720h"}
     template = {"metadata": {"labels": {POOL: name}}, "spec": spec}
-    return make_object(karpenter_v1.NODE_POOLS, name, {"template": template} | pool.spec), {}
+    return make_object(kinds.NODE_POOLS, name, {"template": template} | pool.spec), {}
 
 
 def _provisioner(name: str, pool: Pool, template: JSON) -> tuple[JSON, dict[str, str]]:
@@ -230,7 +230,7 @@ def _claim(node: Node, body: JSON, pool: JSON, annotations: dict[str, str]) -> J
     meta, created_at = body["metadata"], ago(days=node.days)
     status = {key: body["status"][key] for key in ("capacity", "allocatable")}
     status |= {"nodeName": meta["name"], "providerID": body["spec"]["providerID"]}
-    is_v1 = pool["kind"] == karpenter_v1.NODE_POOLS.kind
+    is_v1 = pool["kind"] == kinds.NODE_POOLS.kind
     stages = (
         "Machine" * (not is_v1) + stage for stage in ("Launched", "Registered", "Initialized")
     )
@@ -245,7 +245,7 @@ def _claim(node: Node, body: JSON, pool: JSON, annotations: dict[str, str]) -> J
         status["conditions"] += _true_conditions(emptied, "MachineEmpty") if emptied else []
     node_only_labels = {names.HOSTNAME, names.REGISTERED, names.INITIALIZED}
     claim = make_object(
-        karpenter_v1.NODE_CLAIMS if is_v1 else kinds.MACHINES,
+        kinds.NODE_CLAIMS if is_v1 else kinds.MACHINES,
         machine_name(node.pool, meta["name"]),
         spec,
         creationTimestamp=created_at,

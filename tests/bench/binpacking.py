@@ -24,8 +24,8 @@ from unmoor.kube.interning import ObjectInterner
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import PODS, PROVISIONERS
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import PODS, PROVISIONERS, to_core
 from unmoor.model.state.snapshot import View
 from unmoor.sim.clusters import karpenter_benchmark
 
@@ -115,8 +115,8 @@ def build_pods(mix: str, count: int) -> list[Pod]:
 def measure(mix: str, count: int, total: int) -> dict[str, Any]:
     """Warm up, then time scheduling. Small batches repeat up to ``total`` pods."""
     _, body = karpenter_benchmark.provisioner()
-    provisioner = msgspec.convert(body, PROVISIONERS.type, strict=False)
-    assert isinstance(provisioner, Provisioner)
+    provisioner = to_core(msgspec.convert(body, PROVISIONERS.type, strict=False))
+    assert isinstance(provisioner, NodePool)
     types = backlog_types() if mix == "backlog" else karpenter_benchmark.instance_types()
     pods = build_pods(mix, count)
     state = build_cluster_state(View.from_objects(provisioner, *pods), types)

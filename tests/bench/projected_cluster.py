@@ -136,7 +136,7 @@ class ProjectedCluster:
                 labels=labels,
                 allocatable=quantities,
                 capacity=quantities,
-                taints=tuple(provisioner.spec.taints),
+                taints=tuple(provisioner.spec.template.spec.taints),
             ),
         )
         node_machine = builders.machine(

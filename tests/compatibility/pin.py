@@ -16,6 +16,7 @@ from click.testing import CliRunner
 
 import unmoor
 from tests.compatibility import interfaces, outputs, record
+from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.app.cli import main as cli
@@ -62,7 +63,7 @@ POOL = "karpenter.sh/provisioner-name"
 def snapshot(env):
     """Return the cluster as a List with one object on each line."""
     lines = []
-    for kind, resource in KINDS.items():
+    for kind, resource in V1ALPHA5_KINDS.items():
         for item in env.server.list(resource, Query()).items if kind != "Event" else ():
             metadata = {k: v for k, v in item["metadata"].items() if k != "managedFields"}
             body = item | {"apiVersion": resource.api_version, "kind": kind, "metadata": metadata}

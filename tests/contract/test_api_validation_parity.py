@@ -11,8 +11,8 @@ from tests.support.contract.api_backends import ApiEnv
 from tests.support.contract.validation_cases import Case
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import definitions
-from unmoor.model.karpenter import node_template, provisioner
-from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, Resource
+from unmoor.model.karpenter import node_pool, node_template
+from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, Resource, to_core
 from unmoor.model.validation import FieldError
 from unmoor.runtime.ports import ApiError
 
@@ -34,7 +34,7 @@ class ValidatedKind(msgspec.Struct, frozen=True):
     def local_errors(self, parts: JSON) -> tuple[FieldError, ...]:
         """Return the errors from unmoor's own validation."""
         body = {"metadata": {"name": "a"}, "spec": self.spec(parts)}
-        return self.validate(msgspec.convert(body, self.resource.type))
+        return self.validate(to_core(msgspec.convert(body, self.resource.type)))
 
 
 VALIDATED_KINDS = [
@@ -43,7 +43,7 @@ VALIDATED_KINDS = [
         validation_cases.PROVISIONER,
         [*validation_cases.VALID_PROVISIONERS, *validation_cases.T370_VALID],
         [*validation_cases.INVALID_PROVISIONERS, *validation_cases.T370_INVALID],
-        provisioner.validate,
+        node_pool.validate,
         definitions.provisioner_crd(),
     ),
     ValidatedKind(

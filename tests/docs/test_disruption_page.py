@@ -25,7 +25,9 @@ from tests.tidy import tree
 from unmoor.lifecycle.disruption import record
 from unmoor.model import names
 from unmoor.model.config import settings
-from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.karpenter.node_pool import validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pause
 from unmoor.policy.disruption import budgets
@@ -38,7 +40,7 @@ BLOCKS = FENCE.findall(TEXT)
 BODIES = [body for kind, block in BLOCKS if kind == "yaml" for body in yaml.safe_load_all(block)]
 EXAMPLES = [block for kind, block in BLOCKS if kind == "text"]
 PROVISIONERS = {
-    body["metadata"]["name"]: msgspec.convert(body, Provisioner)
+    body["metadata"]["name"]: read_pool(msgspec.convert(body, Provisioner))
     for body in BODIES
     if body["kind"] == "Provisioner"
 }
@@ -65,7 +67,7 @@ def propose_for(example: str) -> Proposal:
     objects = tuple(parse_objects(example))
     for keyword, method in DUE.items():
         if f" {keyword}:" in example:
-            ttl_s = PROVISIONERS["general"].spec.ttl_seconds_until_expired
+            ttl_s = PROVISIONERS["general"].expire_after_s
             owner = consolidating_pool(consolidation=None, ttlSecondsUntilExpired=ttl_s)
             return PROPOSE[method](make_context(owner, *objects))
     return consolidate(*objects)

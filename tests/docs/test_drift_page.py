@@ -13,7 +13,9 @@ from tests.tidy import tree
 from unmoor.model.config import settings
 from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER, DriftReason
 from unmoor.model.karpenter.hash import DIGITS, MAX_SHOWN_CHARS
-from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.karpenter.node_pool import validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.policy.disruption import budgets
 
 TEXT = (tree.ROOT / "docs/drift.md").read_text()
@@ -98,7 +100,7 @@ def test_example_settings_are_valid() -> None:
     ],
 )
 def test_example_budget_allows_drift_in_working_hours(timestamp: str, expected: int) -> None:
-    by_day = msgspec.convert(BODIES["by-day"], Provisioner)
+    by_day = read_pool(msgspec.convert(BODIES["by-day"], Provisioner))
     moment = datetime.fromisoformat(timestamp).replace(tzinfo=UTC)
     parsed, errors = budgets.parse_budgets(by_day)
 

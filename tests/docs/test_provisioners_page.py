@@ -7,6 +7,7 @@ import msgspec
 import pytest
 import yaml
 
+from tests.support.builders import replace_fields
 from tests.support.docs.docs import FENCE
 from tests.support.engine.objects import make_view
 from tests.support.lifecycle.pending_pods import (
@@ -24,8 +25,10 @@ from unmoor.engine.cluster_state import ClusterState
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.lifecycle.status.provisioner import desired_status
 from unmoor.model import names
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import Provisioner, node_requirements, validate
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool, node_requirements, validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.requirement import OPERATORS, Requirement
 from unmoor.policy.provisioning.resource_usage import compute_usage
@@ -46,8 +49,8 @@ TEXT_BLOCKS = [block.strip() for language, block in BLOCKS if language == "text"
 TOLERATES = [{"key": "dedicated", "operator": "Exists"}]
 
 
-def load_example(name: str) -> Provisioner:
-    return msgspec.convert(BODIES[name], Provisioner)
+def load_example(name: str) -> NodePool:
+    return read_pool(msgspec.convert(BODIES[name], Provisioner))
 
 
 def create(name: str) -> None:
@@ -98,9 +101,8 @@ def test_default_requirements_match_page() -> None:
     ],
 )
 def test_type_requirement_disables_type_defaults(key: str) -> None:
-    spec = msgspec.structs.replace(load_example("general").spec, labels={key: "5"})
+    defaults = replace_fields(load_example("general"), spec__labels={key: "5"}).defaulted_keys
 
-    defaults = msgspec.structs.replace(load_example("general"), spec=spec).defaulted_keys
     assert defaults == {names.OS, names.ARCH, names.CAPACITY_TYPE}
 
 
@@ -159,7 +161,7 @@ def test_labels_are_requirements() -> None:
     )
 
 
-def capped_state(*machines: Machine) -> ClusterState:
+def capped_state(*machines: NodeClaim) -> ClusterState:
     return build_cluster_state(make_view(load_example("capped"), *machines), ec2_types())
 
 

@@ -320,4 +320,4 @@ def test_final_states_without_failures() -> None:
 
     launched, _ = run(launching)
     assert len(launched["instances"]) == 1
-    assert ("MachineInitialized", "True") in launched["machines"][0][2]
+    assert ("Initialized", "True") in launched["machines"][0][2]

@@ -10,7 +10,7 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import GARBAGE_COLLECTION, MACHINE, TERMINATION
 from unmoor.lifecycle.effects import Observe
 from unmoor.model import names
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 
 
@@ -31,7 +31,7 @@ def test_instance_list_honours_retry_after() -> None:
 
 
 def test_gc_instance_read_honours_retry_after() -> None:
-    env = FakeEnvironment(machine(conditions=(condition(MACHINE_LAUNCHED),)))
+    env = FakeEnvironment(machine(conditions=(condition(CLAIM_LAUNCHED),)))
     env.view._observations[QueryKind.INSTANCE]["sim:///a"] = throttled(env)
     env.run(GARBAGE_COLLECTION, for_s=44)
     assert {effect.kind for effect in env.effects_by_type(Observe)} == {QueryKind.INSTANCES}

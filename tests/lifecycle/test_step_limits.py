@@ -15,13 +15,13 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY, MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_LAUNCHED, LIFECYCLE_CONDITIONS
 from unmoor.model.kinds import NODES
 from unmoor.model.state.observations import QueryKind
 
 MANY = 5_001
 MAX_STEPS = 40
-LAUNCHED = (condition(MACHINE_LAUNCHED),)
+LAUNCHED = (condition(CLAIM_LAUNCHED),)
 
 
 def reconcile_until_idle(env: FakeEnvironment, reconciler: FakeReconciler, key: str = "all") -> int:
@@ -84,7 +84,7 @@ def test_orphaned_disruption_annotations_are_removed_in_batches(
 @pytest.mark.slow
 def test_handwritten_command_may_include_every_node() -> None:
     node_names = [f"n-{number:04}" for number in range(MANY)]
-    empty = (*(condition(kind) for kind in LIFECYCLE_CONDITIONS), condition(MACHINE_EMPTY))
+    empty = (*(condition(kind) for kind in LIFECYCLE_CONDITIONS), condition(CLAIM_EMPTY))
     handwritten = disruption("all", nodes=tuple(node_names))
     env = FakeEnvironment(
         provisioner(ttl_after_empty_s=30), handwritten, *(node(name) for name in node_names)
@@ -124,7 +124,7 @@ def test_drain_handles_5001_pods_on_one_node(deadline_s: float | None) -> None:
 
 def test_every_blocked_node_eventually_gets_an_event() -> None:
     node_names = [f"n-{number:04}" for number in range(350)]
-    empty = (*(condition(kind) for kind in LIFECYCLE_CONDITIONS), condition(MACHINE_EMPTY))
+    empty = (*(condition(kind) for kind in LIFECYCLE_CONDITIONS), condition(CLAIM_EMPTY))
     env = FakeEnvironment(provisioner(ttl_after_empty_s=30))
     for name in node_names:
         env.put(node(name, annotations={names.DO_NOT_DISRUPT: "true"}))

@@ -19,11 +19,11 @@ from tests.support.lifecycle.reconcilers import (
 from tests.support.lifecycle.workload_recovery import recovering_env
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model.core.meta import Object
-from unmoor.model.karpenter.machine import MACHINE_REGISTERED
+from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.verdict import Reason, Verdict
 
-NEVER_JOINED = (builders.condition(MACHINE_REGISTERED, "False"),)
+NEVER_JOINED = (builders.condition(CLAIM_REGISTERED, "False"),)
 
 
 def collect_verdicts(

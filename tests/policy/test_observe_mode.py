@@ -11,7 +11,7 @@ from tests.support.policy.priced_cluster import SMALL, consolidating_pool, make_
 from unmoor.model.config import settings
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.karpenter.machine import MACHINE_EMPTY, MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_LAUNCHED
 from unmoor.model.kinds import MACHINES
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -68,15 +68,15 @@ def test_only_unfinished_observed_commands_are_active() -> None:
 
 
 def test_only_method_conditions_are_overlaid() -> None:
-    real = machine("m-a", conditions=(condition(MACHINE_LAUNCHED),))
-    computed = (condition(MACHINE_EMPTY), condition(MACHINE_LAUNCHED, status="False"))
+    real = machine("m-a", conditions=(condition(CLAIM_LAUNCHED),))
+    computed = (condition(CLAIM_EMPTY), condition(CLAIM_LAUNCHED, status="False"))
     observations = {(QueryKind.ASSUMED_CONDITIONS, real.uid): Observation(moment(), computed)}
     observer = View.from_objects(real, identity=OBSERVER, observations=observations)
     acting = View.from_objects(real, identity=IDENTITY, observations=observations)
 
     overlaid = observe_mode.with_observed_conditions(observer, real)
-    assert overlaid.has(MACHINE_EMPTY)
-    assert overlaid.has(MACHINE_LAUNCHED)
+    assert overlaid.has(CLAIM_EMPTY)
+    assert overlaid.has(CLAIM_LAUNCHED)
     assert observe_mode.with_observed_conditions(acting, real) is real
     assert observer.all(MACHINES)["", "m-a"] is real
 

@@ -7,7 +7,7 @@ import pytest
 from tests.support.builders import IDENTITY, machine, node
 from unmoor.model import names
 from unmoor.model.core.meta import Object, ObjectMeta
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy import ownership
 
@@ -85,7 +85,7 @@ NO_CLOUD = OperatorIdentity(cluster=IDENTITY.cluster)
     ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_unmanaged_machine_message(
-    subject: Machine, identity: OperatorIdentity, expected: str
+    subject: NodeClaim, identity: OperatorIdentity, expected: str
 ) -> None:
     assert not ownership.is_managed_machine(subject, identity)
     assert expected in ownership.explain_unmanaged_machine(subject, identity)
@@ -122,9 +122,9 @@ def test_foreign_cloud_is_reported() -> None:
     assert "its instance state is unknown" in ownership.explain_unmanaged_node(view, stored)
 
 
-def _machines_managed_by(cluster: str, *machine_names: str) -> list[Machine]:
+def _machines_managed_by(cluster: str, *machine_names: str) -> list[NodeClaim]:
     return [
-        Machine(metadata=ObjectMeta(name=name, annotations={names.MANAGED_BY: cluster}))
+        NodeClaim(metadata=ObjectMeta(name=name, annotations={names.MANAGED_BY: cluster}))
         for name in machine_names
     ]
 
@@ -151,7 +151,7 @@ def _machines_managed_by(cluster: str, *machine_names: str) -> list[Machine]:
     ],
 )
 def test_warns_when_machines_name_only_other_clusters(
-    machines: list[Machine], expected: str
+    machines: list[NodeClaim], expected: str
 ) -> None:
     message = ownership.check_cluster_name(View.from_objects(*machines, identity=IDENTITY))
 

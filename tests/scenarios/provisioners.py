@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref, find_condition
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 
 
 async def provisioner_status_tracks_resources(cluster: ScenarioCluster) -> None:
@@ -67,7 +67,7 @@ def _ref(name: str) -> Ref:
     return kinds.PROVISIONERS.ref(name)
 
 
-async def _get_provisioner(cluster: ScenarioCluster, name: str) -> Provisioner:
+async def _get_provisioner(cluster: ScenarioCluster, name: str) -> NodePool:
     (provisioner,) = [
         candidate
         for candidate in await cluster.list_objects(kinds.PROVISIONERS)

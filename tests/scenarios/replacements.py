@@ -11,7 +11,7 @@ from tests.support.scenarios.disruption import enable_consolidation, list_machin
 from unmoor.model import kinds, names
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.runtime.ports import ApiError
 
 SMALL, LARGE = "m6i.large", "m6i.4xlarge"
@@ -134,7 +134,7 @@ async def _wait_for_command(cluster: ScenarioCluster, machine: str) -> Disruptio
     return min(commands, key=lambda command: len(command.name))
 
 
-async def _launched_replacements(cluster: ScenarioCluster, pool: str) -> list[Machine]:
+async def _launched_replacements(cluster: ScenarioCluster, pool: str) -> list[NodeClaim]:
     replacements = [
         machine for machine in await list_machines(cluster, pool) if machine.replacement_for
     ]

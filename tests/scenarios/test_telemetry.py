@@ -317,7 +317,7 @@ async def _anomalies(cluster: ScenarioCluster) -> None:
     async def is_empty() -> bool:
         machine = await cluster.machine("odd-1")
         return machine is not None and any(
-            condition.type == "MachineEmpty" for condition in machine.status.conditions
+            condition.type == "Empty" for condition in machine.status.conditions
         )
 
     await cluster.eventually("the Machine is marked empty", is_empty)

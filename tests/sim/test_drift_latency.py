@@ -13,7 +13,7 @@ from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.config.settings import Settings
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_template import AMI, SecurityGroup, Subnet
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.environment import ControllerProcess, Environment
@@ -70,9 +70,9 @@ async def running_nodes():
 async def drift_reasons(cluster):
     machines = await cluster.list_objects(kinds.MACHINES)
     return [
-        machine.condition(MACHINE_DRIFTED).reason
+        machine.condition(CLAIM_DRIFTED).reason
         for machine in machines
-        if machine.has(MACHINE_DRIFTED)
+        if machine.has(CLAIM_DRIFTED)
     ]
 
 

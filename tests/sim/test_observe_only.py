@@ -9,7 +9,7 @@ from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.runtime.middleware import ApiCall
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS
@@ -92,9 +92,7 @@ def test_an_observer_writes_to_no_node_pod_or_machine() -> None:
             machines = await cluster.list_objects(kinds.MACHINES)
 
             assert all(command.spec.is_observed for command in commands)
-            assert not any(
-                machine.has(MACHINE_EMPTY) or machine.is_deleting for machine in machines
-            )
+            assert not any(machine.has(CLAIM_EMPTY) or machine.is_deleting for machine in machines)
             assert sorted(machine.name for machine in machines) == ["dear-1", "idle-1"]
             assert {kind for _, kind in observer.calls} == WRITABLE_KINDS
             # One create and one phase patch per command; everything else is in events.

@@ -16,7 +16,7 @@ from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.config.settings import CONFIG_MAP_NAME
 from unmoor.model.karpenter.hash import provisioner_hash, template_hash
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED
 from unmoor.sim.environment import SimDelays
 from unmoor.sim.node.kubelet import KubeletDelays
 
@@ -185,7 +185,7 @@ async def test_a_changed_selector_replaces_the_node_once_its_pod_may_be_evicted(
         [pod] = await start_with_template(cluster, annotations={names.DO_NOT_EVICT: "true"})
         await select_new(cluster, selector)
 
-        await expect_replaced_once_unprotected(cluster, pod, MACHINE_DRIFTED)
+        await expect_replaced_once_unprotected(cluster, pod, CLAIM_DRIFTED)
 
 
 @in_virtual_time
@@ -230,7 +230,7 @@ async def test_t444_an_expired_node_is_replaced_once_its_pod_may_be_evicted():
         await cluster.create_pool(POOL, **pool_spec(), ttlSecondsUntilExpired=30)
         [pod] = await deploy(cluster, 1, annotations={names.DO_NOT_EVICT: "true"})
 
-        await expect_replaced_once_unprotected(cluster, pod, MACHINE_EXPIRED)
+        await expect_replaced_once_unprotected(cluster, pod, CLAIM_EXPIRED)
 
 
 @in_virtual_time
@@ -254,7 +254,7 @@ async def test_t448_empty_node_is_deleted_when_its_ttl_is_set_to_zero():
     async with virtual_cluster.scenario_cluster() as cluster:
         await cluster.create_pool(POOL, ttlSecondsAfterEmpty=10**6)
         [node] = await cluster.create_nodes(POOL, "empty")
-        await wait_for_machines(cluster, lambda machines: machines[0].has(MACHINE_EMPTY))
+        await wait_for_machines(cluster, lambda machines: machines[0].has(CLAIM_EMPTY))
 
         await edit_pool(cluster, ttlSecondsAfterEmpty=0)
 

@@ -12,7 +12,7 @@ from typing import Any, TypedDict, TypeVar, Unpack
 import msgspec
 
 from unmoor.model import disruption as model_disruption
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.label_selector import LabelSelector
 from unmoor.model.core.meta import Condition, ObjectMeta, OwnerReference
@@ -24,15 +24,19 @@ from unmoor.model.core.pdb import (
 )
 from unmoor.model.core.pod import Pod, PodSpec, PodStatus
 from unmoor.model.core.taint import Taint, Toleration
-from unmoor.model.karpenter.machine import (
+from unmoor.model.karpenter import v1alpha5
+from unmoor.model.karpenter.api import KarpenterApi, Origin
+from unmoor.model.karpenter.machine import TemplateRef
+from unmoor.model.karpenter.node_claim import (
     LIFECYCLE_CONDITIONS,
     READY,
-    Machine,
-    MachineResources,
-    MachineSpec,
-    MachineStatus,
-    TemplateRef,
+    NodeClaim,
+    NodeClaimRequirement,
+    NodeClaimResources,
+    NodeClaimSpec,
+    NodeClaimStatus,
 )
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.provisioner import Consolidation, Provisioner, ProvisionerSpec
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import NodeSelectorRequirement
@@ -44,6 +48,7 @@ LONG_AGO = NOW - timedelta(days=1)
 CLUSTER = "harbour"
 SCHEME = "sim"
 IDENTITY = OperatorIdentity(cluster=CLUSTER, scheme=SCHEME)
+V1ALPHA5_KINDS = kinds.for_api(KarpenterApi.V1ALPHA5)
 CAPACITY: dict[str, str | int | float] = {"cpu": "4", "memory": "8Gi", "pods": "110"}
 TOLERATES_CORDON = Toleration(key=names.UNSCHEDULABLE, operator="Exists", effect="NoSchedule")
 
@@ -230,13 +235,13 @@ class MachineFields(TypedDict, total=False):
     is_new: bool
 
 
-def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> Machine:
+def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> NodeClaim:
     """An initialized managed Machine; with ``is_new``, one that was never reconciled."""
     is_new = overrides.get("is_new", False)
     managed = {names.MANAGED_BY: CLUSTER} if overrides.get("is_ours", True) else {}
     ready_conditions = tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, READY))
     default_provider_id = f"{SCHEME}:///{name.removeprefix('m-')}"
-    return Machine(
+    return NodeClaim(
         metadata=ObjectMeta(
             name=name,
             uid=f"uid-machine-{name}",
@@ -252,13 +257,18 @@ def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> Machine:
             else overrides.get("finalizers", (names.TERMINATION_FINALIZER,)),
             owner_references=overrides.get("owners", ()),
         ),
-        spec=MachineSpec(
+        spec=NodeClaimSpec(
             taints=overrides.get("taints", ()),
             startup_taints=overrides.get("startup_taints", ()),
-            resources=MachineResources(requests=overrides.get("requests", {})),
-            requirements=overrides.get("requirements", ()),
+            resources=NodeClaimResources(requests=overrides.get("requests", {})),
+            requirements=tuple(
+                NodeClaimRequirement(r.key, r.operator, r.values)
+                for r in overrides.get("requirements", ())
+            ),
         ),
-        status=MachineStatus(
+        api=KarpenterApi.V1ALPHA5,
+        origin=Origin.PROVISIONER,
+        status=NodeClaimStatus(
             node_name="" if is_new else overrides.get("node_name", "a"),
             provider_id=overrides.get("provider_id", "" if is_new else default_provider_id),
             capacity={} if is_new else (overrides.get("capacity", CAPACITY)),
@@ -276,10 +286,10 @@ def provisioner(
     annotations: dict[str, str] | None = None,
     deleted_at: datetime | None = None,
     weight: int | None = None,
-) -> Provisioner:
+) -> NodePool:
     """A valid provisioner with no disruption method enabled."""
     consolidation = None if is_consolidated is None else Consolidation(enabled=is_consolidated)
-    return Provisioner(
+    wire = Provisioner(
         metadata=ObjectMeta(
             name=name,
             uid=f"uid-provisioner-{name}",
@@ -295,6 +305,7 @@ def provisioner(
             weight=weight,
         ),
     )
+    return v1alpha5.read_pool(wire)
 
 
 class PdbFields(TypedDict, total=False):
@@ -397,7 +408,12 @@ def instance(name: str = "a", **overrides: Unpack[InstanceFields]) -> CloudInsta
 
 
 def replace_fields(obj: T, **fields: Any) -> T:
-    """Copy an object with fields replaced; ``metadata__labels`` reaches one level down."""
+    """Copy an object with fields replaced; ``metadata__labels`` reaches one level down.
+
+    The fields of a pool are those of a Provisioner.
+    """
+    if isinstance(obj, NodePool):
+        return v1alpha5.read_pool(replace_fields(v1alpha5.write_pool(obj), **fields))
     direct: dict[str, Any] = {}
     for name, value in fields.items():
         part, separator, attribute = name.partition("__")

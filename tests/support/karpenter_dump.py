@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from unmoor.app.replay.world import Restored
 from unmoor.app.snapshot.conversion import adoption
 from unmoor.app.snapshot.loader import SnapshotOptions, from_files
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
-from unmoor.model.karpenter.provisioner import Consolidation
+from unmoor.model.karpenter.node_pool import with_consolidation
 from unmoor.sim.environment import Environment, SimDelays
 
 DUMP = Path(__file__).parents[1] / "data" / "karpenter-n100.json.gz"
@@ -21,9 +19,8 @@ TYPES = DUMP.with_name("karpenter-n100-types.json")
 def load_with_consolidation() -> ClusterSnapshot:
     """Load the dump with consolidation enabled, as it was for Karpenter right afterwards."""
     snapshot = from_files([DUMP], SnapshotOptions(prices=str(TYPES), keeps_raw=True))
-    (pool,) = snapshot.store.sorted(kinds.PROVISIONERS)
-    spec = replace(pool.spec, consolidation=Consolidation(enabled=True))
-    adoption.overwrite(snapshot.store, replace(pool, spec=spec))
+    (pool,) = snapshot.store.sorted(kinds.NODE_POOLS)
+    adoption.overwrite(snapshot.store, with_consolidation(pool))
     return snapshot
 
 

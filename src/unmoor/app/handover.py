@@ -14,7 +14,7 @@ from unmoor.kube.request import PATCH_TYPES, ApiRequest, write_params
 from unmoor.model import handover
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
-from unmoor.model.karpenter_v1 import NODE_POOLS
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.runtime.ports import ApiError
 
 MAX_ATTEMPTS = 5

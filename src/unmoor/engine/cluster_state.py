@@ -22,7 +22,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
+from unmoor.model.karpenter.api import DEFAULT_TERMS, PoolTerms
 from unmoor.model.kinds import ATTACHMENTS, KINDS, NAMESPACES, PVCS, STORAGE_CLASSES, VOLUMES
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources

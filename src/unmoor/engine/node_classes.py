@@ -13,16 +13,17 @@ from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter import node_class, user_data
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import (
     Selection,
     find_empty_selectors,
     selection_from_status,
     template_selectors,
 )
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -122,13 +123,13 @@ def reported_volume_limits(view: View, nodes: Iterable[Node]) -> dict[str, dict[
     )
 
 
-def find_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
+def find_template(view: View, provisioner: NodePool) -> AWSNodeTemplate | None:
     """Return the referenced or inline node template, None when there is neither."""
     name = _referenced_name(provisioner)
     return view.get(NODE_TEMPLATES, name) if name else node_class.inline_template(provisioner)
 
 
-def for_provisioner(view: View, provisioner: Provisioner) -> ResolvedNodeClass:
+def for_provisioner(view: View, provisioner: NodePool) -> ResolvedNodeClass:
     """Return the node class that the provisioner's next node would use."""
     template = find_template(view, provisioner)
     converted = node_class.from_provisioner(provisioner, template)
@@ -148,7 +149,7 @@ def for_provisioner(view: View, provisioner: Provisioner) -> ResolvedNodeClass:
 
 
 def for_machine(
-    view: View, machine: Machine, pool: ResolvedNodeClass | None = None
+    view: View, machine: NodeClaim, pool: ResolvedNodeClass | None = None
 ) -> ResolvedNodeClass:
     """Return a Machine's node class. ``pool`` is its Provisioner's, if already known.
 
@@ -158,7 +159,7 @@ def for_machine(
         provisioner = view.provisioner(machine.provisioner_name)
         bare = ResolvedNodeClass(NodeClass(), view.settings.aws)
         pool = bare if provisioner is None else for_provisioner(view, provisioner)
-    inherited = pool.node_class if machine.converted_from else NodeClass()
+    inherited = pool.node_class if machine.origin is not Origin.PROVISIONER else NodeClass()
     kubelet = machine.spec.kubelet or inherited.kubelet
     if kubelet == pool.node_class.kubelet:
         return pool
@@ -175,8 +176,8 @@ def resolve_for_pool(view: View, provisioner: str) -> dict[str, InstanceType]:
     return {it.name: it for it in types}
 
 
-def _referenced_name(provisioner: Provisioner) -> str:
-    ref = provisioner.spec.provider_ref
+def _referenced_name(provisioner: NodePool) -> str:
+    ref = provisioner.node_class_ref
     return ref.name if ref is not None and provisioner.is_aws else ""
 
 

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-import msgspec
+from msgspec.structs import replace
 
 from unmoor.lifecycle.effects import MetricSample, Patch, set_conditions, with_condition
 from unmoor.model.core.meta import Condition
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, READY, Machine
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.moment import Moment
 
 
@@ -26,7 +27,7 @@ def false(condition_type: str, reason: str, message: str = "") -> Condition:
 
 
 def update(
-    machine: Machine,
+    machine: NodeClaim,
     *new: Condition,
     moment: Moment,
     removed: Iterable[str] = (),
@@ -34,13 +35,16 @@ def update(
     metrics: tuple[MetricSample, ...] = (),
 ) -> tuple[Patch, ...]:
     """Return the patch that sets these conditions, or () if nothing changes."""
-    before = machine.status.conditions
-    after = merge(before, new, removed=removed, moment=moment)
-    if after == before and not status:
+    after = merge(machine, new, removed=removed, moment=moment)
+    if after == machine.status.conditions and not status:
         return ()
+    before, after = (
+        tuple(replace(c, type=machine.api.condition_type(c.type)) for c in group)
+        for group in (machine.status.conditions, after)
+    )
     cause = describe_changes(before, after) or "status changed"
     patch = set_conditions(machine, after, status, cause=cause)
-    return (msgspec.structs.replace(patch, metrics=metrics),)
+    return (replace(patch, metrics=metrics),)
 
 
 def describe_changes(before: Iterable[Condition], after: Iterable[Condition]) -> str:
@@ -62,26 +66,33 @@ def _format(condition: Condition) -> str:
 
 
 def merge(
-    before: tuple[Condition, ...],
+    machine: NodeClaim,
     new: Iterable[Condition],
     *,
     moment: Moment,
     removed: Iterable[str] = (),
 ) -> tuple[Condition, ...]:
-    removed_types = frozenset(removed)
-    after = tuple(condition for condition in before if condition.type not in removed_types)
-    changed = tuple(new)
+    """Return the claim's conditions after a change. A default reason follows its API version."""
+    removed_types, api = frozenset(removed), machine.api
+    after = tuple(
+        condition for condition in machine.status.conditions if condition.type not in removed_types
+    )
+    changed = [
+        replace(c, reason=api.condition_type(c.type)) if c.reason == c.type else c for c in new
+    ]
     for condition in changed:
         after = with_condition(after, condition, moment.wall)
     if any(condition.type in LIFECYCLE_CONDITIONS for condition in changed):
-        after = with_condition(after, _ready_condition(after), moment.wall)
+        after = with_condition(after, _ready_condition(after, api), moment.wall)
     return after
 
 
-def _ready_condition(conditions: tuple[Condition, ...]) -> Condition:
+def _ready_condition(conditions: tuple[Condition, ...], api: KarpenterApi) -> Condition:
     by_type = {cond.type: cond for cond in conditions}
     for kind in LIFECYCLE_CONDITIONS:
         cond = by_type.get(kind)
         if cond is None or not cond.is_true:
-            return false(READY, cond.reason if cond else "Unknown", f"{kind} is not True")
+            return false(
+                READY, cond.reason if cond else "Unknown", f"{api.condition_type(kind)} is not True"
+            )
     return true(READY)

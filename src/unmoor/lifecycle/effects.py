@@ -21,6 +21,7 @@ from unmoor.model.cloudprovider.interruption import Interruption
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.core.meta import Condition, Key, Object, OwnerReference, Ref
 from unmoor.model.core.node import Node
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import KINDS, object_ref
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy.verdict import Verdict
@@ -339,7 +340,10 @@ def set_conditions(
     *,
     cause: str,
 ) -> Patch:
-    new_status = {**(status or {}), "conditions": [msgspec.to_builtins(c) for c in conditions]}
+    # The schema of v1 requires a message, even an empty one.
+    required = {"message": ""} if getattr(obj, "api", None) is KarpenterApi.V1 else {}
+    written = [required | msgspec.to_builtins(condition) for condition in conditions]
+    new_status = {**(status or {}), "conditions": written}
     return patch_if_unchanged(obj, {"status": new_status}, subresource="status", cause=cause)
 
 

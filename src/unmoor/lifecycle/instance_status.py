@@ -16,7 +16,7 @@ from typing import Any
 from unmoor.lifecycle.effects import Observe
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
@@ -28,7 +28,7 @@ _TRANSIENT = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS, Prob
 
 
 def proves_absence(
-    view: View, observation: Observation[Any], provider_id: str, machine: Machine | None = None
+    view: View, observation: Observation[Any], provider_id: str, machine: NodeClaim | None = None
 ) -> bool:
     """Check that the result is not-found and the instance is too old to be merely invisible.
 
@@ -43,7 +43,7 @@ def proves_absence(
     return not any(_is_in_window(view, observation, timestamp) for timestamp in created)
 
 
-def predates_visibility(view: View, observation: Observation[Any], machine: Machine) -> bool:
+def predates_visibility(view: View, observation: Observation[Any], machine: NodeClaim) -> bool:
     launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
     window_s = view.settings.timing.instance_visibility_timeout_s
     # If this process made the launch call, also check the monotonic clock, which cannot jump.
@@ -52,12 +52,12 @@ def predates_visibility(view: View, observation: Observation[Any], machine: Mach
     return _is_in_window(view, observation, _latest_launch_time(machine))
 
 
-def _latest_launch_time(machine: Machine) -> datetime | None:
+def _latest_launch_time(machine: NodeClaim) -> datetime | None:
     """Return a time by which the Machine's instance had been launched, if it has one."""
     if machine.linked_to:
         return machine.metadata.creation_timestamp
     if machine.provider_id:
-        return machine.since(MACHINE_LAUNCHED) or machine.metadata.creation_timestamp
+        return machine.since(CLAIM_LAUNCHED) or machine.metadata.creation_timestamp
     return machine.metadata.deletion_timestamp  # a deleted Machine is never launched
 
 
@@ -68,7 +68,7 @@ def _is_in_window(view: View, obs: Observation[Any], launched_at: datetime | Non
     return obs.at.since_s(launched_at) - lag_s < view.settings.timing.instance_visibility_timeout_s
 
 
-def is_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
+def is_gone(view: View, provider_id: str, machine: NodeClaim | None = None) -> bool:
     """Check that the instance is terminated or does not exist. IDs are never reused."""
     latest = _latest_observation(view, provider_id, machine)
     if latest is None or latest.is_not_found:
@@ -92,7 +92,7 @@ def is_termination_accepted(view: View, provider_id: str) -> bool:
     return bool(provider_id) and observation is not None and observation.result is True
 
 
-def is_terminating_or_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
+def is_terminating_or_gone(view: View, provider_id: str, machine: NodeClaim | None = None) -> bool:
     return is_gone(view, provider_id, machine) or is_termination_accepted(view, provider_id)
 
 
@@ -143,7 +143,7 @@ def termination_error_verdict(
 
 
 def _latest_observation(
-    view: View, provider_id: str, machine: Machine | None = None
+    view: View, provider_id: str, machine: NodeClaim | None = None
 ) -> Observation[Any] | None:
     if not provider_id:
         return None

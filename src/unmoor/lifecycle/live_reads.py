@@ -21,9 +21,9 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.core.meta import Object, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.discovery import template_selectors
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_template import validate
-from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS, object_ref
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import API_SERVER_QUERIES, Problem, QueryKind
 from unmoor.model.state.snapshot import View
@@ -71,11 +71,11 @@ def _selector_keys(view: View) -> dict[str, bool]:
     inline.
     """
     keys: dict[str, bool] = {}
-    for provisioner in view.sorted(PROVISIONERS) if view.identity.scheme else ():
+    for provisioner in view.sorted(NODE_POOLS) if view.identity.scheme else ():
         template = node_classes.find_template(view, provisioner)
         if template is not None and not validate(template):
             subject = template_selectors(template).subject
-            keys[subject] = keys.get(subject) or provisioner.spec.provider is not None
+            keys[subject] = keys.get(subject) or provisioner.inline_provider is not None
     return keys
 
 
@@ -99,7 +99,7 @@ def list_pods(view: View, node: Node, method: Method) -> LiveRead:
     return LiveRead(query, node, method, view.settings.timing.pod_list_ttl_s)
 
 
-def get_node(view: View, machine: Machine) -> LiveRead:
+def get_node(view: View, machine: NodeClaim) -> LiveRead:
     ref = NODES.ref(machine.node_name)
     query = Observe(
         kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="confirming that the node is gone"
@@ -114,7 +114,7 @@ def list_nodes(view: View, subject: Object) -> LiveRead:
     return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.timing.pod_list_ttl_s)
 
 
-def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
+def list_missing_node_pods(view: View, machine: NodeClaim) -> LiveRead:
     query = Observe(
         kind=QueryKind.PODS, subject=machine.node_name, cause="listing the missing node's pods"
     )

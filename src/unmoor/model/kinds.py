@@ -1,18 +1,25 @@
 """The registry of API kinds: one constant per kind, with its path and struct.
 
 Kind names are unique here, so the name alone identifies a kind everywhere else.
+
+Karpenter's kinds exist in two API versions. The view holds the v1 types only, in one table for both
+kinds; ``CONVERSIONS`` says how an older kind is read and written.
 """
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar
+from collections.abc import Callable
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import msgspec
 
 from unmoor.model import cluster, disruption
 from unmoor.model.core import node, pdb, pod, storage, workload
 from unmoor.model.core.meta import JSON, Object, Ref
-from unmoor.model.karpenter import machine, node_template, provisioner
+from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha5
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP, SIM_GROUP, UNMOOR_GROUP
 
 T = TypeVar("T")
@@ -91,6 +98,8 @@ PROVISIONERS = Resource(
     "Provisioner", "provisioners", KARPENTER_GROUP, "v1alpha5", False, provisioner.Provisioner
 )
 MACHINES = Resource("Machine", "machines", KARPENTER_GROUP, "v1alpha5", False, machine.Machine)
+NODE_POOLS = Resource("NodePool", "nodepools", KARPENTER_GROUP, "v1", False, NodePool)
+NODE_CLAIMS = Resource("NodeClaim", "nodeclaims", KARPENTER_GROUP, "v1", False, NodeClaim)
 NODE_TEMPLATES = Resource(
     "AWSNodeTemplate",
     "awsnodetemplates",
@@ -112,6 +121,59 @@ KINDS: dict[str, Resource[Any]] = {
 KIND_BY_TYPE: dict[type[Any], str] = {resource.type: kind for kind, resource in KINDS.items()}
 
 
+class Conversion(NamedTuple):
+    """A kind of v1alpha5, the kind that the view holds it as, and the functions between them.
+
+    The core type has a field ``api``, which ``read`` sets.
+    """
+
+    old: Resource[Any]
+    core: Resource[Any]
+    read: Callable[[Any], Any]
+    write: Callable[[Any], Any]
+
+
+CONVERSIONS = (
+    Conversion(PROVISIONERS, NODE_POOLS, v1alpha5.read_pool, v1alpha5.write_pool),
+    Conversion(MACHINES, NODE_CLAIMS, v1alpha5.read_claim, v1alpha5.write_claim),
+)
+_BY_OLD_TYPE = {entry.old.type: entry for entry in CONVERSIONS}
+_BY_CORE_TYPE = {entry.core.type: entry for entry in CONVERSIONS}
+_BY_KIND = {resource.kind: entry for entry in CONVERSIONS for resource in (entry.old, entry.core)}
+
+
+def stored_kind(kind: str) -> str:
+    """Return the kind under which the view holds objects of this kind."""
+    return _BY_KIND[kind].core.kind if kind in _BY_KIND else kind
+
+
+def served_as(kind: str, api: KarpenterApi) -> Resource[Any]:
+    """Return the resource that stands for this kind in a cluster of that version."""
+    if (entry := _BY_KIND.get(kind)) is None:
+        return KINDS[kind]
+    return entry.core if api is KarpenterApi.V1 else entry.old
+
+
+def for_api(api: KarpenterApi) -> dict[str, Resource[Any]]:
+    """Return the kinds of a cluster of that version, by name. Each has its own table in a view."""
+    return {kind: resource for kind, resource in KINDS.items() if served_as(kind, api) is resource}
+
+
+def to_core(obj: Any) -> Any:
+    """Return an object as the view holds it."""
+    entry = _BY_OLD_TYPE.get(type(obj))
+    return obj if entry is None else entry.read(obj)
+
+
+def to_wire(obj: Any) -> Any:
+    """Return an object of the view as its API version serves it."""
+    entry = _BY_CORE_TYPE.get(type(obj))
+    return obj if entry is None or obj.api is KarpenterApi.V1 else entry.write(obj)
+
+
 def object_ref(obj: Object) -> Ref:
-    meta = obj.metadata
-    return Ref(KIND_BY_TYPE[type(obj)], meta.name, namespace=meta.namespace, uid=meta.uid)
+    """Return a reference to an object, with the kind that its API version has."""
+    meta, kind = obj.metadata, KIND_BY_TYPE[type(obj)]
+    if type(obj) in _BY_CORE_TYPE:
+        kind = served_as(kind, obj.api).kind  # type: ignore[attr-defined]
+    return Ref(kind, meta.name, namespace=meta.namespace, uid=meta.uid)

@@ -111,31 +111,30 @@ Karpenter uses it too, so never act on the node of a Machine that unmoor does no
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
 
-# Annotations on the Provisioners and Machines that a plan converts from NodePools and node groups.
-# They hold the fields that v1alpha5 lacks (docs/input.md).
+# Annotations in which release 0.1.0 kept the fields that v1alpha5 lacks. They are only read, by
+# ``karpenter/v1alpha5.py``.
 CONVERTED_FROM = "converted.unmoor.dev/from"
-"""On a Provisioner or Machine: whether it was converted from a "NodePool" or a "NodeGroup"."""
-FROM_NODE_POOL, FROM_NODE_GROUP = "NodePool", "NodeGroup"
 NODE_LABELS = "converted.unmoor.dev/node-labels"
-"""On a Provisioner: node labels that ``spec.labels`` may not hold, as ``key=value,key=value``."""
 CONSOLIDATE_AFTER = "converted.unmoor.dev/consolidate-after"
-"""On a Provisioner: how long a node must go without a pod event before it may be consolidated."""
 LAST_POD_EVENT = "converted.unmoor.dev/last-pod-event"
-"""On a Machine: when a pod was last added to or removed from its node (RFC 3339)."""
 EXPIRE_AFTER = "converted.unmoor.dev/expire-after"
-"""On a Machine: its own lifetime, which overrides its Provisioner's; a duration, or "Never"."""
 MIN_VALUES = "converted.unmoor.dev/min-values"
-"""On a Provisioner: the ``minValues`` of its requirements, as ``key=number,key=number``."""
 MAX_NODES = "converted.unmoor.dev/max-nodes"
-"""On a Provisioner: ``limits.nodes``."""
+
 NODE_CLASS = "converted.unmoor.dev/node-class"
 """On a Provisioner: ``ImportedNodeClass`` as JSON."""
 MIN_NODES = "converted.unmoor.dev/min-nodes"
-"""On a Provisioner, and in a dump on its nodes: the minimum size of the node group."""
+"""On the nodes in a dump, or given with ``--set``: the minimum size of the node group."""
 
 # unmoor's own names.
 MANAGED_BY = "unmoor.dev/managed-by"
 """On a Machine: the name of the cluster whose unmoor manages it. Absent: unmanaged."""
+NODE_POOL_HASH = "unmoor.dev/nodepool-hash"
+NODE_CLASS_HASH = "unmoor.dev/nodeclass-hash"
+"""On v1, these replace ``PROVISIONER_HASH`` and ``NODE_TEMPLATE_HASH``.
+
+Karpenter would take unmoor's value under one of its own keys for drift.
+"""
 LAUNCH_ATTEMPT = "unmoor.dev/launch-attempt"
 """On a Machine: the number of the launch attempt, written before the cloud is called."""
 STATIC_FIELDS = "unmoor.dev/made-from"
@@ -322,6 +321,11 @@ def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
 
 def is_instance_type_label(key: str) -> bool:
     return _TYPE_LABEL.fullmatch(key) is not None
+
+
+def get_pool_name(labels: Mapping[str, str]) -> str:
+    """Return the pool of a node, claim or instance from either version's label, or ""."""
+    return labels.get(PROVISIONER_NAME) or labels.get(NODE_POOL, "")
 
 
 def get_capacity_type(labels: Mapping[str, str]) -> str:

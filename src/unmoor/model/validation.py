@@ -137,14 +137,17 @@ class ErrorList:
         elif amount >= resources.MAX_AMOUNT:
             self.add(field, value, "too large", "use a smaller quantity")
 
-    def check_labels(self, field: str, labels: Mapping[str, str]) -> None:
-        self.check_max_items(field, len(labels), MAX_LABELS)
+    def check_labels(
+        self, field: str, labels: Mapping[str, str], *, restricts_domains: bool = True
+    ) -> None:
+        if restricts_domains:
+            self.check_max_items(field, len(labels), MAX_LABELS)
         for key, value in labels.items():
             path = f"{field}[{key}]"
-            if key == names.PROVISIONER_NAME:
+            if key == names.PROVISIONER_NAME and restricts_domains:
                 self.add(path, value, "this label is set automatically", "remove it")
                 continue
-            if self.check_key(path, key):
+            if self.check_key(path, key) and restricts_domains:
                 self._check_restricted(path, key, value)
             self.check_label_value(path, value)
 
@@ -176,14 +179,15 @@ class ErrorList:
         requirements: Sequence[NodeSelectorRequirement],
         *,
         operators: tuple[str, ...] = OPERATORS,
+        restricts_domains: bool = True,
     ) -> None:
         self.check_max_items(field, len(requirements), MAX_REQUIREMENTS)
         for index, requirement in enumerate(requirements):
             path = f"{field}[{index}]"
             key = names.normalize_label(requirement.key)
-            if key == names.PROVISIONER_NAME:
+            if key == names.PROVISIONER_NAME and restricts_domains:
                 self.add(f"{path}.key", key, "this label is set automatically", "remove it")
-            elif self.check_key(f"{path}.key", key):
+            elif self.check_key(f"{path}.key", key) and restricts_domains:
                 self._check_restricted(f"{path}.key", key, key)
             self.check_enum(f"{path}.operator", requirement.operator, operators)
             for value in requirement.values:

@@ -21,9 +21,9 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.core.meta import Condition
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED, Machine
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Method
@@ -33,11 +33,11 @@ MAX_ACTIVE_OBSERVED = 200
 """The maximum number of active observed commands. Every disruption pass must simulate all of
 them.
 """
-METHOD_CONDITIONS = frozenset({MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY})
+METHOD_CONDITIONS = frozenset({CLAIM_EXPIRED, CLAIM_DRIFTED, CLAIM_EMPTY})
 """The Machine conditions that trigger disruption methods."""
 
 
-def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> str:
+def get_observe_reason(view: View, method: Method, provisioner: NodePool) -> str:
     """Return why a method only observes a provisioner's nodes, or "" if it acts."""
     if view.identity.is_observing:
         return "unmoor runs with --observe"
@@ -52,16 +52,16 @@ def is_any_observed(view: View) -> bool:
     return (
         view.identity.is_observing
         or bool(view.settings.observe)
-        or any(has_observe_annotation(p) for p in view.all(PROVISIONERS).values())
+        or any(has_observe_annotation(p) for p in view.all(NODE_POOLS).values())
     )
 
 
-def has_observe_annotation(provisioner: Provisioner) -> bool:
+def has_observe_annotation(provisioner: NodePool) -> bool:
     value = provisioner.metadata.annotations.get(names.OBSERVE, "")
     return value.strip().lower() not in {"", names.FALSE}
 
 
-def with_observed_conditions(view: View, machine: Machine) -> Machine:
+def with_observed_conditions(view: View, machine: NodeClaim) -> NodeClaim:
     """Return the machine with the conditions that would be written outside observe mode."""
     if not view.identity.is_observing:
         return machine

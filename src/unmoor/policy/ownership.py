@@ -15,8 +15,8 @@ from collections import Counter
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import MACHINES
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.state.snapshot import OperatorIdentity, View
 
 MAX_LISTED_OWNERS = 3
@@ -42,7 +42,7 @@ def has_managed_by_annotation(annotations: dict[str, str], identity: OperatorIde
     return bool(identity.cluster) and annotations.get(names.MANAGED_BY) == identity.cluster
 
 
-def is_managed_machine(machine: Machine, identity: OperatorIdentity) -> bool:
+def is_managed_machine(machine: NodeClaim, identity: OperatorIdentity) -> bool:
     """Return whether the machine is annotated for this cluster and belongs to the configured cloud.
 
     A machine without a provider ID needs only the annotation. If no cloud is configured, no machine
@@ -84,16 +84,16 @@ def explain_unmanaged_node(view: View, node: Node) -> str:
     )
 
 
-def explain_unmanaged_machine(machine: Machine, identity: OperatorIdentity) -> str:
+def explain_unmanaged_machine(machine: NodeClaim, identity: OperatorIdentity) -> str:
     if not has_managed_by_annotation(machine.metadata.annotations, identity):
-        return _explain_missing_annotation(f"machine {machine.name}", identity)
+        return _explain_missing_annotation(f"{machine.display_name}", identity)
     if not identity.scheme:
         return (
-            f"machine {machine.name} is annotated for this cluster, but no cloud is configured to "
+            f"{machine.display_name} is annotated for this cluster, but no cloud is configured to "
             "manage it; start with --cloud NAME"
         )
     return (
-        f"machine {machine.name} has providerID {machine.provider_id}, but the configured cloud is "
+        f"{machine.display_name} has providerID {machine.provider_id}, but the configured cloud is "
         f'"{identity.scheme}", so its instance state is unknown'
     )
 
@@ -104,7 +104,7 @@ def check_cluster_name(view: View) -> str:
     A cluster with no annotated Machine has not been migrated yet, which is not an error.
     """
     name = view.identity.cluster
-    owner_counts = Counter(machine.managed_by for machine in view.all(MACHINES).values())
+    owner_counts = Counter(machine.managed_by for machine in view.all(NODE_CLAIMS).values())
     owner_counts.pop("", None)
     if not name or not owner_counts or name in owner_counts:
         return ""

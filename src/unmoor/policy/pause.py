@@ -14,7 +14,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -68,7 +68,7 @@ def get_cluster_pause(view: View, moment: Moment) -> Pause | None:
     return _get_active(view.settings.paused, moment)
 
 
-def get_provisioner_pause(provisioner: Provisioner, moment: Moment) -> Pause | None:
+def get_provisioner_pause(provisioner: NodePool, moment: Moment) -> Pause | None:
     return _get_active(provisioner.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
@@ -76,7 +76,7 @@ def get_node_pause(node: Node, moment: Moment) -> Pause | None:
     return _get_active(node.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
-def explain_pause(view: View, node: Node, provisioner: Provisioner | None, moment: Moment) -> str:
+def explain_pause(view: View, node: Node, provisioner: NodePool | None, moment: Moment) -> str:
     """Describe the pause that applies to this node and how to end it, or return ""."""
     if pause := get_node_pause(node, moment):
         return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to resume'

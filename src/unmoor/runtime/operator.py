@@ -15,6 +15,7 @@ import msgspec
 from unmoor.model import kinds, names
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
@@ -67,7 +68,10 @@ WATCHED_KINDS: tuple[Resource[Any], ...] = (
     kinds.NAMESPACES,
     kinds.LEASES,
 )
-"""The kinds that the operator watches. Anything else is read on demand."""
+"""The kinds that the operator watches. Anything else is read on demand.
+
+On v1, it watches the successor of each v1alpha5 kind instead.
+"""
 
 
 OnLeadership = Callable[[bool], None]
@@ -108,6 +112,12 @@ class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
     watched: tuple[Resource[Any], ...] = WATCHED_KINDS
     settings: Settings = Settings()
     is_observing: bool = False
+    api: KarpenterApi = KarpenterApi.V1ALPHA5
+
+    @property
+    def watched_kinds(self) -> tuple[Resource[Any], ...]:
+        """The kinds in ``watched``, as the API version serves them."""
+        return tuple(kinds.served_as(resource.kind, self.api) for resource in self.watched)
 
 
 class Operator:
@@ -173,7 +183,9 @@ class Operator:
         self.store.subscribe(self._reload_settings)
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self.informer.run(self.options.watched, self._watch_queries()))
+                tasks.create_task(
+                    self.informer.run(self.options.watched_kinds, self._watch_queries())
+                )
                 await self.informer.wait_synced()
                 # Join the election only now: a replica that cannot list must not hold the Lease.
                 self._on_leadership(self.leader is None)
@@ -235,6 +247,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         settings_name=options.settings_name,
         has_fencing=ports.fencing is not None,
         has_interruptions=ports.interruptions is not None,
+        api=options.api,
     )
 
 

@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Literal, TypeAlias
 
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.core.meta import JSON, Object, Ref
-from unmoor.model.kinds import KINDS, object_ref
+from unmoor.model.kinds import KINDS, object_ref, served_as
 from unmoor.model.moment import Moment
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.cache.informer import Informer
@@ -76,7 +76,9 @@ class ControllerContext:
         """Run the informer and the controllers until cancelled."""
         kinds = sorted({kind for controller in controllers for kind in controller.kinds})
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self.informer.run([KINDS[kind] for kind in kinds]))
+            tasks.create_task(
+                self.informer.run([served_as(kind, self.store.identity.api) for kind in kinds])
+            )
             await self.informer.wait_synced()
             for controller in controllers:
                 controller.start()

@@ -17,6 +17,8 @@ from typing import Self
 import msgspec
 
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.operator import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import Api, Cloud, Fencing, Interruptions
 from unmoor.runtime.reconcile.loop import InlineExecutor
@@ -73,6 +75,7 @@ class Environment:
         self.api = DirectApi(self.server)
         self.cloud = cloud(self.api)
         self.ctx = ControllerContext(self.api, self.clock, Random(f"cast/{seed}"))
+        self.ctx.store.identity = OperatorIdentity(api=KarpenterApi(manners.karpenter_api))
         self.kubelets = HollowKubelets(self.ctx, types, delays.kubelet)
         self.machines = InstanceController(self.ctx, delays.machine)
         self.components: Sequence[SimController] = ()
@@ -137,7 +140,7 @@ class ControllerProcess:
     ) -> None:
         """``api`` and ``cloud`` default to the environment's own, without faults."""
         self._env = env
-        self._options = options
+        self._options = msgspec.structs.replace(options, api=env.ctx.store.identity.api)
         self._api = api or env.api
         self._cloud = cloud or env.cloud
         self._observers = observers

@@ -49,7 +49,7 @@ from unmoor.model.disruption import (
     NodeExclusion,
     PricedNode,
 )
-from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption import budgets
 from unmoor.policy.methods.registry import METHODS
@@ -105,7 +105,7 @@ def test_blocked_node_reports_controller_reason(reason: str) -> None:
 
 
 OWNER = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
-EMPTY = (*builders.machine().status.conditions, builders.condition(MACHINE_EMPTY, since=NOW))
+EMPTY = (*builders.machine().status.conditions, builders.condition(CLAIM_EMPTY, since=NOW))
 AGE_S = int((NOW - builders.LONG_AGO).total_seconds())
 EXPIRING_BLOCKERS: dict[str, tuple[Any, ...]] = {
     "paused": (
@@ -326,7 +326,7 @@ def test_actual_saving_counts_only_removed_nodes(price: str, real: float | None)
     assert totals.compared_predicted_per_hour == (0 if real is None else 1.9)
 
 
-def converted_pool(kind: str = names.FROM_NODE_POOL, **spec: Any) -> Any:
+def converted_pool(kind: str = "NodePool", **spec: Any) -> Any:
     annotations = {names.CONVERTED_FROM: kind, **spec.pop("annotations", {})}
     return replace_fields(consolidating_pool(**spec), metadata__annotations=annotations)
 

@@ -108,7 +108,7 @@ TAMPERED: list[tuple[str, JSON]] = [
     ("node-affinity", {"web.spec.nodeSelector": {"disk": "ssd"}}),
     ("node-affinity", {f"web.spec.affinity.nodeAffinity.{REQUIRED}": NO_ZONE_SELECTOR}),
     ("taints", {"stays.spec.taints": TAINT}),
-    ("taints", {"pool.spec.taints": TAINT}),
+    ("taints", {"pool.spec.template.spec.taints": TAINT}),
     ("", {"stays.spec.taints": TAINT, "web.spec.tolerations": [{"operator": "Exists"}]}),
     ("host-ports", PORTS),
     ("", PORTS | {"db.spec.containers.0.ports.0.protocol": "UDP"}),

@@ -26,11 +26,11 @@ from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.karpenter.machine import (
-    MACHINE_DRIFTED,
-    MACHINE_EMPTY,
-    MACHINE_INITIALIZED,
-    Machine,
+from unmoor.model.karpenter.node_claim import (
+    CLAIM_DRIFTED,
+    CLAIM_EMPTY,
+    CLAIM_INITIALIZED,
+    NodeClaim,
 )
 from unmoor.model.kinds import MACHINES, PODS
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -216,7 +216,7 @@ def test_startup_taint_is_reported_once(
 ) -> None:
     message = "node i-a still has the startup taint agent-not-ready"
     not_initialized = Condition(
-        type=MACHINE_INITIALIZED, status="False", reason=STARTUP_TAINTS_EXIST, message=message
+        type=CLAIM_INITIALIZED, status="False", reason=STARTUP_TAINTS_EXIST, message=message
     )
     registered = machine("general-a", node_name="i-a", conditions=(not_initialized,))
     deleting_meta = msgspec.structs.replace(registered.metadata, deletion_timestamp=NOW)
@@ -247,7 +247,7 @@ def test_only_most_recent_removed_nodes_are_kept(harness: TimelineHarness) -> No
     for number in range(MAX_REMOVED_NODES + extra):
         name = f"i-{number}"
         used = machine(name, node_name=name, conditions=())
-        empty = machine(name, node_name=name, conditions=(condition(MACHINE_EMPTY),))
+        empty = machine(name, node_name=name, conditions=(condition(CLAIM_EMPTY),))
         timeline.on_change(used, empty)
         timeline.on_change(node(name), node(name, deleted_at=at(0)))
         timeline.on_change(node(name, deleted_at=at(0)), None)
@@ -272,8 +272,8 @@ def test_reused_node_name_counts_as_most_recent(harness: TimelineHarness) -> Non
 
 
 def test_drift_is_reported_once_with_reason(harness: TimelineHarness) -> None:
-    def drifted(message: str) -> Machine:
-        drift_condition = condition(MACHINE_DRIFTED, reason="AMIDrift")
+    def drifted(message: str) -> NodeClaim:
+        drift_condition = condition(CLAIM_DRIFTED, reason="AMIDrift")
         return machine(conditions=(replace_fields(drift_condition, message=message),))
 
     harness.timeline.on_change(machine(), drifted("image a -> b"))

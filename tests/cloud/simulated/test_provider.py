@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.sim.cluster import Cluster, in_virtual_time
 from unmoor.cloud.simulated.provider import SimulatedCloud, instance_name
 from unmoor.model.cloudprovider.types import LaunchRequest
@@ -151,7 +152,7 @@ async def test_failed_lookup_makes_launch_outcome_unknown(code: int) -> None:
 @in_virtual_time
 async def test_unserved_kind_is_not_reported_as_instance_not_found() -> None:
     clock = virtual_time.VirtualClock()
-    served = [resource for resource in KINDS.values() if resource is not INSTANCES]
+    served = [resource for resource in V1ALPHA5_KINDS.values() if resource is not INSTANCES]
     cloud = SimulatedCloud(DirectApi(ApiServer(clock=clock.wall, resources=served)))
     error = await catch_error(cloud.get("sim:///us-east-1a/i-0123456789abcdef0"))
 

@@ -42,7 +42,7 @@ from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 
 GPU = "example.org/gpu"
 NOT_READY = Taint(key=names.NOT_READY, effect="NoSchedule")
@@ -181,7 +181,7 @@ STAGES = {
     ],
     "launched": [in_flight("m-a")],
     "joined": [
-        machine("m-a", node_name="", conditions=(condition(MACHINE_LAUNCHED),)),
+        machine("m-a", node_name="", conditions=(condition(CLAIM_LAUNCHED),)),
         unregistered("a"),
     ],
     "registered": [machine("m-a"), uninitialized("a")],

@@ -9,6 +9,7 @@ from unmoor.engine.reasons import Constraint
 from unmoor.engine.scheduling.limits import RemainingLimits, compute_remaining
 from unmoor.model import resources
 from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.model.resources import Quantities
 
 MACHINE = {"cpu": "4", "memory": "16Gi", "pods": "110"}
@@ -17,7 +18,9 @@ MACHINE = {"cpu": "4", "memory": "16Gi", "pods": "110"}
 def remaining_after(limits: Any, **used: str) -> RemainingLimits:
     raw = {"metadata": {"name": "default"}, "spec": {"limits": limits}}
     used_up = {name.replace("_", "-"): value for name, value in used.items()}
-    return compute_remaining(msgspec.convert(raw, Provisioner), resources.parse_resources(used_up))
+    return compute_remaining(
+        read_pool(msgspec.convert(raw, Provisioner)), resources.parse_resources(used_up)
+    )
 
 
 def exceeded(remaining: RemainingLimits, capacity: Quantities = MACHINE) -> list[tuple[str, int]]:

@@ -25,7 +25,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import SOFT_TAINT, Taint
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes
 
 GPU = "example.org/gpu"
@@ -255,7 +255,7 @@ def test_invalid_or_missing_allocatable_gives_no_capacity(
     allocatable: dict[str, str | int | float], *, is_node: bool
 ) -> None:
     obj = node("a", allocatable=allocatable) if is_node else in_flight("m-a")
-    if isinstance(obj, Machine):
+    if isinstance(obj, NodeClaim):
         obj = replace_fields(obj, status__allocatable=allocatable)
 
     assert only_node(obj).allocatable == {}

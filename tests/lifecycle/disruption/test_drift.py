@@ -28,7 +28,7 @@ from tests.support.policy.rolling_replacement import due_node
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.policy.verdict import Method, Reason
 
 
@@ -79,7 +79,7 @@ def test_d09_replacement_drifted_at_launch_cancels_command() -> None:
     env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
     launched = replacement(env)
     assert launched is not None
-    drifted = condition(MACHINE_DRIFTED, reason="RequirementsDrifted")
+    drifted = condition(CLAIM_DRIFTED, reason="RequirementsDrifted")
     env.put(replace_fields(launched, status__conditions=(*launched.status.conditions, drifted)))
     env.run(*RECONCILERS, for_s=10)
 
@@ -102,7 +102,7 @@ def test_r59_unbootable_image_does_not_starve_other_provisioners() -> None:
         )
     ]
     idle: tuple[Any, Any] = node("idle", provisioner="good")
-    empty = (*idle[1].status.conditions, condition(MACHINE_EMPTY, since=builders.NOW))
+    empty = (*idle[1].status.conditions, condition(CLAIM_EMPTY, since=builders.NOW))
     env = FakeEnvironment(
         provisioner("bad"),
         provisioner("good", ttlSecondsAfterEmpty=60),
@@ -135,7 +135,10 @@ def test_empty_drifted_nodes_are_deleted_in_one_command() -> None:
 def test_every_blocker_of_a_drifted_node_is_reported() -> None:
     """A PDB, an annotation, and a budget of zero nodes."""
     owner = provisioner("default")
-    owner.metadata.annotations[names.BUDGETS] = '[{"nodes": "0"}]'
+    owner = replace_fields(
+        owner,
+        metadata__annotations={**owner.metadata.annotations, names.BUDGETS: '[{"nodes": "0"}]'},
+    )
     env = FakeEnvironment(
         owner,
         *due_node("a", Method.DRIFT),

@@ -38,7 +38,7 @@ from unmoor.lifecycle.effects import AnyEffect, Create
 from unmoor.model import names
 from unmoor.model.core.meta import Object
 from unmoor.model.disruption import DisruptionPhase, ReplacementSpec
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption.types import Proposal
@@ -184,7 +184,7 @@ def test_d09_rollout_stops_at_first_replacement_that_drifts_alike() -> None:
     env.run(*RECONCILERS, for_s=10)
     assert deleted_nodes(env) == ["a"]
 
-    last = condition(MACHINE_DRIFTED, since=env.moment.wall)
+    last = condition(CLAIM_DRIFTED, since=env.moment.wall)
     same_drift = replace_fields(last, reason="AMIDrift", message="image ami-1 -> ami-2")
     new_machine = env.view.machine(new_machine.name)
     assert new_machine is not None

@@ -25,9 +25,9 @@ from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EXPIRED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, Subnet
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.model.state.snapshot import View
@@ -35,7 +35,7 @@ from unmoor.policy.drift.static import build_hash_annotations
 from unmoor.policy.verdict import Method
 
 RECONCILERS = (NODE_TEMPLATE, CONDITIONS, DISRUPTION, TERMINATION, MACHINE)
-KINDS = {Method.EXPIRATION: MACHINE_EXPIRED, Method.DRIFT: MACHINE_DRIFTED}
+KINDS = {Method.EXPIRATION: CLAIM_EXPIRED, Method.DRIFT: CLAIM_DRIFTED}
 TTL = {"ttlSecondsUntilExpired": 60}
 ANY_TYPE = [
     {"key": key, "operator": "NotIn", "values": ["0"]}
@@ -62,7 +62,7 @@ BROKEN: dict[str, tuple[Object, ...]] = {
 }
 
 
-def valid_provisioner(**spec: Any) -> Provisioner:
+def valid_provisioner(**spec: Any) -> NodePool:
     valid = provisioner(
         "c", **{"providerRef": {"name": "default"}, "requirements": ANY_TYPE} | spec
     )

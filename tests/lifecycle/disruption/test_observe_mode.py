@@ -19,7 +19,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.observe_mode import MAX_ACTIVE_OBSERVED
 from unmoor.policy.verdict import Method
@@ -159,7 +159,13 @@ def test_next_command_assumes_observed_nodes_are_gone() -> None:
 
 def test_observed_commands_consume_budgets() -> None:
     provisioner = observed_provisioner()
-    provisioner.metadata.annotations[names.BUDGETS] = '[{"nodes": "2"}]'
+    provisioner = replace_fields(
+        provisioner,
+        metadata__annotations={
+            **provisioner.metadata.annotations,
+            names.BUDGETS: '[{"nodes": "2"}]',
+        },
+    )
     env = make_env(provisioner, *(node(name, SMALL) for name in "abc"))
     env.run(DISRUPTION, for_s=120)
 
@@ -244,7 +250,7 @@ def test_observer_keeps_conditions_in_memory() -> None:
     assert (command.spec.method, command.spec.is_observed) == ("emptiness", True)
     machine = env.view.machine("m-a")
     assert machine is not None
-    assert not machine.has(MACHINE_EMPTY)
+    assert not machine.has(CLAIM_EMPTY)
     assert cluster_writes(env) == []
 
 

@@ -19,7 +19,7 @@ from unmoor.lifecycle.effects import Patch
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import PODS
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.policy.verdict import Reason
@@ -151,7 +151,7 @@ def test_command_is_kept_while_a_machine_references_it() -> None:
 
 
 def test_unmanaged_machines_are_ignored() -> None:
-    foreign: Machine = builders.machine(
+    foreign: NodeClaim = builders.machine(
         "foreign", is_ours=False, annotations={names.REPLACEMENT_FOR: "nonexistent"}
     )
     env = FakeEnvironment(foreign)

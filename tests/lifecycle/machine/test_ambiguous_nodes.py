@@ -8,7 +8,7 @@ from tests.support.builders import NOW, instance, machine, node, pod, provisione
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, GARBAGE_COLLECTION, MACHINE, TERMINATION
 from unmoor.lifecycle.effects import Terminate
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.model.state.snapshot import DecodeFailure
 
@@ -29,7 +29,7 @@ def terminated_ids(env: FakeEnvironment) -> list[str]:
     ids=["its registered node", "any node, if none has registered"],
 )
 def test_undecodable_node_keeps_instance_of_deleted_machine(
-    deleted: Machine, unreadable: str
+    deleted: NodeClaim, unreadable: str
 ) -> None:
     """Applies after a restart; before it, the last decodable version of the node is known."""
     env = FakeEnvironment(deleted, pod(), instances=[instance()])
@@ -72,7 +72,7 @@ def test_node_missed_by_watch_is_drained_before_instance_gc() -> None:
 
 
 @pytest.mark.parametrize("machines", [(machine(deleted_at=NOW, node_name=""),), ()])
-def test_failed_node_list_blocks_termination(machines: tuple[Machine]) -> None:
+def test_failed_node_list_blocks_termination(machines: tuple[NodeClaim]) -> None:
     env = missed_node_env()
     for deleted in machines:
         env.put(deleted)

@@ -20,7 +20,7 @@ from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.lifecycle.reconcilers import CONDITIONS, NODE_TEMPLATE
 from tests.support.lifecycle.scenarios import get_machine
 from unmoor.model import names
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.karpenter.node_template import AMI, BlockDeviceMapping, SecurityGroup, Subnet
 from unmoor.model.karpenter.node_template import MetadataOptions as Metadata
 from unmoor.model.moment import add_seconds
@@ -95,7 +95,7 @@ def test_edited_selector_is_drift_at_once():
 
 
 def test_a_machine_launched_after_the_last_result_is_not_compared_with_it():
-    launched = replace(condition(MACHINE_LAUNCHED), last_transition_time=add_seconds(NOW, 30))
+    launched = replace(condition(CLAIM_LAUNCHED), last_transition_time=add_seconds(NOW, 30))
     env = make_env(cloud=replace(AS_LAUNCHED, image="ami-3"), conditions=(launched, INITIALIZED[1]))
     env.settle(NODE_TEMPLATE)
     env.wait(30)

@@ -14,7 +14,7 @@ from tests.support.lifecycle.scenarios import get_machine, get_node, launched_en
 from unmoor.lifecycle.effects import Delete, Launch, Observe, Patch, Publish, Terminate
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, MACHINE_REGISTERED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Problem, ProblemKind
 
@@ -38,7 +38,7 @@ def test_t124_launch_sets_condition_labels_and_capacity() -> None:
     env.settle(MACHINE)
     current = get_machine(env)
 
-    assert ("MachineLaunched", "True") in [
+    assert ("Launched", "True") in [
         (condition.type, condition.status) for condition in current.status.conditions
     ]
     assert current.metadata.labels[names.CAPACITY_TYPE] == names.ON_DEMAND
@@ -158,7 +158,7 @@ def test_launch_failure_sets_condition() -> None:
     env = new_machine_env()
     env.launch_problems = [Problem(ProblemKind.FAILED, "quota")]
     env.settle(MACHINE)
-    failed = get_machine(env).condition(MACHINE_LAUNCHED)
+    failed = get_machine(env).condition(CLAIM_LAUNCHED)
 
     assert failed is not None
     assert (failed.status, failed.reason, failed.message) == ("False", "LaunchFailed", "quota")
@@ -239,7 +239,7 @@ def test_new_reason_does_not_reset_liveness_timeout() -> None:
     env = new_machine_env(created_at=builders.NOW)
     env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 9
     env.run(MACHINE, for_s=600, tick_s=10)
-    current = get_machine(env).condition(MACHINE_REGISTERED)
+    current = get_machine(env).condition(CLAIM_REGISTERED)
 
     assert current is not None
     assert (current.reason, current.last_transition_time) == ("NodeNotFound", builders.NOW)
@@ -346,7 +346,7 @@ def test_failed_read_of_linked_instance_is_retried() -> None:
     )
     env.fails = lambda effect: isinstance(effect, Observe)
     env.run(MACHINE, for_s=5)
-    failed = get_machine(env).condition(MACHINE_LAUNCHED)
+    failed = get_machine(env).condition(CLAIM_LAUNCHED)
     assert failed is not None
     assert failed.reason == "LinkFailed"
 

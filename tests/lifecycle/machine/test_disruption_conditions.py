@@ -25,19 +25,19 @@ from unmoor.lifecycle import conditions
 from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.lifecycle.machine.disruption_conditions import ConditionResult
 from unmoor.lifecycle.step import Step
-from unmoor.model.karpenter.machine import (
-    MACHINE_DRIFTED,
-    MACHINE_EMPTY,
-    MACHINE_EXPIRED,
-    MACHINE_INITIALIZED,
-    MACHINE_LAUNCHED,
+from unmoor.model.karpenter.node_claim import (
+    CLAIM_DRIFTED,
+    CLAIM_EMPTY,
+    CLAIM_EXPIRED,
+    CLAIM_INITIALIZED,
+    CLAIM_LAUNCHED,
 )
 
-DISRUPTION_CONDITIONS = {MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED}
+DISRUPTION_CONDITIONS = {CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED}
 
 
 def test_t108_empty_node_gets_condition() -> None:
-    env = make_env(node(), conditions=(condition(MACHINE_INITIALIZED),))
+    env = make_env(node(), conditions=(condition(CLAIM_INITIALIZED),))
     current = empty_condition(env)
 
     assert current is not None
@@ -52,15 +52,13 @@ def test_t109_condition_is_removed_without_ttl() -> None:
 
 
 def test_t110_condition_is_removed_when_not_initialized() -> None:
-    conditions = (condition(MACHINE_INITIALIZED, "False"), EMPTY)
+    conditions = (condition(CLAIM_INITIALIZED, "False"), EMPTY)
 
     assert empty_condition(make_env(node(), conditions=conditions)) is None
 
 
 def test_t111_condition_is_removed_without_initialized_condition() -> None:
-    assert (
-        empty_condition(make_env(node(), conditions=(condition(MACHINE_LAUNCHED), EMPTY))) is None
-    )
+    assert empty_condition(make_env(node(), conditions=(condition(CLAIM_LAUNCHED), EMPTY))) is None
 
 
 def test_t112_condition_is_removed_without_node() -> None:
@@ -79,7 +77,7 @@ def test_t114_condition_is_removed_while_nominated_and_rechecked_in_30s() -> Non
     assert step.wake_at == env.moment.mono + 30
 
 
-OTHER_CONDITIONS = (MACHINE_EXPIRED, MACHINE_DRIFTED)
+OTHER_CONDITIONS = (CLAIM_EXPIRED, CLAIM_DRIFTED)
 """Stand-ins for expiration and drift in T121 and T122."""
 
 
@@ -92,23 +90,23 @@ def apply_single_patch(env: FakeEnvironment, step: Step[Any]) -> set[str]:
 
 
 def test_conditions_are_set_in_one_patch() -> None:
-    stored = machine(conditions=(condition(MACHINE_INITIALIZED),))
+    stored = machine(conditions=(condition(CLAIM_INITIALIZED),))
     results = [
-        ConditionResult(kind, conditions.true(kind)) for kind in (MACHINE_EMPTY, *OTHER_CONDITIONS)
+        ConditionResult(kind, conditions.true(kind)) for kind in (CLAIM_EMPTY, *OTHER_CONDITIONS)
     ]
     step = disruption_conditions.patch_conditions(stored, results, builders.moment())
 
     assert apply_single_patch(FakeEnvironment(stored), step) == {
-        "MachineEmpty",
-        "MachineExpired",
-        "MachineDrifted",
+        "Empty",
+        "Expired",
+        "Drifted",
     }
 
 
 def test_conditions_are_removed_in_one_patch() -> None:
-    types = (MACHINE_INITIALIZED, MACHINE_EMPTY, *OTHER_CONDITIONS)
+    types = (CLAIM_INITIALIZED, CLAIM_EMPTY, *OTHER_CONDITIONS)
     stored = machine(conditions=tuple(condition(kind) for kind in types))
-    results = [ConditionResult(kind) for kind in (MACHINE_EMPTY, *OTHER_CONDITIONS)]
+    results = [ConditionResult(kind) for kind in (CLAIM_EMPTY, *OTHER_CONDITIONS)]
     step = disruption_conditions.patch_conditions(stored, results, builders.moment())
 
     assert apply_single_patch(FakeEnvironment(stored), step) == set()
@@ -127,7 +125,7 @@ def test_conditions_are_removed_in_one_patch() -> None:
 )
 def test_c25_which_pods_keep_a_node_non_empty(bound_pod: Any, is_empty: bool) -> None:  # noqa: FBT001 - a table
     current = empty_condition(
-        make_env(node(), bound_pod, conditions=(condition(MACHINE_INITIALIZED),))
+        make_env(node(), bound_pod, conditions=(condition(CLAIM_INITIALIZED),))
     )
 
     assert (current is not None) == is_empty
@@ -152,7 +150,7 @@ def test_r5_transition_time_changes_only_with_status() -> None:
 
 def test_r6_ttl_with_consolidation_leaves_condition_unchanged() -> None:
     env = FakeEnvironment(
-        machine(conditions=(condition(MACHINE_INITIALIZED), EMPTY)),
+        machine(conditions=(condition(CLAIM_INITIALIZED), EMPTY)),
         provisioner(ttl_after_empty_s=30, is_consolidated=True),
         node(),
     )
@@ -161,6 +159,6 @@ def test_r6_ttl_with_consolidation_leaves_condition_unchanged() -> None:
 
 
 def test_condition_is_unchanged_without_provisioner() -> None:
-    env = FakeEnvironment(machine(conditions=(condition(MACHINE_INITIALIZED), EMPTY)), node())
+    env = FakeEnvironment(machine(conditions=(condition(CLAIM_INITIALIZED), EMPTY)), node())
 
     assert empty_condition(env) == EMPTY

@@ -14,7 +14,7 @@ from tests.support.lifecycle.scenarios import get_node, terminated_ids
 from unmoor.lifecycle.effects import AnyEffect, Delete, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.observations import Problem, QueryKind
 
 FINALIZER = names.TERMINATION_FINALIZER
@@ -79,7 +79,7 @@ def test_node_of_orphaned_instance_is_drained_without_finalizer() -> None:
 class LaggingWatchEnvironment(FakeEnvironment):
     """The Machine watch lags, so only a live read finds ``unwatched_machine``."""
 
-    unwatched_machine: Machine | None = None
+    unwatched_machine: NodeClaim | None = None
 
     def apply(self, effect: AnyEffect) -> Problem | None:
         is_live_read = isinstance(effect, Observe) and effect.kind is QueryKind.OBJECT

@@ -30,9 +30,9 @@ from unmoor.model import names
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_LAUNCHED
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AMI
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
 
@@ -138,7 +138,7 @@ def test_r60_reverted_edit_clears_drift_while_cloud_is_unavailable(
 ) -> None:
     """Otherwise nodes would be replaced for an edit that was reverted."""
     env = make_env(
-        selection=None, conditions=(*INITIALIZED, condition(MACHINE_DRIFTED, reason=reason))
+        selection=None, conditions=(*INITIALIZED, condition(CLAIM_DRIFTED, reason=reason))
     )
 
     assert (drift_condition(env) is not None) is is_kept
@@ -146,7 +146,7 @@ def test_r60_reverted_edit_clears_drift_while_cloud_is_unavailable(
 
 @pytest.mark.parametrize(("reason", "is_kept"), [*REVERTED_CASES[:2], *REVERTED_CASES[3:]])
 def test_r60_missing_template_keeps_cloud_drift(reason: str, *, is_kept: bool) -> None:
-    env = make_env(conditions=(*INITIALIZED, condition(MACHINE_DRIFTED, reason=reason)))
+    env = make_env(conditions=(*INITIALIZED, condition(CLAIM_DRIFTED, reason=reason)))
     env.drop(template())
 
     assert (drift_condition(env) is not None) is is_kept
@@ -243,7 +243,7 @@ def test_behavioural_fields_are_no_drift(spec: dict[str, Any]) -> None:
 
 
 def test_r12_kube_reserved_is_compared_by_quantity() -> None:
-    def reserved(memory: str) -> Provisioner:
+    def reserved(memory: str) -> NodePool:
         return hashed_provisioner(kubeletConfiguration={"kubeReserved": {"memory": memory}})
 
     assert drift_reason(make_env(before=reserved("1Gi"), now=reserved("1024Mi"))) == ("", "")
@@ -319,7 +319,7 @@ def test_t090_t091_feature_gate(
 
 # T093
 @pytest.mark.parametrize(
-    "launched", [(), (condition(MACHINE_LAUNCHED, "False"),)], ids=["T093", "T092"]
+    "launched", [(), (condition(CLAIM_LAUNCHED, "False"),)], ids=["T093", "T092"]
 )
 def test_t092_t093_unlaunched_machine_has_not_drifted(
     launched: tuple[Condition, ...],
@@ -327,7 +327,7 @@ def test_t092_t093_unlaunched_machine_has_not_drifted(
     env = make_env(conditions=(*launched, DRIFTED), now=hashed_provisioner(labels={"a": "b"}))
 
     env.settle(CONDITIONS)
-    assert get_machine(env).condition(MACHINE_DRIFTED) is None
+    assert get_machine(env).condition(CLAIM_DRIFTED) is None
 
 
 def test_t094_no_effects_without_provisioner() -> None:

@@ -20,7 +20,7 @@ from tests.support.lifecycle.reconcilers import CONDITIONS, NODE_TEMPLATE
 from tests.support.lifecycle.scenarios import get_machine
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.observations import QueryKind
 from unmoor.policy import observe_mode
 
@@ -44,7 +44,7 @@ def assumed_drift(env: FakeEnvironment) -> tuple[str, str]:
     """The reason and message of the Drifted condition that would be written."""
     env.settle(*OBSERVE_ONLY)
     current = observe_mode.with_observed_conditions(env.view, get_machine(env)).condition(
-        MACHINE_DRIFTED
+        CLAIM_DRIFTED
     )
     return ("", "") if current is None else (current.reason, current.message)
 
@@ -82,7 +82,7 @@ def test_expiration_is_detected() -> None:
 
     observation = env.view.observation(QueryKind.ASSUMED_CONDITIONS, get_machine(env).uid)
     assert observation is not None
-    assert [condition.type for condition in observation.result or ()].count("MachineExpired") == 1
+    assert [condition.type for condition in observation.result or ()].count("Expired") == 1
 
 
 def test_empty_selector_result_is_reported() -> None:

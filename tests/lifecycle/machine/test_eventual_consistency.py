@@ -11,7 +11,7 @@ from unmoor.lifecycle import instance_status
 from unmoor.lifecycle.effects import Delete, Launch, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 
@@ -22,7 +22,7 @@ NOT_FOUND = Problem(ProblemKind.NOT_FOUND)
 
 
 def just_launched(**fields):
-    return machine(conditions=(condition(MACHINE_LAUNCHED, since=NOW),), node_name="", **fields)
+    return machine(conditions=(condition(CLAIM_LAUNCHED, since=NOW),), node_name="", **fields)
 
 
 def deleted_in_mid_launch():

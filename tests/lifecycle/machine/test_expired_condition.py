@@ -17,13 +17,13 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.lifecycle.reconcilers import CONDITIONS
 from tests.support.lifecycle.scenarios import get_machine
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED
 from unmoor.model.moment import rfc3339
 
 
 def is_expired_now(env: FakeEnvironment) -> bool:
     env.settle(CONDITIONS)
-    return get_machine(env).has(MACHINE_EXPIRED)
+    return get_machine(env).has(CLAIM_EXPIRED)
 
 
 # T116
@@ -47,7 +47,7 @@ def test_t115_to_t119_a_lifetime(
 ) -> None:
     spec = {} if ttl_s is None else {"ttlSecondsUntilExpired": ttl_s}
     env = FakeEnvironment(
-        machine(created_at=at(machine_s), conditions=(*INITIALIZED, condition(MACHINE_EXPIRED))),
+        machine(created_at=at(machine_s), conditions=(*INITIALIZED, condition(CLAIM_EXPIRED))),
         node(created_at=at(node_s), annotations={DISRUPTION_ANNOTATION: "expired"}),
         provisioner("default", **spec),
     )
@@ -66,7 +66,7 @@ def test_t120_requeues_at_expiry() -> None:
     assert env.settle(CONDITIONS) == env.moment.mono + 100
     env.wait(100)
     assert is_expired_now(env)
-    (current,) = [c for c in get_machine(env).status.conditions if c.type == MACHINE_EXPIRED]
+    (current,) = [c for c in get_machine(env).status.conditions if c.type == CLAIM_EXPIRED]
     assert current.message == f"expired at {rfc3339(at(100))}, after 3m20s (ttlSecondsUntilExpired)"
 
 
@@ -89,7 +89,7 @@ def test_t121_t122_all_conditions_are_set_and_removed_together() -> None:
     short = {"ttlSecondsUntilExpired": 0, "ttlSecondsAfterEmpty": 0}
     env = make_env(now=hashed_provisioner(labels={"a": "b"}, **short))
     drift_condition(env)
-    all_three = (MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY)
+    all_three = (CLAIM_EXPIRED, CLAIM_DRIFTED, CLAIM_EMPTY)
 
     assert all(get_machine(env).has(kind) for kind in all_three)
     assert node_annotation(env) == "expired"  # the first of the methods

@@ -23,11 +23,11 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.cluster import Lease
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity
 
-LAUNCHED = (condition(MACHINE_LAUNCHED),)
+LAUNCHED = (condition(CLAIM_LAUNCHED),)
 UNKNOWN = {names.PROVISIONER_NAME: "unknown"}
 
 
@@ -38,7 +38,7 @@ def ago(seconds: float) -> Any:
 @pytest.mark.parametrize(("age_s", "states"), [(20, [InstanceState.TERMINATED]), (300, [])])
 def test_t149_machine_without_instance_is_deleted(age_s, states) -> None:
     env = FakeEnvironment(
-        machine(conditions=(condition(MACHINE_LAUNCHED, since=ago(age_s)),)),
+        machine(conditions=(condition(CLAIM_LAUNCHED, since=ago(age_s)),)),
         instances=[instance(state=state) for state in states],
     )
     env.run(GARBAGE_COLLECTION, MACHINE, for_s=5)
@@ -68,7 +68,7 @@ def test_t151_machine_with_instance_is_kept() -> None:
 
 
 def test_recently_launched_machine_is_kept() -> None:
-    env = FakeEnvironment(machine(conditions=(condition(MACHINE_LAUNCHED, since=ago(5)),)))
+    env = FakeEnvironment(machine(conditions=(condition(CLAIM_LAUNCHED, since=ago(5)),)))
     env.settle(GARBAGE_COLLECTION)
 
     assert env.names("Machine") == ["m-a"]

@@ -11,7 +11,7 @@ from tests.support.lifecycle.reconcilers import MACHINE
 from unmoor.lifecycle.effects import Launch, Patch
 from unmoor.lifecycle.machine import launch
 from unmoor.model import names
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 
@@ -49,7 +49,7 @@ def test_inconclusive_error_is_retried_with_same_token(
     assert [effect.request.token for effect in env.effects_by_type(Launch)] == tokens
 
 
-def stale_patch(stale: Machine, current: Machine) -> tuple[FakeEnvironment, Patch]:
+def stale_patch(stale: NodeClaim, current: NodeClaim) -> tuple[FakeEnvironment, Patch]:
     """Return an environment that holds ``current``, and the patch computed from ``stale``."""
     env = FakeEnvironment(current)
     observation = Observation(env.moment, instance())

@@ -16,7 +16,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceState
 from unmoor.model.config.settings import Settings
 from unmoor.model.config.timing import Timing
-from unmoor.model.karpenter.machine import MACHINE_REGISTERED
+from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED
 from unmoor.model.state.observations import Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure
 
@@ -44,7 +44,7 @@ def test_warning_with_deadline_is_published_at_once() -> None:
     assert (
         "if no node registers by 2024-05-01T13:00:30Z (timing.missingNodeTimeout)" in event.message
     )
-    condition = get_machine(env).condition(MACHINE_REGISTERED)
+    condition = get_machine(env).condition(CLAIM_REGISTERED)
     assert condition is not None
     assert (condition.status, condition.reason) == ("False", "NodeLost")
     assert not get_machine(env).has("Ready")
@@ -209,8 +209,8 @@ def test_t128_machine_that_never_had_a_node_is_deleted_after_15_minutes(
     minutes: int,
 ) -> None:
     waiting = (
-        builders.condition("MachineLaunched"),
-        builders.condition(MACHINE_REGISTERED, "False", since=at(0)),
+        builders.condition("Launched"),
+        builders.condition(CLAIM_REGISTERED, "False", since=at(0)),
     )
     env = FakeEnvironment(machine(conditions=waiting, node_name=""), instances=[instance()])
     env.run(*RECONCILERS, for_s=minutes * MINUTE, tick_s=TICK_S)
@@ -221,8 +221,8 @@ def test_t128_machine_that_never_had_a_node_is_deleted_after_15_minutes(
 def test_out_of_range_transition_time_is_reported_and_machine_kept() -> None:
     end_of_time = datetime(9999, 12, 31, 22, tzinfo=timezone(timedelta(hours=-14)))
     conditions = (
-        builders.condition("MachineLaunched"),
-        builders.condition(MACHINE_REGISTERED, "False", since=end_of_time),
+        builders.condition("Launched"),
+        builders.condition(CLAIM_REGISTERED, "False", since=end_of_time),
     )
     env = FakeEnvironment(machine(conditions=conditions), instances=[instance()])
     env.run(*RECONCILERS, for_s=90 * MINUTE, tick_s=TICK_S)

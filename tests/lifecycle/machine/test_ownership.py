@@ -11,12 +11,12 @@ from tests.support.builders import IDENTITY, condition, instance, machine, node
 from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import ALL, MACHINE
 from unmoor.lifecycle.effects import Publish
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, MACHINE_REGISTERED
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED
 from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.policy.verdict import Reason
 
 NO_CLOUD = OperatorIdentity(cluster=IDENTITY.cluster)
-LAUNCHED = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED, "False", since=builders.NOW))
+LAUNCHED = (condition(CLAIM_LAUNCHED), condition(CLAIM_REGISTERED, "False", since=builders.NOW))
 DAY_S = 86_400.0
 
 

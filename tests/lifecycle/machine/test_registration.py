@@ -21,7 +21,7 @@ from tests.support.lifecycle.scenarios import (
 from unmoor.model import names
 from unmoor.model.core.meta import OwnerReference
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import MACHINE_INITIALIZED, MACHINE_REGISTERED, READY
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, CLAIM_REGISTERED, READY
 from unmoor.model.state.observations import Problem, ProblemKind
 
 CUSTOM_TAINT = Taint(key="example.org/mine", value="1", effect="NoSchedule")
@@ -122,7 +122,7 @@ def test_multiple_nodes_block_registration() -> None:
     twin = node("b", is_joined=False, provider_id="sim:///a")
     env = launched_env(node(is_joined=False), twin)
     env.settle(MACHINE)
-    current = get_machine(env).condition(MACHINE_REGISTERED)
+    current = get_machine(env).condition(CLAIM_REGISTERED)
 
     assert current is not None
     assert current.reason == "MultipleNodesFound"
@@ -146,7 +146,7 @@ def test_t139_a_ready_node_is_initialized() -> None:
     env.settle(MACHINE)
     current = get_machine(env)
 
-    assert ("MachineInitialized", "True") in [
+    assert ("Initialized", "True") in [
         (condition.type, condition.status) for condition in current.status.conditions
     ]
     assert current.has(READY)
@@ -162,7 +162,7 @@ def test_t140_node_gets_initialized_label() -> None:
 
 def not_initialized_reason(env: FakeEnvironment) -> str:
     env.settle(MACHINE)
-    current = get_machine(env).condition(MACHINE_INITIALIZED)
+    current = get_machine(env).condition(CLAIM_INITIALIZED)
     assert current is not None
     assert current.status == "False"
     return current.reason

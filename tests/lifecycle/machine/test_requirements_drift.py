@@ -18,7 +18,7 @@ from tests.support.lifecycle.drift_condition import (
 )
 from tests.support.lifecycle.scenarios import get_machine
 from unmoor.model import names
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 
 
 def requirement(key: str, operator: str, *values: str) -> dict[str, Any]:
@@ -80,4 +80,4 @@ def test_t104_only_the_incompatible_machine_drifts() -> None:
     )
 
     assert drift_condition(env) is None
-    assert get_machine(env, "m-b").has(MACHINE_DRIFTED)
+    assert get_machine(env, "m-b").has(CLAIM_DRIFTED)

@@ -18,8 +18,8 @@ from unmoor.policy.verdict import Reason
 FIRST = owner("Machine", "m-a", "uid-machine-m-a")
 SECOND = owner("Machine", "m-b", "uid-machine-m-b")
 UNREGISTERED = (
-    builders.condition("MachineLaunched"),
-    builders.condition("MachineRegistered", "False", since=builders.NOW),
+    builders.condition("Launched"),
+    builders.condition("Registered", "False", since=builders.NOW),
 )
 DUPLICATE = machine("m-b", provider_id="sim:///a")
 

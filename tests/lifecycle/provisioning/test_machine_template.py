@@ -26,13 +26,13 @@ from unmoor.lifecycle.provisioning import machine_template
 from unmoor.model import names
 from unmoor.model.core.workload import DaemonSet
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.kinds import MACHINES
 from unmoor.model.state.snapshot import DecodeFailure, View
 
 
-def provisioned_machine(pod: Any = None, **spec: Any) -> Machine:
+def provisioned_machine(pod: Any = None, **spec: Any) -> NodeClaim:
     """The Machine that a provisioner with this spec creates for a pod."""
     return only_machine(provisioned_env(pod or pending_pod(), provisioner(**spec)))
 
@@ -173,7 +173,7 @@ def test_machine_is_created_with_finalizer() -> None:
 
 def test_t245_the_node_template() -> None:
     ref = provisioned_machine(providerRef={"name": "gpu", "kind": "T", "apiVersion": "x/v1"}).spec
-    actual = ref.machine_template_ref
+    actual = ref.node_class_ref
 
     assert actual is not None
     assert (actual.name, actual.kind, actual.api_version) == ("gpu", "T", "x/v1")
@@ -194,7 +194,7 @@ def test_t246_an_inline_provider_gets_a_machine_with_valid_annotations() -> None
 
     # Karpenter's key karpenter.sh/compatibility/provider is invalid: the API server rejects it.
     assert [key for key in actual.metadata.annotations if key.count("/") > 1] == []
-    assert actual.spec.machine_template_ref is None
+    assert actual.spec.node_class_ref is None
 
 
 def test_t247_requests_cover_the_pods() -> None:

@@ -11,7 +11,7 @@ from tests.support.lifecycle.provisioner_status import active_condition, get_pro
 from tests.support.lifecycle.reconcilers import PROVISIONER
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Observation, QueryKind
 
@@ -19,7 +19,7 @@ DEFAULT_LABELS = {names.INSTANCE_CATEGORY: "m", names.INSTANCE_GENERATION: "6"}
 """Labels that meet a provisioner's default requirements."""
 
 
-def make_env(*provisioners: Provisioner) -> FakeEnvironment:
+def make_env(*provisioners: NodePool) -> FakeEnvironment:
     env = FakeEnvironment(*provisioners)
     env.settle(PROVISIONER)
     return env

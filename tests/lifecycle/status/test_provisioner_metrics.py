@@ -11,10 +11,11 @@ from tests.support.lifecycle.provisioner_status import get_provisioner
 from tests.support.lifecycle.reconcilers import PROVISIONER
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import Step
-from unmoor.model.karpenter.provisioner import Limits, Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.provisioner import Limits
 
 
-def limited(**resources: Any) -> Provisioner:
+def limited(**resources: Any) -> NodePool:
     return replace_fields(provisioner(), spec__limits=Limits(resources=resources))
 
 

@@ -21,7 +21,7 @@ from tests.support.lifecycle.termination_controller import evicted
 from unmoor.lifecycle.effects import Delete, Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.karpenter.machine import MACHINE_INITIALIZED
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.state.snapshot import DecodeFailure
 from unmoor.policy.verdict import Method, Reason
@@ -127,7 +127,7 @@ def test_manual_drain_reports_the_pod() -> None:
 
 @pytest.mark.parametrize("before", [EMPTY, None], ids=["was empty", "was not empty"])
 def test_node_with_undecodable_pod_is_not_empty(before: Any) -> None:
-    conditions = (condition(MACHINE_INITIALIZED), *((before,) if before else ()))
+    conditions = (condition(CLAIM_INITIALIZED), *((before,) if before else ()))
     env = make_env(node(), conditions=conditions)
     add_undecodable_pod(env)
     assert empty_condition(env) is None

@@ -23,8 +23,10 @@ from unmoor.model.karpenter.hash import (
     template_fields,
     template_hash,
 )
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
 from unmoor.model.karpenter.provisioner import Provisioner, ProvisionerSpec
+from unmoor.model.karpenter.v1alpha5 import read_pool
 
 
 def field_names(kind, drift_class):
@@ -41,7 +43,7 @@ def test_every_field_of_the_api_has_a_class(kind: str, spec: type[Any]) -> None:
 
 
 def test_provisioner_hash_covers_exactly_the_static_fields() -> None:
-    hashed = provisioner_fields(msgspec.convert({"spec": FULL}, Provisioner))
+    hashed = provisioner_fields(read_pool(msgspec.convert({"spec": FULL}, Provisioner)))
 
     assert sorted(hashed) == sorted(field_names(PROVISIONER, DriftClass.STATIC))
 
@@ -104,7 +106,7 @@ def test_encrypted_false_differs_from_unset() -> None:
 
 def test_hashes_have_the_version_prefix() -> None:
     assert template_hash(template()).startswith(VERSION)
-    assert provisioner_hash(Provisioner()).startswith(VERSION)
+    assert provisioner_hash(NodePool()).startswith(VERSION)
 
 
 def test_serialized_fields_hide_secrets_and_long_values() -> None:

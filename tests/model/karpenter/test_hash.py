@@ -8,6 +8,7 @@ import pytest
 from tests.support.model.hash import FULL, KUBELET
 from unmoor.model.karpenter.hash import VERSION, provisioner_hash
 from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 
 STATIC: dict[str, dict[str, Any]] = {
     "annotations": {"annotations": {"one": "1"}},
@@ -113,7 +114,7 @@ EQUIVALENT: dict[str, dict[str, Any]] = {
 
 def hashed(name: str = "default", **spec: Any) -> str:
     raw = {"metadata": {"name": name, "generation": len(spec)}, "spec": spec}
-    return provisioner_hash(msgspec.convert(raw, Provisioner))
+    return provisioner_hash(read_pool(msgspec.convert(raw, Provisioner)))
 
 
 @pytest.mark.parametrize("changed", STATIC.values(), ids=STATIC)

@@ -6,13 +6,15 @@ from typing import Any
 import msgspec
 import pytest
 
-from unmoor.model.karpenter import machine
+from unmoor.model.karpenter import node_claim
 from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.v1alpha5 import read_claim
 
 THEN = "2026-01-01T00:00:00Z"
 
 
-def make(*conditions: tuple[str, str], **metadata: Any) -> Machine:
+def make(*conditions: tuple[str, str], **metadata: Any) -> NodeClaim:
     raw = {
         "metadata": {"name": "m1", **metadata},
         "status": {
@@ -22,7 +24,7 @@ def make(*conditions: tuple[str, str], **metadata: Any) -> Machine:
             ]
         },
     }
-    return msgspec.json.decode(msgspec.json.encode(raw), type=Machine)
+    return read_claim(msgspec.json.decode(msgspec.json.encode(raw), type=Machine))
 
 
 @pytest.mark.parametrize(
@@ -42,11 +44,11 @@ def test_a_condition_holds_only_when_it_is_true(kind: str, attribute: str) -> No
 
 
 def test_since_returns_transition_time_of_true_conditions() -> None:
-    empty = make((machine.MACHINE_EMPTY, "True"), (machine.MACHINE_DRIFTED, "False"))
+    empty = make(("MachineEmpty", "True"), ("MachineDrifted", "False"))
 
-    assert empty.since(machine.MACHINE_EMPTY) == datetime(2026, 1, 1, tzinfo=UTC)
-    assert empty.since(machine.MACHINE_DRIFTED) is None
-    assert empty.since(machine.MACHINE_EXPIRED) is None
+    assert empty.since(node_claim.CLAIM_EMPTY) == datetime(2026, 1, 1, tzinfo=UTC)
+    assert empty.since(node_claim.CLAIM_DRIFTED) is None
+    assert empty.since(node_claim.CLAIM_EXPIRED) is None
 
 
 def test_properties_read_labels_and_annotations() -> None:
@@ -70,12 +72,12 @@ def test_wire_names() -> None:
         b'"imageGCHighThresholdPercent":80,"imageGCLowThresholdPercent":70}},'
         b'"status":{"providerID":"aws:///a/i-1","nodeName":"n1","capacity":{"cpu":4,"pods":"110"}}}'
     )
-    obj = msgspec.json.decode(raw, type=Machine)
+    obj = read_claim(msgspec.json.decode(raw, type=Machine))
 
     assert (obj.provider_id, obj.node_name) == ("aws:///a/i-1", "n1")
     assert obj.status.capacity == {"cpu": 4, "pods": "110"}
-    assert obj.spec.machine_template_ref is not None
-    assert obj.spec.machine_template_ref.api_version == "x/v1"
+    assert obj.spec.node_class_ref is not None
+    assert obj.spec.node_class_ref.api_version == "x/v1"
     assert obj.spec.kubelet is not None
     assert obj.spec.kubelet.cluster_dns == ("10.0.0.10",)
     assert obj.spec.kubelet.cpu_cfs_quota is True

@@ -10,20 +10,22 @@ import pytest
 
 from tests.support.model.provisioner_cases import ACCEPTED, REJECTED, require, taint
 from unmoor.model import names
-from unmoor.model.karpenter import provisioner
-from unmoor.model.karpenter.provisioner import DeprovisioningPolicy, Provisioner
+from unmoor.model.karpenter import node_pool
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 
 VALID_SPEC: dict[str, Any] = {"providerRef": {"name": "default"}}
 
 
-def make(**spec: Any) -> Provisioner:
+def make(**spec: Any) -> NodePool:
     """Decode a Provisioner from VALID_SPEC with these fields added."""
     raw = {"metadata": {"name": "default"}, "spec": {**VALID_SPEC, **spec}}
-    return msgspec.json.decode(msgspec.json.encode(raw), type=Provisioner)
+    return read_pool(msgspec.json.decode(msgspec.json.encode(raw), type=Provisioner))
 
 
 def errors_by_field(**spec: Any) -> dict[str, str]:
-    return {error.field: str(error) for error in provisioner.validate(make(**spec))}
+    return {error.field: str(error) for error in node_pool.validate(make(**spec))}
 
 
 @pytest.mark.parametrize("spec", ACCEPTED.values(), ids=ACCEPTED)
@@ -46,7 +48,7 @@ def test_validate_includes_kubelet_errors() -> None:
 
 
 def test_all_errors_are_reported_with_remedies() -> None:
-    errors = provisioner.validate(
+    errors = node_pool.validate(
         make(weight=200, labels={"a": "?"}, limits={"resources": {"cpu": "many"}})
     )
 
@@ -62,32 +64,32 @@ def test_all_errors_are_reported_with_remedies() -> None:
 
 
 @pytest.mark.parametrize(
-    ("spec", "policy", "ttl_s"),
+    ("spec", "consolidates", "ttl_s"),
     [
-        ({}, DeprovisioningPolicy.NEVER, None),
-        ({"consolidation": {}}, DeprovisioningPolicy.NEVER, None),
-        ({"consolidation": {"enabled": False}}, DeprovisioningPolicy.NEVER, None),
-        ({"consolidation": {"enabled": True}}, DeprovisioningPolicy.WHEN_UNDERUTILIZED, None),
-        ({"ttlSecondsAfterEmpty": 0}, DeprovisioningPolicy.WHEN_EMPTY, 0),
+        ({}, False, None),
+        ({"consolidation": {}}, False, None),
+        ({"consolidation": {"enabled": False}}, False, None),
+        ({"consolidation": {"enabled": True}}, True, None),
+        ({"ttlSecondsAfterEmpty": 0}, False, 0),
         (
             {"ttlSecondsAfterEmpty": 30, "consolidation": {"enabled": False}},
-            DeprovisioningPolicy.WHEN_EMPTY,
+            False,
             30,
         ),
         (
             {"ttlSecondsAfterEmpty": 30, "consolidation": {"enabled": True}},
-            DeprovisioningPolicy.WHEN_UNDERUTILIZED,
+            True,
             None,
         ),
     ],
 )
 def test_policy_follows_from_spec(
-    spec: dict[str, Any], policy: DeprovisioningPolicy, ttl_s: int | None
+    spec: dict[str, Any], *, consolidates: bool, ttl_s: int | None
 ) -> None:
     """R6: an unset field never causes disruption."""
     obj = make(**spec)
 
-    assert obj.policy is policy
+    assert obj.is_consolidation_enabled is consolidates
     assert obj.ttl_after_empty_s == ttl_s
 
 
@@ -132,7 +134,7 @@ def test_t417_a_label_is_a_requirement_too() -> None:
 
 def test_r28_defaults_are_never_written_into_the_object() -> None:
     """T416 for requirements: defaults are computed, and the spec stays as written."""
-    assert make().spec.requirements == ()
+    assert make().spec.template.spec.requirements == ()
     assert b"requirements" not in msgspec.json.encode(make())
 
 
@@ -144,7 +146,7 @@ def test_aws_defaults_apply_only_to_aws_templates() -> None:
 
 
 def test_node_requirements_combine_requirements_labels_and_name() -> None:
-    requirements = provisioner.node_requirements(
+    requirements = node_pool.node_requirements(
         make(
             providerRef={"name": "x", "kind": "Other"},
             labels={"team": "shop"},

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.builders import replace_fields
 from tests.support.lifecycle.pending_pods import provisioner as made
 from unmoor.policy.disruption.annotation_errors import validate_annotations
 
@@ -45,8 +46,7 @@ PREFIX = "provisioner/default: metadata.annotations"
     ],
 )
 def test_invalid_annotation_message(key: str, value: str, expected: str) -> None:
-    provisioner = made()
-    provisioner.metadata.annotations[key] = value
+    provisioner = replace_fields(made(), metadata__annotations={key: value})
 
     assert [str(error) for error in validate_annotations(provisioner)] == [PREFIX + expected]
 
@@ -63,7 +63,6 @@ def test_invalid_annotation_message(key: str, value: str, expected: str) -> None
     ],
 )
 def test_valid_and_unrelated_annotations_are_accepted(key: str, value: str) -> None:
-    provisioner = made()
-    provisioner.metadata.annotations[key] = value
+    provisioner = replace_fields(made(), metadata__annotations={key: value})
 
     assert validate_annotations(provisioner) == ()

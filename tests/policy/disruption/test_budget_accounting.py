@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.support import builders
-from tests.support.builders import at
+from tests.support.builders import at, replace_fields
 from tests.support.engine.states import instance_type
 from tests.support.lifecycle.pending_pods import pending_pod
 from tests.support.policy.priced_cluster import (
@@ -29,9 +29,8 @@ from unmoor.policy.verdict import Reason
 
 
 def budgeted_pool(*entries: dict[str, Any], name: str = "default") -> Object:
-    pool = consolidating_pool(name)
-    pool.metadata.annotations[names.BUDGETS] = msgspec.json.encode(entries).decode()
-    return pool
+    annotations = {names.BUDGETS: msgspec.json.encode(entries).decode()}
+    return replace_fields(consolidating_pool(name), metadata__annotations=annotations)
 
 
 def consolidate(*objects: Any, **overrides: Any) -> Proposal:

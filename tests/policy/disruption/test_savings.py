@@ -14,7 +14,7 @@ from tests.support.policy.priced_cluster import (
     pod,
 )
 from tests.support.policy.rolling_replacement import EACH_METHOD, EXPIRING_POOL, due_node
-from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Method
 
@@ -27,7 +27,7 @@ def command_saving(*objects: Any, **overrides: Any) -> float | None:
 
 def test_emptiness_saves_node_price() -> None:
     empty, machine = node("a")
-    machine = replace_fields(machine, status__conditions=(condition(MACHINE_EMPTY),))
+    machine = replace_fields(machine, status__conditions=(condition(CLAIM_EMPTY),))
     pool = consolidating_pool(consolidation=None, ttlSecondsAfterEmpty=30)
     assert command_saving(pool, empty, machine) == pytest.approx(1.6)
 

@@ -13,8 +13,8 @@ from tests.support.model.drift_fields import template
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.hash import VERSION, provisioner_hash, template_hash
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, Machine
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import (
     build_hash_annotations,
@@ -28,7 +28,7 @@ TEMPLATE = template()
 REF = {"providerRef": {"name": "default"}}
 
 
-def hashed_provisioner(**spec: Any) -> Provisioner:
+def hashed_provisioner(**spec: Any) -> NodePool:
     pool = provisioner("default", **REF | spec)
     meta = msgspec.structs.replace(
         pool.metadata, annotations={names.PROVISIONER_HASH: provisioner_hash(pool)}
@@ -40,7 +40,7 @@ def make_view(*objects: Any) -> View:
     return View.from_objects(*objects, identity=IDENTITY)
 
 
-def annotated_machine(pool: Provisioner, **annotations: str) -> Machine:
+def annotated_machine(pool: NodePool, **annotations: str) -> NodeClaim:
     hashes = build_hash_annotations(make_view(pool, TEMPLATE), pool)
     return machine(annotations=hashes | annotations)
 
@@ -129,7 +129,7 @@ def test_r45_drift_by_older_hash_version_is_preserved(
 ) -> None:
     pool = hashed_provisioner()
     hashes = dict.fromkeys((names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH), recorded)
-    drifted = condition(MACHINE_DRIFTED, reason=reason)
+    drifted = condition(CLAIM_DRIFTED, reason=reason)
     old = machine(annotations=hashes if recorded else {}, conditions=(drifted,))
     backfilled = machine(annotations=get_missing_annotations(make_view(pool, TEMPLATE), old, pool))
 

@@ -20,7 +20,7 @@ from tests.support.builders import (
 )
 from unmoor.model import names
 from unmoor.model.core.meta import Object
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS, NodeClaim
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Proposal
@@ -30,8 +30,8 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 LIVING = tuple(condition(kind) for kind in LIFECYCLE_CONDITIONS)
 
 
-def empty_machine(since_s: float = -30.0, **fields: Any) -> Machine:
-    return machine(conditions=(*LIVING, condition(MACHINE_EMPTY, since=at(since_s))), **fields)
+def empty_machine(since_s: float = -30.0, **fields: Any) -> NodeClaim:
+    return machine(conditions=(*LIVING, condition(CLAIM_EMPTY, since=at(since_s))), **fields)
 
 
 def propose(*objects: Object, ttl_s: int | None = 30, **overrides: Any) -> Proposal:
@@ -70,7 +70,7 @@ def test_t051_node_is_deleted_after_ttl() -> None:
     [
         ([node(), machine(conditions=LIVING)], Reason.NOT_EMPTY, ""),  # T052
         (
-            [node(), machine(conditions=(*LIVING, condition(MACHINE_EMPTY, "False")))],
+            [node(), machine(conditions=(*LIVING, condition(CLAIM_EMPTY, "False")))],
             Reason.NOT_EMPTY,
             "",
         ),  # T053
@@ -132,7 +132,7 @@ def test_empty_nodes_are_batched_up_to_command_limit() -> None:
     node_names = [f"n{number:04}" for number in range(MAX_COMMAND_NODES + 5)]
     nodes = [node(name) for name in node_names]
     machines = [
-        machine(f"m-{name}", node_name=name, conditions=(*LIVING, condition(MACHINE_EMPTY)))
+        machine(f"m-{name}", node_name=name, conditions=(*LIVING, condition(CLAIM_EMPTY)))
         for name in node_names
     ]
     proposal = propose(*nodes, *machines)

@@ -13,16 +13,14 @@ from tests.support.builders import (
     node,
     provisioner,
 )
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.methods.registry import METHODS
 from unmoor.policy.verdict import Method
 
-EMPTY = machine(
-    conditions=tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, MACHINE_EMPTY))
-)
+EMPTY = machine(conditions=tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, CLAIM_EMPTY)))
 
 
 def test_methods_are_registered_once_in_enum_order() -> None:

@@ -92,7 +92,7 @@ def test_window_is_twice_max_batch_duration(batch_s: float, window_s: float) -> 
 
 def test_nominated_node_is_not_deleted() -> None:
     waiting = pod(on="", phase="Pending")
-    empty = machine(conditions=(*machine().status.conditions, builders.condition("MachineEmpty")))
+    empty = machine(conditions=(*machine().status.conditions, builders.condition("Empty")))
     plan = {(QueryKind.NOMINATION, "machine/m-a"): Observation(moment(), (waiting.key,))}
     objects = (node(), empty, provisioner(ttl_after_empty_s=30), waiting)
     nominated = View.from_objects(*objects, observations=plan, identity=builders.IDENTITY)

@@ -15,7 +15,8 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter.hash import provisioner_hash
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.machine import TemplateRef
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import NodeClassRef
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.provisioning import offerings
@@ -29,7 +30,7 @@ EDITED_POOL = replace_fields(POOL, spec__kubelet_configuration=TUNED)
 RETEMPLATED_POOL = replace_fields(POOL, spec__provider_ref=TemplateRef(name="fixed"))
 
 
-def view_with_failures(attempts: int, pool: Provisioner = POOL) -> View:
+def view_with_failures(attempts: int, pool: NodePool = POOL) -> View:
     """Return a view in which the last of ``attempts`` consecutive failures just happened."""
     observations: Any = (
         {(QueryKind.REGISTRATION_FAILURES, SUBJECT): Observation(moment(), attempts)}
@@ -90,7 +91,7 @@ def test_consecutive_failures_double_backoff(
         pytest.param(
             replace_fields(
                 machine("m-a", labels=OFFERING_LABELS),
-                spec__machine_template_ref=TemplateRef(name="b"),
+                spec__node_class_ref=NodeClassRef(name="b"),
             ),
             id="its template is another one now",
         ),
@@ -109,7 +110,7 @@ def test_failures_that_cause_no_backoff(subject: Any) -> None:
         pytest.param(RETEMPLATED_POOL, 1, id="its template is another one"),
     ],
 )
-def test_changed_provisioner_resets_backoff(pool: Provisioner, attempts: int) -> None:
+def test_changed_provisioner_resets_backoff(pool: NodePool, attempts: int) -> None:
     view = view_with_failures(1, pool)
     failure = offerings.build_registration_failure(
         view, machine("m-a", labels=OFFERING_LABELS), moment(1_800)

@@ -175,7 +175,11 @@ def test_undecodable_object_keeps_its_last_state() -> None:
 
     assert errors_before == {("", "m"): "odd"}
     assert store.decode_errors(MACHINES) == {}
-    assert listener.changes == [("Machine", "5", "5"), ("Machine", "5", "6"), ("Machine", "6", "8")]
+    assert listener.changes == [
+        ("NodeClaim", "5", "5"),
+        ("NodeClaim", "5", "6"),
+        ("NodeClaim", "6", "8"),
+    ]
 
 
 def test_stale_decode_error_is_ignored() -> None:

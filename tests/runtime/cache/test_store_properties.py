@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.builders import machine, node, owner, pdb, pod, provisioner
+from tests.support.builders import V1ALPHA5_KINDS, machine, node, owner, pdb, pod, provisioner
 from tests.support.runtime.store_inputs import apply_list, at_version, to_json, undecodable
 from unmoor.model import kinds
 from unmoor.model.core.meta import Object, ObjectMeta, Ref
@@ -82,7 +82,7 @@ def apply(store: Store, operation: str, arg: Any) -> None:
 
 
 def all_objects(view: View) -> list[Object]:
-    return [obj for resource in KINDS.values() for obj in view.sorted(resource)]
+    return [obj for resource in V1ALPHA5_KINDS.values() for obj in view.sorted(resource)]
 
 
 @given(st.lists(operations(), max_size=40))
@@ -149,7 +149,7 @@ def test_complete_list_overrides_all_cached_state(
     for operation, arg in steps:
         apply(store, operation, arg)
 
-    for resource in KINDS.values():
+    for resource in V1ALPHA5_KINDS.values():
         store.begin_list(resource)
         apply_list(
             store, resource, [o for o in listed if resource_for(o) == resource], str(version)
@@ -157,8 +157,8 @@ def test_complete_list_overrides_all_cached_state(
 
     assert all_objects(store) == [
         obj
-        for resource in KINDS.values()
+        for resource in V1ALPHA5_KINDS.values()
         for obj in sorted(listed, key=lambda obj: obj.key)
         if resource_for(obj) == resource
     ]
-    assert not any(store.decode_errors(resource) for resource in KINDS.values())
+    assert not any(store.decode_errors(resource) for resource in V1ALPHA5_KINDS.values())

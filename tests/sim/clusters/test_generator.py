@@ -30,7 +30,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import PodAffinityTerm
-from unmoor.model.karpenter.provisioner import node_requirements, validate
+from unmoor.model.karpenter.node_pool import node_requirements, validate
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.sim.clusters.objects import as_list

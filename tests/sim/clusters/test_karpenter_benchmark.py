@@ -7,7 +7,9 @@ import pytest
 
 from unmoor.model import kinds, names
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.provisioner import Provisioner, node_requirements, validate
+from unmoor.model.karpenter.node_pool import node_requirements, validate
+from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.sim.clusters import karpenter_benchmark
 
 GIB = 2**30
@@ -39,7 +41,7 @@ def test_types() -> None:
 
 def test_provisioner_allows_every_offering() -> None:
     _, body = karpenter_benchmark.provisioner()
-    provisioner = msgspec.convert(body, Provisioner)
+    provisioner = read_pool(msgspec.convert(body, Provisioner))
 
     assert validate(provisioner) == ()
     requirements = node_requirements(provisioner)

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from tests.support.builders import V1ALPHA5_KINDS
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanCommand, PlanScaleUp
@@ -84,7 +85,7 @@ class Comparison:
 
 async def _dump_cluster(env: Restored) -> ClusterSnapshot:
     """Dump and reload the current cluster, with its cloud's instance types."""
-    pages = [await env.api.list(resource, Query()) for resource in kinds.KINDS.values()]
+    pages = [await env.api.list(resource, Query()) for resource in V1ALPHA5_KINDS.values()]
     items = [env.server.get(kinds.object_ref(obj)) for page in pages for obj in page.items]
     header = {"takenAt": rfc3339(env.clock.wall())}
     with NamedTemporaryFile(suffix=".json", buffering=0) as file:

@@ -17,7 +17,7 @@ from unmoor.model import names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.sim.clusters.objects import as_list
 from unmoor.sim.clusters.profile import ClusterProfile, hard_profile
 from unmoor.sim.fixtures import settings_config_map
@@ -74,7 +74,7 @@ def random_dump(seed: int, *, has_pending: bool = False) -> list[JSON]:
                 nodes[name]["metadata"] |= created
         case 1:
             for machine in sampled.values():
-                version = provisioner_hash(Provisioner()).rpartition("-")[0]
+                version = provisioner_hash(NodePool()).rpartition("-")[0]
                 _annotate(machine, names.PROVISIONER_HASH, f"{version}-{0:016}")
             items.append(_drift_enabled_settings())
         case 2:

@@ -13,7 +13,7 @@ import msgspec
 
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import KINDS, PODS, PVCS
+from unmoor.model.kinds import KINDS, PODS, PVCS, to_core
 from unmoor.model.state.snapshot import View
 
 NAME_LABEL = "kubernetes.io/metadata.name"
@@ -36,7 +36,7 @@ def read(body: JSON) -> Any:
         metadata.setdefault("namespace", "default")
     if body["kind"] == "Namespace":
         metadata["labels"] = {NAME_LABEL: metadata["name"], **metadata.get("labels", {})}
-    return msgspec.convert({**body, "metadata": metadata}, kind.type, strict=False)
+    return to_core(msgspec.convert({**body, "metadata": metadata}, kind.type, strict=False))
 
 
 def get_uid(body: JSON) -> str:

@@ -18,6 +18,7 @@ from typing import Any, TypeAlias, TypeVar
 import pytest
 
 from tests.support import controlplane
+from tests.support.builders import V1ALPHA5_KINDS
 from tests.support.controlplane import ControlPlane
 from unmoor.kube.auth.types import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
@@ -96,7 +97,7 @@ def with_garbage_collector(backend: Backend) -> Backend:
             controller_ctx = ControllerContext(api, SystemClock(), random.Random(1))
             tasks = [
                 asyncio.create_task(
-                    GarbageCollector(api, SystemClock(), resources=KINDS.values()).run()
+                    GarbageCollector(api, SystemClock(), resources=V1ALPHA5_KINDS.values()).run()
                 ),
                 asyncio.create_task(controller_ctx.run([NamespaceController(controller_ctx)])),
             ]

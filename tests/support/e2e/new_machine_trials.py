@@ -119,7 +119,7 @@ def _launch(
     return StateNode(
         name=planned.name,
         labels={**labels, names.HOSTNAME: planned.name},
-        taints=provisioner.spec.taints,
+        taints=provisioner.spec.template.spec.taints,
         allocatable=kind.allocatable,
         is_node=False,
     )

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
-
 from tests.support import builders
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, Offering
@@ -16,8 +14,9 @@ from unmoor.model.core.pod import Pod, PodSpec
 from unmoor.model.core.pod_spec import Affinity, Container, NodeAffinity, ResourceRequirements
 from unmoor.model.core.storage import CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources
 from unmoor.model.core.workload import DaemonSet, DaemonSetSpec, PodTemplate
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
-from unmoor.model.karpenter.provisioner import Limits, Provisioner
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.provisioner import Limits
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.snapshot import View
 
@@ -109,9 +108,9 @@ def csi_node(name: str = "a", **counts: int | None) -> CSINode:
     )
 
 
-def in_flight(name: str = "m-a", **overrides: Any) -> Machine:
+def in_flight(name: str = "m-a", **overrides: Any) -> NodeClaim:
     """A machine that is launched, and whose node has not joined."""
-    launched = (builders.condition(MACHINE_LAUNCHED),)
+    launched = (builders.condition(CLAIM_LAUNCHED),)
     return builders.machine(name, node_name="", conditions=launched, **overrides)
 
 
@@ -128,12 +127,11 @@ def uninitialized(name: str = "a", **overrides: Any) -> Node:
     return builders.replace_fields(created, metadata__labels=labels)
 
 
-def with_spec(provisioner: Provisioner, **fields: Any) -> Provisioner:
+def with_spec(provisioner: NodePool, **fields: Any) -> NodePool:
     """The same provisioner with some fields of its spec changed."""
     if "limits" in fields:
         fields["limits"] = Limits(resources=fields["limits"])
-    spec = msgspec.structs.replace(provisioner.spec, **fields)
-    return msgspec.structs.replace(provisioner, spec=spec)
+    return builders.replace_fields(provisioner, **{f"spec__{k}": v for k, v in fields.items()})
 
 
 def make_view(*objects: Any) -> View:

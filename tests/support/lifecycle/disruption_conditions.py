@@ -9,16 +9,16 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS
 from tests.support.lifecycle.scenarios import get_machine
 from unmoor.model.core.meta import Condition
-from unmoor.model.karpenter.machine import MACHINE_EMPTY, MACHINE_INITIALIZED
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, CLAIM_INITIALIZED
 
-EMPTY = condition(MACHINE_EMPTY)
+EMPTY = condition(CLAIM_EMPTY)
 
 
 def make_env(*others: Any, ttl_s: int | None = 30, **fields: Any) -> FakeEnvironment:
-    fields.setdefault("conditions", (condition(MACHINE_INITIALIZED), EMPTY))
+    fields.setdefault("conditions", (condition(CLAIM_INITIALIZED), EMPTY))
     return FakeEnvironment(machine(**fields), provisioner(ttl_after_empty_s=ttl_s), *others)
 
 
 def empty_condition(env: FakeEnvironment) -> Condition | None:
     env.settle(CONDITIONS)
-    return get_machine(env).condition(MACHINE_EMPTY)
+    return get_machine(env).condition(CLAIM_EMPTY)

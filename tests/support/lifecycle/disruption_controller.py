@@ -9,19 +9,19 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.lifecycle.reconcilers import CONDITIONS, DISRUPTION, MACHINE, TERMINATION
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY, LIFECYCLE_CONDITIONS, NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.verdict import Reason
 
 WITH_CONDITIONS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
 
 
-def empty_machine(name: str = "a", **fields: Any) -> Machine:
+def empty_machine(name: str = "a", **fields: Any) -> NodeClaim:
     ready_conditions = tuple(condition(kind) for kind in LIFECYCLE_CONDITIONS)
     return machine(
         f"m-{name}",
         node_name=name,
-        conditions=(*ready_conditions, condition(MACHINE_EMPTY)),
+        conditions=(*ready_conditions, condition(CLAIM_EMPTY)),
         **fields,
     )
 

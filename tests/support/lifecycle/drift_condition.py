@@ -18,14 +18,14 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Condition, Object
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_INITIALIZED, MACHINE_LAUNCHED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, CLAIM_LAUNCHED
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AMI
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
 
-INITIALIZED = (condition(MACHINE_LAUNCHED), condition(MACHINE_INITIALIZED))
-DRIFTED = condition(MACHINE_DRIFTED)
+INITIALIZED = (condition(CLAIM_LAUNCHED), condition(CLAIM_INITIALIZED))
+DRIFTED = condition(CLAIM_DRIFTED)
 DISRUPTION_ANNOTATION = names.VOLUNTARY_DISRUPTION
 LABELS = {
     names.OS: "linux",
@@ -38,7 +38,7 @@ AS_LAUNCHED = msgspec.structs.replace(
 )
 
 
-def hashed_provisioner(**spec: Any) -> Provisioner:
+def hashed_provisioner(**spec: Any) -> NodePool:
     """A provisioner with its hash annotation, which references the node template."""
     base = provisioner("default", **{"providerRef": {"name": "default"}} | spec)
     meta = msgspec.structs.replace(
@@ -49,7 +49,7 @@ def hashed_provisioner(**spec: Any) -> Provisioner:
 
 def make_env(
     *others: Object,
-    now: Provisioner | None = None,
+    now: NodePool | None = None,
     cloud: CloudInstance = AS_LAUNCHED,
     selection: Selection | None = SELECTION,
     gate: bool | None = None,
@@ -77,7 +77,7 @@ def make_env(
 
 def drift_condition(env: FakeEnvironment) -> Condition | None:
     env.settle(NODE_TEMPLATE, CONDITIONS)
-    return get_machine(env).condition(MACHINE_DRIFTED)
+    return get_machine(env).condition(CLAIM_DRIFTED)
 
 
 def drift_reason(env: FakeEnvironment) -> tuple[str, str]:

@@ -36,7 +36,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object, Ref
 from unmoor.model.core.pod import Pod
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS, object_ref, to_core, to_wire
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity, View
@@ -241,13 +241,13 @@ class FakeEnvironment:
             return Problem(ProblemKind.NOT_FOUND)
         if effect.resource_version not in {"", existing.metadata.resource_version}:
             return Problem(ProblemKind.CONFLICT)
-        before = msgspec.to_builtins(existing)
+        before = msgspec.to_builtins(to_wire(existing))
         after = merge(before, effect.body)
         if effect.subresource != "status":
             after["status"] = before.get("status", {})
         elif after.get("metadata") != before.get("metadata"):
             return Problem(ProblemKind.INVALID)
-        obj = msgspec.convert(after, KINDS[effect.ref.kind].type, strict=False)
+        obj = to_core(msgspec.convert(after, KINDS[effect.ref.kind].type, strict=False))
         if obj.is_deleting and not obj.metadata.finalizers and effect.ref.kind != "Pod":
             self.drop(existing)
         elif obj != existing:
@@ -390,7 +390,7 @@ class FakeEnvironment:
             case QueryKind.NODES:
                 self._reveal(lambda obj: KIND_BY_TYPE[type(obj)] == "Node")
             case QueryKind.OBJECT if (ref := effect.ref) is not None:
-                self._reveal(lambda obj: (KIND_BY_TYPE[type(obj)], obj.key) == (ref.kind, ref.key))
+                self._reveal(lambda obj: (object_ref(obj).kind, obj.key) == (ref.kind, ref.key))
                 result = True if self.view.get_by_ref(ref) is not None else None
             case _:
                 raise AssertionError(f"{effect.kind} has its own effect")

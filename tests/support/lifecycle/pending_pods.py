@@ -20,8 +20,10 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.state.observations import Observation, QueryKind
@@ -70,7 +72,7 @@ def pending_pod(name: str = "web-1", *, cpu: str = "1", **fields: Any) -> Pod:
     return msgspec.convert(body, Pod, strict=False)
 
 
-def provisioner(name: str = "default", **fields: Any) -> Provisioner:
+def provisioner(name: str = "default", **fields: Any) -> NodePool:
     """An unconstrained provisioner. ``fields``: deleted, used, or spec fields in API form."""
     deleted = fields.pop("deleted", False)
     body = {
@@ -83,14 +85,14 @@ def provisioner(name: str = "default", **fields: Any) -> Provisioner:
         "status": {"resources": fields.pop("used", {})},
         "spec": {"providerRef": {"name": "default", "kind": "ScenarioTemplate"}, **fields},
     }
-    return msgspec.convert(body, Provisioner, strict=False)
+    return read_pool(msgspec.convert(body, Provisioner, strict=False))
 
 
 def pending_env(
     *objects: Object, types: tuple[InstanceType, ...] = TYPES, **fields: Any
 ) -> FakeEnvironment:
     """An environment with these objects, and the ``default`` provisioner if they have none."""
-    has_provisioner = any(isinstance(obj, Provisioner) for obj in objects)
+    has_provisioner = any(isinstance(obj, NodePool) for obj in objects)
     env = FakeEnvironment(*objects, *(() if has_provisioner else (provisioner(),)), **fields)
     env.types = types
     return env
@@ -110,13 +112,13 @@ def launch_machines(env: FakeEnvironment) -> None:
     env.run(MACHINE, for_s=3)
 
 
-def list_machines(env: FakeEnvironment) -> list[Machine]:
+def list_machines(env: FakeEnvironment) -> list[NodeClaim]:
     """All Machines, sorted by name."""
     machines = (env.view.machine(name) for name in env.names("Machine"))
     return [machine for machine in machines if machine is not None]
 
 
-def only_machine(env: FakeEnvironment) -> Machine:
+def only_machine(env: FakeEnvironment) -> NodeClaim:
     """The only Machine that was created."""
     [effect] = env.effects_by_type(Create)
     machine = env.view.machine(effect.ref.name)
@@ -124,7 +126,7 @@ def only_machine(env: FakeEnvironment) -> Machine:
     return machine
 
 
-def requirements_by_key(machine: Machine) -> Mapping[str, NodeSelectorRequirement]:
+def requirements_by_key(machine: NodeClaim) -> Mapping[str, NodeSelectorRequirement]:
     """A machine's requirements by label."""
     return {requirement.key: requirement for requirement in machine.spec.requirements}
 

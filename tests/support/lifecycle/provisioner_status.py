@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from tests.support.lifecycle.environment import FakeEnvironment
 from unmoor.model.core.meta import Condition, find_condition
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 
 
-def get_provisioner(env: FakeEnvironment, name: str = "default") -> Provisioner:
+def get_provisioner(env: FakeEnvironment, name: str = "default") -> NodePool:
     provisioner = env.view.provisioner(name)
     assert provisioner is not None
     return provisioner

@@ -13,7 +13,7 @@ from unmoor.lifecycle.effects import AnyEffect, Create, Delete
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Object
 from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.verdict import Reason
 
@@ -40,7 +40,7 @@ def last_command(env: FakeEnvironment) -> Disruption:
     return max(env.view.sorted(DISRUPTIONS), key=lambda disruption: len(disruption.name))
 
 
-def replacement(env: FakeEnvironment) -> Machine | None:
+def replacement(env: FakeEnvironment) -> NodeClaim | None:
     """The command's first replacement Machine, if it exists."""
     return env.view.machine(last_command(env).spec.replacements[0].name)
 

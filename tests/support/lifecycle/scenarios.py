@@ -10,12 +10,12 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, MACHINE_REGISTERED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, CLAIM_REGISTERED, NodeClaim
 
-LAUNCHED = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED, "False", since=builders.NOW))
+LAUNCHED = (condition(CLAIM_LAUNCHED), condition(CLAIM_REGISTERED, "False", since=builders.NOW))
 
 
-def get_machine(env: FakeEnvironment, name: str = "m-a") -> Machine:
+def get_machine(env: FakeEnvironment, name: str = "m-a") -> NodeClaim:
     current = env.view.machine(name)
     assert current is not None
     return current
@@ -39,7 +39,7 @@ def launched_env(*others: Any, **fields: Any) -> FakeEnvironment:
 
 def registered_env(joined: Node, **fields: Any) -> FakeEnvironment:
     """A Machine for which this node has registered."""
-    conditions = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED))
+    conditions = (condition(CLAIM_LAUNCHED), condition(CLAIM_REGISTERED))
     return FakeEnvironment(machine(conditions=conditions, **fields), joined, instances=[instance()])
 
 

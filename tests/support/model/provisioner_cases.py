@@ -7,7 +7,7 @@ Each rejected case has the field path that the error must name. The model tests 
 from typing import Any
 
 from unmoor.model import names
-from unmoor.model.karpenter import provisioner
+from unmoor.model.karpenter import node_pool
 
 
 def taint(key: str = "a", effect: str = "NoSchedule", value: str = "") -> dict[str, str]:
@@ -87,7 +87,7 @@ ACCEPTED: dict[str, dict[str, Any]] = {
 REJECTED: dict[str, tuple[dict[str, Any], str]] = {
     "negative expiry TTL": ({"ttlSecondsUntilExpired": -1}, "spec.ttlSecondsUntilExpired"),
     "emptiness TTL too large": (
-        {"ttlSecondsAfterEmpty": provisioner.MAX_TTL_S + 1},
+        {"ttlSecondsAfterEmpty": node_pool.MAX_TTL_S + 1},
         "spec.ttlSecondsAfterEmpty",
     ),
     "negative emptiness TTL": ({"ttlSecondsAfterEmpty": -1}, "spec.ttlSecondsAfterEmpty"),

@@ -18,10 +18,12 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter.discovery import Selection, template_selectors
 from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.karpenter.node_pool import validate as validate_provisioner
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
 from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.provisioner import validate as validate_provisioner
+from unmoor.model.karpenter.v1alpha5 import read_pool
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.detection import DriftResult, detect_drift
@@ -38,7 +40,7 @@ LAUNCH_TEMPLATE = {"subnetSelector": {"team": "shop"}}
 class PoolObjects(msgspec.Struct, frozen=True):
     """A provisioner and its node templates at one point in time."""
 
-    provisioner: Provisioner
+    provisioner: NodePool
     templates: tuple[AWSNodeTemplate, ...]
 
 
@@ -60,7 +62,7 @@ def build_objects(values: FieldValues) -> PoolObjects:
         for name in ("default", "its-equal")
     )
     body = {"metadata": {"name": "default", "uid": "p"}, "spec": specs[PROVISIONER]}
-    bare = msgspec.convert(body, Provisioner)
+    bare = read_pool(msgspec.convert(body, Provisioner))
     meta = ObjectMeta(
         name="default", uid="p", annotations={names.PROVISIONER_HASH: provisioner_hash(bare)}
     )
@@ -75,13 +77,13 @@ def resolve_selectors(template: AWSNodeTemplate, image: str = "") -> Selection:
     return discover_resources(account, template_selectors(template), ZONES)
 
 
-def launch_machine(objects: PoolObjects) -> tuple[Machine, CloudInstance]:
+def launch_machine(objects: PoolObjects) -> tuple[NodeClaim, CloudInstance]:
     """Return a machine launched from these objects, and its instance."""
     annotations = build_hash_annotations(
         View.from_objects(objects.provisioner, *objects.templates), objects.provisioner
     )
     machine = builders.machine(
-        annotations=annotations, labels=dict(LABELS), conditions=(condition(MACHINE_LAUNCHED),)
+        annotations=annotations, labels=dict(LABELS), conditions=(condition(CLAIM_LAUNCHED),)
     )
     selection = resolve_selectors(objects.templates[0])
     as_launched = msgspec.structs.replace(

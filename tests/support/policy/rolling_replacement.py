@@ -10,13 +10,13 @@ import pytest
 from tests.support.builders import at, condition, replace_fields
 from tests.support.policy.priced_cluster import consolidating_pool, make_context, node
 from unmoor.model.core.meta import Object
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EXPIRED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EXPIRED
 from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import drift, expiration
 from unmoor.policy.verdict import Method
 
 EACH_METHOD = pytest.mark.parametrize("method", [Method.EXPIRATION, Method.DRIFT])
-CONDITION_TYPES = {Method.EXPIRATION: MACHINE_EXPIRED, Method.DRIFT: MACHINE_DRIFTED}
+CONDITION_TYPES = {Method.EXPIRATION: CLAIM_EXPIRED, Method.DRIFT: CLAIM_DRIFTED}
 PROPOSE = {Method.EXPIRATION: expiration.propose, Method.DRIFT: drift.propose}
 EXPIRING_POOL = consolidating_pool(consolidation=None, ttlSecondsUntilExpired=30)
 

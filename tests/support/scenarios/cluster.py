@@ -14,7 +14,7 @@ from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, DeleteOptions, Query, Unreachable
 
@@ -69,9 +69,9 @@ class ScenarioCluster:
     async def list_objects(
         self, resource: Resource[T], namespace: str = "", labels: str = ""
     ) -> list[T]:
-        """List objects of a kind."""
+        """List objects of a kind, as a view would hold them."""
         page = await self.api.list(resource, Query(namespace=namespace, labels=labels))
-        return list(page.items)
+        return list(map(kinds.to_core, page.items))
 
     async def delete(self, ref: Ref, **options: Any) -> None:
         """Delete by name, as kubectl does."""
@@ -138,7 +138,7 @@ class ScenarioCluster:
 
         return await self.eventually(f"machine {machine} is initialized", initialized)
 
-    async def machine(self, name: str) -> Machine | None:
+    async def machine(self, name: str) -> NodeClaim | None:
         """One machine."""
         matches = [
             machine for machine in await self.list_objects(kinds.MACHINES) if machine.name == name

@@ -8,7 +8,7 @@ from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 
 
 def single_zone_spec(pool: str, *types: str) -> dict[str, Any]:
@@ -58,7 +58,7 @@ async def enable_consolidation(cluster: ScenarioCluster, provisioner: str) -> No
     await cluster.api.patch(kinds.PROVISIONERS.ref(provisioner), spec)
 
 
-async def list_machines(cluster: ScenarioCluster, provisioner: str) -> list[Machine]:
+async def list_machines(cluster: ScenarioCluster, provisioner: str) -> list[NodeClaim]:
     """Return a Provisioner's Machines."""
     return [
         machine

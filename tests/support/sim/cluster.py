@@ -15,7 +15,7 @@ from unmoor.model import kinds
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import Resource
+from unmoor.model.kinds import Resource, to_core
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.sim import virtual_time
 from unmoor.sim.apiserver import LENIENT, ApiServer, ServerFeatures
@@ -152,7 +152,7 @@ class Cluster:
         return [pod.name for pod in self.pods(app) if pod.is_ready and not pod.is_deleting]
 
     async def list_objects(self, resource: Resource[Any], labels: str = "") -> Sequence[Any]:
-        return (await self.api.list(resource, Query(labels=labels))).items
+        return tuple(map(to_core, (await self.api.list(resource, Query(labels=labels))).items))
 
 
 def pod_template(

@@ -14,6 +14,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.node_pool import without_budgets
 from unmoor.model.kinds import DISRUPTIONS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -83,7 +84,7 @@ class NodeBudgetIgnored(_ViewBug):
     def overrides(self, view: View) -> dict[str, Any]:
         def provisioner(name: str) -> Any:
             actual = view.provisioner(name)
-            return None if actual is None else _without_annotation(actual, names.BUDGETS)
+            return None if actual is None else without_budgets(actual)
 
         return {"provisioner": provisioner}
 

@@ -10,7 +10,7 @@ from unmoor.kube.codec import get_codec
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import Resource
+from unmoor.model.kinds import Resource, to_core
 from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
 from unmoor.sim.fixtures import Manifest
@@ -42,7 +42,7 @@ def decode_objects(objects: Iterable[Manifest], resource: Resource[T]) -> list[T
     text = msgspec.json.encode({"metadata": {}, "items": raw_objects(objects, resource.kind)})
     page = get_codec(resource).decode_page(text)
     assert page.undecodable == ()
-    return list(page.items)
+    return list(map(to_core, page.items))
 
 
 def pods_by_node(objects: Iterable[Manifest]) -> dict[str, list[Pod]]:

@@ -420,7 +420,7 @@ class LimitIgnored(ReconcilerBug):
             if resource.kind != "Provisioner":
                 return actual
             return [
-                replace(provisioner, spec=replace(provisioner.spec, limits=None))
+                replace(provisioner, spec=replace(provisioner.spec, limits={}))
                 for provisioner in actual
             ]
 

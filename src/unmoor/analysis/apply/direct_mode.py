@@ -18,7 +18,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import MovedOwner
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt, workload_recovery
@@ -127,7 +127,7 @@ def build_cleanup_patch(view: View, node: Node) -> JSON:
     return {"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {}
 
 
-def check_deletion_blocked(node: Node, machine: Machine, pods: Sequence[Pod] | None) -> str:
+def check_deletion_blocked(node: Node, machine: NodeClaim, pods: Sequence[Pod] | None) -> str:
     """Return why a drained node must not be deleted, or "". ``pods`` is None if unreadable."""
     if not node.is_cordoned:
         return f"node {node.name} was uncordoned"

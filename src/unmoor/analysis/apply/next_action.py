@@ -21,8 +21,8 @@ from unmoor.lifecycle.effects import Create
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.formatting import format_names
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import MACHINES, NODES
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency, workload_recovery
@@ -93,7 +93,7 @@ class RemoveAction(msgspec.Struct, frozen=True):
     """Drain one node, wait for the ``moved`` workloads to recover, and delete the node."""
 
     node: Node
-    machine: Machine
+    machine: NodeClaim
     moved: tuple[MovedOwner, ...]
 
 
@@ -226,5 +226,5 @@ def _start_directly(
         return CordonAction(tuple(nodes), stale)
     if uncordoned := tuple(node.name for node in nodes if not node.is_cordoned):
         raise PreconditionError(f"uncordoned during the run: {format_names(uncordoned)}")
-    machine = view.all(MACHINES)["", first.machine]
+    machine = view.all(NODE_CLAIMS)["", first.machine]
     return RemoveAction(node, machine, workload_recovery.record_baseline(view, [first], moment))

@@ -23,7 +23,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, DisruptionSpec
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
@@ -204,7 +204,7 @@ def validate_command(
     return command
 
 
-def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment) -> str:
+def check_drain_aborted(node: Node, machine: NodeClaim, view: View, moment: Moment) -> str:
     """Return why the drain of a validated node must stop, or "".
 
     ``view`` must contain the node and its pods.
@@ -219,7 +219,7 @@ def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment
         return f"node {node.name} is now protected by {annotation}"
     timeouts = pods.get_stuck_timeouts(view)
     for pod in pods.filter_blocking(view.pods_on(node.name), moment, timeouts):
-        protected = do_not_disrupt.get_pod_protection(pod, moment, machine.converted_from)
+        protected = do_not_disrupt.get_pod_protection(pod, moment, machine.origin)
         if protected and not pod.is_deleting:
             return f"pod {pod.namespace}/{pod.name} is now protected by {protected.annotation}"
     return ""

@@ -16,8 +16,9 @@ from unmoor.model import names, resources
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.model.karpenter.provisioner import validate
-from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_pool import validate
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption import annotation_errors, budgets, cost
@@ -32,7 +33,7 @@ _NAME_LABELS = frozenset({names.PROVISIONER_NAME, names.NODE_POOL})
 
 
 def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
-    for pool in cluster.view.sorted(PROVISIONERS):
+    for pool in cluster.view.sorted(NODE_POOLS):
         name = pool.display_ref
         nodes = [candidate.node.name for candidate in cluster.managed.get(pool.name, ())]
         for rule, errors in (
@@ -57,11 +58,11 @@ def check_budget_gaps(cluster: CheckContext) -> Iterator[Finding]:
     """Find scheduled budgets outside whose windows no budget applies."""
     settings = cluster.view.settings
     caps = (settings.max_disrupted_nodes, settings.max_disrupted_nodes_per_provisioner)
-    for pool in cluster.view.sorted(PROVISIONERS) if caps == (None, None) else ():
+    for pool in cluster.view.sorted(NODE_POOLS) if caps == (None, None) else ():
         parsed, errors = budgets.parse_budgets(pool)
         gaps, schedules = {}, list[str]()
         for reason in () if errors else budgets.REASONS:
-            if reason == budgets.EXPIRED and pool.converted_from:
+            if reason == budgets.EXPIRED and pool.origin is not Origin.PROVISIONER:
                 continue  # A NodePool's budgets cannot list this reason.
             applying = [budget for budget in parsed if budgets.applies_to(budget, reason)]
             if applying and (gap := budgets.find_gap(applying, cluster.moment.wall)):
@@ -84,7 +85,7 @@ def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:
     simulation = cluster.ctx.simulation
     for template in simulation.state.templates if simulation and simulation.types else ():
         pool = cluster.view.provisioner(template.provisioner)
-        if pool and not validate(pool) and pool.converted_from != names.FROM_NODE_GROUP:
+        if pool and not validate(pool) and pool.origin is not Origin.NODE_GROUP:
             yield template
 
 

@@ -92,9 +92,11 @@ def check_grace_periods(cluster: CheckContext) -> Iterator[Finding]:
 def _list_deadlines(cluster: CheckContext, node: Node) -> Iterator[tuple[float, str, str]]:
     since = node.metadata.deletion_timestamp or cluster.moment.wall
     deleted = with_meta(node, deletion_timestamp=since)
-    default_s = cluster.view.settings.drain_deadline_s
+    default_s = drain.get_default_deadline_s(cluster.view, node)
     if (length_s := drain.get_deadline(deleted, default_s).length_s) is not None:
-        source = "unmoor.drainDeadline" if length_s == default_s else names.DRAIN_DEADLINE
+        source = "terminationGracePeriod" if length_s == default_s else names.DRAIN_DEADLINE
+        if length_s == cluster.view.settings.drain_deadline_s:
+            source = "unmoor.drainDeadline"
         yield max(length_s, 0), "the drain deadline", f"raise {source}"
     if node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT:
         yield SPOT_NOTICE_S, "the spot interruption notice", "run it on on-demand nodes"

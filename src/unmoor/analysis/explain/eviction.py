@@ -60,7 +60,7 @@ def _last_replica_gates(view: View, node: Node, waiting: Iterable[Pod]) -> Itera
 
 def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
     view = ctx.view
-    deadline = drain.get_deadline(node, view.settings.drain_deadline_s)
+    deadline = drain.get_deadline(node, drain.get_default_deadline_s(view, node))
     plan = drain.plan_drain(
         view.pods_on(node.name),
         ctx.moment,

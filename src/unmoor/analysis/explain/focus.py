@@ -14,7 +14,7 @@ from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.lifecycle.provisioning import exclusions
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_names
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -59,7 +59,7 @@ class FocusedContext(DisruptionContext):
 
 
 class _CacheWithConditions(CandidateCache):
-    def get_machine(self, node: Node) -> Machine | None:
+    def get_machine(self, node: Node) -> NodeClaim | None:
         """Return the machine with the conditions that a running controller would have written."""
         machine = super().get_machine(node)
         provisioner = self.view.provisioner(machine.provisioner_name) if machine else None

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from unmoor.analysis.explain import timing
 from unmoor.analysis.explain.schema import GateCheck, GateResult, GateSection
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.terms import PoolTerms, get_terms
+from unmoor.model.karpenter.api import PoolTerms
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.policy.disruption import budget_accounting, budgets, circuit_breakers, concurrency
 from unmoor.policy.disruption.context import DisruptionContext
@@ -26,7 +26,7 @@ class GateSpec(NamedTuple):
     """A gate's name, its message on success, and the reasons that make it fail.
 
     In messages and remedies, ``{terms.noun}`` becomes what the user's cluster calls a pool of
-    nodes: Provisioner, NodePool or node group.
+    nodes: NodePool, NodePool or node group.
     """
 
     name: str
@@ -121,7 +121,7 @@ def get_remedy(reason: Reason, terms: PoolTerms) -> str:
 def get_node_terms(ctx: DisruptionContext, node: Node) -> PoolTerms:
     """Return the wording for the node's kind of pool, even if the pool no longer exists."""
     source = ctx.view.provisioner(node.provisioner_name) or ctx.view.machine_for_node(node)
-    return get_terms(source.converted_from if source else "")
+    return source.terms if source else ctx.view.identity.api.terms
 
 
 def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) -> str:
@@ -134,7 +134,7 @@ def _get_verdict_remedy(ctx: DisruptionContext, node: Node, verdict: Verdict) ->
     return get_remedy(verdict.reason, get_node_terms(ctx, node))
 
 
-def _get_budget_remedy(ctx: DisruptionContext, pool: Provisioner) -> str:
+def _get_budget_remedy(ctx: DisruptionContext, pool: NodePool) -> str:
     if budgets.parse_budgets(pool)[1]:
         return ""  # The message says how to correct the budget.
     _, disrupting = budget_accounting.get_budget_counts(ctx, pool.name)
@@ -213,7 +213,7 @@ def build_cluster_section(ctx: DisruptionContext) -> GateSection:
     return GateSection("Cluster", (*running, *breakers))
 
 
-def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: str) -> GateCheck:
+def build_budget_gate(ctx: DisruptionContext, provisioner: NodePool, reason: str) -> GateCheck:
     """Return a check of whether the provisioner's budgets allow disrupting another node for
     ``reason``.
     """

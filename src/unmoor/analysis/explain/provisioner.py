@@ -19,7 +19,7 @@ from unmoor.engine.scheduling.limits import RemainingLimits
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import format_cost, format_names, join_limited, pluralize
-from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.state.snapshot import View
@@ -31,7 +31,7 @@ from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.verdict import Reason
 
 
-def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) -> Explanation:
+def explain_provisioner(view: View, moment: Moment, provisioner: NodePool) -> Explanation:
     """Explain a provisioner. The outcome is ``active``, or ``restricted`` if any check fails."""
     nodes = [node for node in view.sorted(NODES) if node.provisioner_name == provisioner.name]
     ctx = FocusedContext(view, moment, nodes)
@@ -63,7 +63,7 @@ def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) ->
             "cost": format_cost(NodePricer(view).get_total_price(nodes)),
             "weight": str(provisioner.weight),
             "requirements": join_limited(map(str, provisioner.requirements)) or "none",
-            "taints": join_limited(map(str, provisioner.spec.taints)) or "none",
+            "taints": join_limited(map(str, provisioner.spec.template.spec.taints)) or "none",
         },
         sections=(*sections, *method_sections),
     )
@@ -88,7 +88,7 @@ def build_limits_gate(template: MachineTemplate) -> GateCheck:
     return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
 
 
-def _launch_gates(ctx: DisruptionContext, pool: Provisioner) -> Iterator[GateCheck]:
+def _launch_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
     if errors := validate(pool):
         reason = str(Reason.PROVISIONER_INVALID)
         yield from (GateCheck("configuration", GateResult.REFUSE, str(e), reason) for e in errors)
@@ -114,7 +114,7 @@ def _launch_gates(ctx: DisruptionContext, pool: Provisioner) -> Iterator[GateChe
     yield build_limits_gate(template)
 
 
-def _disruption_gates(ctx: DisruptionContext, pool: Provisioner) -> Iterator[GateCheck]:
+def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCheck]:
     yield from (
         GateCheck("annotation", GateResult.INFO, str(error))
         for error in annotation_errors.validate_annotations(pool)

@@ -10,7 +10,7 @@ from datetime import datetime
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY
 from unmoor.model.kinds import PDBS
 from unmoor.model.moment import add_seconds
 from unmoor.policy import pause
@@ -42,10 +42,10 @@ def get_start_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> date
     }
     if candidate is not None:
         machine = candidate.machine
-        since = machine.since(MACHINE_EMPTY)
+        since = machine.since(CLAIM_EMPTY)
         times |= {
             Reason.EXPIRED: _get_expiry(ctx, candidate),
-            Reason.DRIFTED: machine.since(MACHINE_DRIFTED),
+            Reason.DRIFTED: machine.since(CLAIM_DRIFTED),
             Reason.EMPTY_FOR_TTL: since,
             Reason.TTL_NOT_EXPIRED: since
             or do_not_disrupt.get_last_pod_event(machine, candidate.pods),
@@ -58,7 +58,7 @@ def get_end_time(ctx: DisruptionContext, node: Node, verdict: Verdict) -> dateti
     candidate = ctx.candidate_cache.candidates.get(node.name)
     if candidate is None or not verdict.is_blocking:
         return None
-    provisioner, empty_since = candidate.provisioner, candidate.machine.since(MACHINE_EMPTY)
+    provisioner, empty_since = candidate.provisioner, candidate.machine.since(CLAIM_EMPTY)
     match verdict.reason:
         case Reason.NOT_EXPIRED:
             return _get_expiry(ctx, candidate)

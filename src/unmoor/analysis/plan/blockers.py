@@ -28,7 +28,9 @@ from unmoor.model import kinds, names
 from unmoor.model.config.settings import SETTINGS
 from unmoor.model.core.meta import Object
 from unmoor.model.core.pdb import ignores_pdbs
-from unmoor.model.karpenter.provisioner import Consolidation, Provisioner
+from unmoor.model.karpenter import node_pool
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.policy import observe_mode, pause, pods
 from unmoor.policy.consolidation.method import STRANDED_POD_REASONS
 from unmoor.policy.disruption import (
@@ -71,7 +73,7 @@ POOL_LIMIT_NAMES = {
     names.MAX_NODES: "limits.nodes",
     names.MIN_NODES: "minimum",
 }
-"""The display name of each pool limit, by annotation."""
+"""The display name of each pool limit, by its name in a verdict's evidence."""
 
 
 class _Cause(NamedTuple):
@@ -283,19 +285,17 @@ def _annotation_causes(view: Projection, candidate: Candidate) -> Iterator[tuple
                 _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
                 _remove_annotations(obj, key),
             )
-    for reason, key, remedy in (
-        (Reason.BUDGET_EXHAUSTED, names.BUDGETS, _describe_budget_remedy(view, pool)),
-        (Reason.TTL_NOT_EXPIRED, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
-    ):
-        if key in pool.metadata.annotations:
-            cause = _Cause(pool.terms.kind, pool.name, reason, remedy)
-            if reason is Reason.TTL_NOT_EXPIRED and pool.ttl_after_empty_s:
-                yield cause, _clear_empty_ttl(pool)  # WhenEmpty is converted to this TTL
-            else:
-                yield cause, _remove_annotations(pool, key)
+    if budgets.has_budgets(pool):
+        remedy = _describe_budget_remedy(view, pool)
+        cause = _Cause(pool.terms.kind, pool.name, Reason.BUDGET_EXHAUSTED, remedy)
+        yield cause, _edit_pool(pool, node_pool.without_budgets)
+    if pool.origin is Origin.NODE_POOL and pool.consolidate_after_s:
+        remedy = "shorten consolidateAfter, or wait"
+        cause = _Cause(pool.terms.kind, pool.name, Reason.TTL_NOT_EXPIRED, remedy)
+        yield cause, _edit_pool(pool, partial(node_pool.with_disruption, consolidate_after="0s"))
 
 
-def _describe_budget_remedy(view: Projection, pool: Provisioner) -> str:
+def _describe_budget_remedy(view: Projection, pool: NodePool) -> str:
     parsed, errors = budgets.parse_budgets(pool)
     if errors:
         return f"correct {errors[0].field}: {errors[0].remedy}"
@@ -322,25 +322,22 @@ def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tu
                 Reason.NODE_POOL_CONSTRAINT,
                 f"relax its {POOL_LIMIT_NAMES[key]}",
             )
-            yield cause, _remove_annotations(pool, key)
+            yield cause, _edit_pool(pool, partial(_without_limit, key))
 
 
-def _setting_causes(pool: Provisioner, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
+def _setting_causes(pool: NodePool, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
     if not pool.is_consolidation_enabled:
-        spec = replace(
-            pool.spec, consolidation=Consolidation(enabled=True), ttl_seconds_after_empty=None
-        )
         remedy = _describe_consolidation_remedy(pool)
         cause = _Cause(pool.terms.kind, pool.name, Reason.NOT_CONFIGURED, remedy)
-        yield cause, lambda projection: projection.put(replace(pool, spec=spec))
+        yield cause, _edit_pool(pool, node_pool.with_consolidation)
     for verdict in verdicts:
         if (key := str(verdict.evidence.get("setting"))) in BLOCKING_SETTINGS:
             value, remedy = BLOCKING_SETTINGS[key]
             yield _Cause(SETTING_KIND, key, verdict.reason, remedy), _override_setting(key, value)
 
 
-def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
-    if provisioner.converted_from:
+def _describe_consolidation_remedy(provisioner: NodePool) -> str:
+    if provisioner.origin is not Origin.PROVISIONER:
         return (
             "set consolidationPolicy to WhenEmptyOrUnderutilized and consolidateAfter to a duration"
         )
@@ -348,9 +345,17 @@ def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
     return f"set spec.consolidation.enabled to true{also}"
 
 
-def _clear_empty_ttl(provisioner: Provisioner) -> _Edit:
-    spec = replace(provisioner.spec, ttl_seconds_after_empty=0)
-    return lambda projection: projection.put(replace(provisioner, spec=spec))
+def _without_limit(bound: str, pool: NodePool) -> NodePool:
+    if bound == names.MIN_NODES:
+        return replace(pool, min_nodes=None)
+    if bound == names.MAX_NODES:
+        return replace(pool, spec=replace(pool.spec, limits=pool.limits))
+    requirements = (replace(req, min_values=None) for req in pool.spec.template.spec.requirements)
+    return node_pool.with_claim_spec(pool, requirements=tuple(requirements))
+
+
+def _edit_pool(pool: NodePool, change: Callable[[NodePool], NodePool]) -> _Edit:
+    return lambda projection: projection.put(change(projection.provisioner(pool.name) or pool))
 
 
 def _delete_object(obj: Object) -> _Edit:

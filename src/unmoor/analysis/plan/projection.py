@@ -39,8 +39,8 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import build_csi_node
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, READY, Machine
-from unmoor.model.karpenter.provisioner import ProvisionerStatus, validate
+from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePoolStatus, validate
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
@@ -89,7 +89,7 @@ class Projection(View):
         self.launched: dict[str, Node] = {}
         """Every node launched so far, by name."""
         self._types = offerings.get_types_by_name(view)
-        self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.MACHINES))}
+        self._names = {name for _, name in (*view.all(kinds.NODES), *view.all(kinds.NODE_CLAIMS))}
         self._name_counters = Counter[str]()
         self.created_machines: set[str] = set()
         """Names of the Machines that are not in the input."""
@@ -130,12 +130,12 @@ class Projection(View):
         Machines that the plan launched are skipped. With a short TTL they would expire and be
         replaced again, and the plan would never end.
         """
-        for pool in self.sorted(kinds.PROVISIONERS):
+        for pool in self.sorted(kinds.NODE_POOLS):
             for machine in () if validate(pool) else self.list_original_machines(pool.name):
                 updates = [compute(self, machine, pool, self.moment) for compute in sources]
                 self.set_conditions(machine, updates)
 
-    def list_original_machines(self, provisioner: str) -> list[Machine]:
+    def list_original_machines(self, provisioner: str) -> list[NodeClaim]:
         """Return a provisioner's managed machines, except those deleted or launched by the plan."""
         return [
             machine
@@ -145,7 +145,7 @@ class Projection(View):
         ]
 
     def set_conditions(
-        self, machine: Machine, updates: list[disruption_conditions.ConditionResult]
+        self, machine: NodeClaim, updates: list[disruption_conditions.ConditionResult]
     ) -> None:
         if (after := disruption_conditions.apply_results(machine, updates, self.moment)) != machine:
             self.put(after)
@@ -171,10 +171,10 @@ class Projection(View):
             for attachment in self.attachments_on(ref.name):
                 self.drop(attachment)
             self._drop(kinds.NODES.kind, ("", ref.name))
-            self._drop(kinds.MACHINES.kind, ("", ref.machine))
-        for provisioner in self.sorted(kinds.PROVISIONERS):
+            self._drop(kinds.NODE_CLAIMS.kind, ("", ref.machine))
+        for provisioner in self.sorted(kinds.NODE_POOLS):
             if provisioner.status.resources:  # now stale; the scheduler computes usage itself
-                self.put(replace(provisioner, status=ProvisionerStatus()))
+                self.put(replace(provisioner, status=NodePoolStatus()))
         self.advance_time(duration_s)
         self._mark_succeeded(disruption)
         return launched
@@ -199,10 +199,10 @@ class Projection(View):
 
     def backfill_hashes(self) -> None:
         """Add missing drift hashes to machines, so that a later edit counts as drift (R15)."""
-        for provisioner in self.sorted(kinds.PROVISIONERS):
+        for provisioner in self.sorted(kinds.NODE_POOLS):
             if validate(provisioner):
                 continue
-            self.annotate(provisioner, {names.PROVISIONER_HASH: provisioner_hash(provisioner)})
+            self.annotate(provisioner, {provisioner.terms.pool_hash: provisioner_hash(provisioner)})
             for machine in self.list_original_machines(provisioner.name):
                 if is_drift_enabled(self.settings, machine) and machine.is_launched:
                     self.annotate(machine, get_missing_annotations(self, machine, provisioner))
@@ -235,20 +235,20 @@ class Projection(View):
         planned: NewMachine,
         prefix: str = NEW_PREFIX,
         purpose: machine_template.MachinePurpose = machine_template.MachinePurpose(),
-    ) -> Machine:
+    ) -> NodeClaim:
         """Create a Machine that is not launched yet, named ``<prefix>-<number>``."""
         name, provisioner = self._next_name(prefix), self.provisioner(planned.provisioner)
         assert provisioner is not None, planned.provisioner
         types = node_classes.resolve_for_pool(self, provisioner.name)
         body = machine_template.create(self, provisioner, planned, name, types, purpose).body
-        machine = msgspec.convert(body, Machine)
+        machine: NodeClaim = kinds.to_core(msgspec.convert(body, kinds.KINDS[body["kind"]].type))
         machine = with_meta(machine, uid=name, creation_timestamp=self.moment.wall)
         self.put(machine)
         self.created_machines.add(name)
         return machine
 
     def launch_node(
-        self, machine: Machine, types: Iterable[str], requirements: Requirements
+        self, machine: NodeClaim, types: Iterable[str], requirements: Requirements
     ) -> Node:
         """Give a machine an initialized node, using the offering that the cloud would pick."""
         name = (
@@ -287,7 +287,7 @@ class Projection(View):
         )
         self.put(build_csi_node(name, limits))
 
-    def initialize(self, machine: Machine, node: Node) -> Node:
+    def initialize(self, machine: NodeClaim, node: Node) -> Node:
         """Make a machine's node ready, with its labels and devices, without startup taints."""
         transient = {
             *names.STARTING_NODE_TAINTS,

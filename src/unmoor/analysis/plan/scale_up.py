@@ -31,8 +31,8 @@ from unmoor.lifecycle.provisioning.controller import build_cluster_state, schedu
 from unmoor.model import names, resources
 from unmoor.model.core.meta import Key, with_meta
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import MACHINES
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
@@ -47,7 +47,7 @@ MAX_LAUNCHES_PER_POD = 3
 """Stops an endless loop of launching and removing machines for a pod that never binds."""
 
 
-def get_ready_at(machine: Machine, moment: Moment) -> float | None:
+def get_ready_at(machine: NodeClaim, moment: Moment) -> float | None:
     """Return when a machine should be ready (monotonic), or None if it is ready or stuck."""
     age_s = max(moment.since_s(machine.metadata.creation_timestamp), 0)
     is_starting = not machine.is_initialized and age_s < STUCK_MACHINE_S
@@ -66,7 +66,7 @@ class ScaleUpSimulator:
         self._launches_per_pod = Counter[Key]()
         self._ready_at = {
             m.name: at
-            for m in projection.sorted(MACHINES)
+            for m in projection.sorted(NODE_CLAIMS)
             if (at := get_ready_at(m, projection.moment) or get_ready_at(m, projection.read_at))
             is not None
             and is_managed_machine(m, projection.identity)
@@ -114,7 +114,7 @@ class ScaleUpSimulator:
         projection.advance_time(0)
         return True
 
-    def _launch(self, machine: Machine) -> Iterator[PlanReplacement]:
+    def _launch(self, machine: NodeClaim) -> Iterator[PlanReplacement]:
         """Launch a machine, unless no known instance type matches it."""
         projection = self._projection
         try:

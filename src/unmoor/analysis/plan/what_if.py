@@ -26,17 +26,18 @@ from unmoor.model.config import aliases, settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.model.karpenter import node_template, provisioner
+from unmoor.model.karpenter import node_pool, node_template, v1alpha5
 from unmoor.model.karpenter.drift_fields import DriftReason
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
 from unmoor.policy.drift.static import get_template_name, is_drift_enabled
 from unmoor.policy.termination import drain
 
 KINDS: dict[str, Resource[Any]] = {
-    "provisioner": kinds.PROVISIONERS,
-    "nodepool": kinds.PROVISIONERS,
+    "provisioner": kinds.NODE_POOLS,
+    "nodepool": kinds.NODE_POOLS,
     "awsnodetemplate": kinds.NODE_TEMPLATES,
     "ec2nodeclass": kinds.NODE_TEMPLATES,
     "node": kinds.NODES,
@@ -113,7 +114,8 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
                 "(or annotations), or settings.KEY=VALUE"
             )
         old = _find_object(projection, match["object"], KINDS)
-        edited[kinds.object_ref(old)] = new = with_field(
+        edit = _with_provisioner_field if isinstance(old, NodePool) else with_field
+        edited[kinds.object_ref(old)] = new = edit(
             old, match["path"], match["value"], match["object"]
         )
         if isinstance(new, PodDisruptionBudget) and new.spec.selector != old.spec.selector:
@@ -170,9 +172,30 @@ def _set_settings(view: Projection, data: dict[str, str]) -> None:
 
 
 def _validate(obj: Any) -> None:
-    for kind, module in ((kinds.PROVISIONERS, provisioner), (kinds.NODE_TEMPLATES, node_template)):
+    for kind, module in ((kinds.NODE_POOLS, node_pool), (kinds.NODE_TEMPLATES, node_template)):
         if isinstance(obj, kind.type) and (errors := module.validate(obj)):
             raise WhatIfError(str(errors[0]))
+
+
+def _with_provisioner_field(pool: NodePool, path: str, text: str, subject: str) -> Any:
+    """Edit a pool by the path of a Provisioner's field, keeping what a Provisioner lacks."""
+    written = v1alpha5.write_pool(pool)
+    before = v1alpha5.read_pool(written, pool.origin)
+    after = v1alpha5.read_pool(with_field(written, path, text, subject), pool.origin)
+    if pool.consolidate_after_s is None:  # The policy has no effect, so an edit must not revive it.
+        pool = node_pool.with_disruption(pool, consolidation_policy=node_pool.WHEN_EMPTY)
+    return _apply_change(pool, before, after)
+
+
+def _apply_change(base: Any, before: Any, after: Any) -> Any:
+    """Return ``base`` with the fields that differ between ``before`` and ``after``."""
+    if before == after:
+        return base
+    if not all(isinstance(value, msgspec.Struct) for value in (base, before, after)):
+        return after
+    columns = zip(*map(msgspec.structs.astuple, (base, before, after)), strict=True)
+    values = (_apply_change(*column) for column in columns)
+    return replace(base, **dict(zip(base.__struct_fields__, values, strict=True)))
 
 
 def with_field(old: Any, path: str, text: str, subject: str) -> Any:
@@ -233,11 +256,11 @@ def set_image(projection: Projection, text: str) -> list[str]:
     template, _, image = text.rpartition("=")
     if not image:
         raise WhatIfError(f'"{text}": use IMAGE or TEMPLATE=IMAGE, as in default=ami-0abc')
-    template_names = {p.name: get_template_name(p) for p in projection.sorted(kinds.PROVISIONERS)}
+    template_names = {p.name: get_template_name(p) for p in projection.sorted(kinds.NODE_POOLS)}
     if template:
         require_choice("node template in use", template, set(template_names.values()) - {""})
-    condition = conditions.true(MACHINE_DRIFTED, DriftReason.IMAGE, f"image -> {image}")
-    drifted, exempt = [disruption_conditions.ConditionResult(MACHINE_DRIFTED, condition)], 0
+    condition = conditions.true(CLAIM_DRIFTED, DriftReason.IMAGE, f"image -> {image}")
+    drifted, exempt = [disruption_conditions.ConditionResult(CLAIM_DRIFTED, condition)], 0
     for name in (name for name, used in template_names.items() if template in {"", used}):
         for machine in projection.list_original_machines(name):
             if is_drift_enabled(projection.settings, machine):

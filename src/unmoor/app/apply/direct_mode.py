@@ -22,7 +22,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.formatting import format_names
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
@@ -108,7 +108,7 @@ class NodeRemover:
         except (PortError, Failure) as error:
             self._add_note(f"could not remove stale annotations from node {node.name}: {error}")
 
-    async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
+    async def remove(self, node: Node, machine: NodeClaim, moved: Sequence[MovedOwner]) -> None:
         """Drain and delete a node.
 
         ``moved`` lists the owners of the pods to evict. It is first recorded on the Node, so that a
@@ -135,7 +135,7 @@ class NodeRemover:
         )
 
     async def _drain(
-        self, node: Node, machine: Machine, moved: Sequence[MovedOwner], wait_s: float | None
+        self, node: Node, machine: NodeClaim, moved: Sequence[MovedOwner], wait_s: float | None
     ) -> None:
         """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes.
 
@@ -162,7 +162,7 @@ class NodeRemover:
         if not result.is_drained:
             raise Failure(f"failed to drain node {node.name}", result.blockers)
 
-    async def _delete(self, node: Node, machine: Machine) -> None:
+    async def _delete(self, node: Node, machine: NodeClaim) -> None:
         """Delete a drained node, unless it is uncordoned, protected or has pods again."""
 
         async def write(live: Node) -> None:

@@ -211,7 +211,7 @@ def _build_scope(projection: Projection, options: _PlanOptions) -> PlanScope:
     return PlanScope(
         steps=options.steps,
         methods=frozenset(options.methods),
-        provisioners=resolve_names(kinds.PROVISIONERS, options.provisioners),
+        provisioners=resolve_names(kinds.NODE_POOLS, options.provisioners),
         nodes=resolve_names(kinds.NODES, options.nodes),
         wait_s=options.wait_s,
         deleted=deleted,

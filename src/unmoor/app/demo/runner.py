@@ -232,7 +232,7 @@ class Demo:
         return [pod for pod in pods if not (pod.node_name or pod.is_terminal)]
 
     def _are_all_initialized(self) -> bool:
-        return all(machine.is_initialized for machine in self._store.sorted(kinds.MACHINES))
+        return all(machine.is_initialized for machine in self._store.sorted(kinds.NODE_CLAIMS))
 
     async def _wait_for_scheduling(self) -> None:
         """Wait until every pod is scheduled or the cluster stops making progress."""
@@ -254,7 +254,7 @@ class Demo:
         later.
         """
         pending = ", ".join("/".join(pod.key) for pod in self._pending_pods())
-        machines = self._store.sorted(kinds.MACHINES)
+        machines = self._store.sorted(kinds.NODE_CLAIMS)
         missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
         return [
             DemoCheck("every Machine is initialized", not missing, missing),
@@ -295,7 +295,7 @@ class Demo:
 
     async def _remove_empty_nodes(self) -> list[DemoCheck]:
         self._next_stage("Empty nodes")
-        ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.PROVISIONERS)}
+        ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.NODE_POOLS)}
         if not any(ttl is not None for ttl in ttls.values()):
             self._timeline.highlight(
                 "unmoor", "no Provisioner sets ttlSecondsAfterEmpty, so empty nodes are kept"
@@ -323,7 +323,7 @@ class Demo:
             RUN_SECONDS in pod.metadata.annotations and not pod.is_terminal
             for pod in self._store.sorted(kinds.PODS)
         )
-        has_empty_nodes = any(machine.is_empty for machine in self._store.sorted(kinds.MACHINES))
+        has_empty_nodes = any(machine.is_empty for machine in self._store.sorted(kinds.NODE_CLAIMS))
         return self._is_idle() and not (has_finishing_pods or has_empty_nodes)
 
     def _is_idle(self) -> bool:
@@ -398,7 +398,7 @@ class Demo:
         self._changed_at = timeline.at_s
         await self._wait_for_scheduling()
         await self._wait_until_quiet()
-        spot = [m for m in store.sorted(kinds.MACHINES) if m.capacity_type == names.SPOT]
+        spot = [m for m in store.sorted(kinds.NODE_CLAIMS) if m.capacity_type == names.SPOT]
         if not spot:
             return [DemoCheck("there is a spot node to interrupt", passed=False)]
         machine = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
@@ -436,7 +436,7 @@ class Demo:
             n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
         ]
         cordoned = [n.name for n in annotated if n.is_cordoned]
-        provider_ids = {machine.provider_id for machine in store.sorted(kinds.MACHINES)}
+        provider_ids = {machine.provider_id for machine in store.sorted(kinds.NODE_CLAIMS)}
         leaked = [
             instance.name
             for instance in store.sorted(kinds.INSTANCES)

@@ -29,7 +29,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, MACHINE_INITIALIZED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_INITIALIZED, NodeClaim
 from unmoor.model.state.observations import Problem, ProblemKind
 from unmoor.policy.shutdown.out_of_service_taint import get_out_of_service_taints, read_taint_record
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -124,7 +124,7 @@ class Timeline:
                 self._on_node_change(old, new)
             case Pod():
                 self._on_pod_change(old, new)
-            case Machine():
+            case NodeClaim():
                 self._on_machine_change(old, new)
             case Disruption():
                 self._on_disruption_change(old, new)
@@ -133,7 +133,7 @@ class Timeline:
             case _:
                 return
 
-    def _on_machine_change(self, old: Machine | None, new: Machine | None) -> None:
+    def _on_machine_change(self, old: NodeClaim | None, new: NodeClaim | None) -> None:
         if new is None:
             if old is not None:
                 self.machine_usage.machine_deleted(old.name)
@@ -149,8 +149,8 @@ class Timeline:
             text = f"launched {new.name}: {offering}, {format_usd_per_h(price, book)}"
             self._add_provisioning(text, is_for_pods=is_awaiting_pods)
         self._report_startup_taints(new)
-        drifted = new.condition(MACHINE_DRIFTED)
-        if drifted is not None and drifted.is_true and not (old and old.has(MACHINE_DRIFTED)):
+        drifted = new.condition(CLAIM_DRIFTED)
+        if drifted is not None and drifted.is_true and not (old and old.has(CLAIM_DRIFTED)):
             subject = f"node {new.node_name}" if new.node_name else f"machine {new.name}"
             self.add("unmoor", f"{subject} has drifted, {drifted.reason}: {drifted.message}")
         if new.is_empty and (old is None or not old.is_empty):
@@ -163,11 +163,11 @@ class Timeline:
         if old is not None and old.is_empty and not new.is_empty:
             self.empty_since.pop(new.node_name, None)
 
-    def _report_startup_taints(self, machine: Machine) -> None:
+    def _report_startup_taints(self, machine: NodeClaim) -> None:
         """Warn that startup taints keep pods off the node, unless the machine is being deleted."""
         if machine.is_deleting:
             return
-        condition = find_condition(machine.status.conditions, MACHINE_INITIALIZED)
+        condition = find_condition(machine.status.conditions, CLAIM_INITIALIZED)
         if condition is None or condition.reason != STARTUP_TAINTS_EXIST:
             return
         if self._is_due((machine.name, condition.reason), condition.message):
@@ -300,7 +300,7 @@ class Timeline:
             self.costs.stop(instance.provider_id, self.at_s)
             self.add("cluster", f"instance {instance.name} terminated unexpectedly")
 
-    def _look_up_price(self, machine: Machine) -> tuple[float | None, str]:
+    def _look_up_price(self, machine: NodeClaim) -> tuple[float | None, str]:
         """Return the hourly price, if known, and the name of its price book."""
         instance_type = self._types.get(machine.instance_type)
         if instance_type is None:

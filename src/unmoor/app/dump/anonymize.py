@@ -157,6 +157,7 @@ _KEPT_VALUES = {
         "apps/v1beta2",
         "batch/v1beta1",
     },
+    "group": {resource.group for resource in INPUT_KINDS.values()},
 }
 _DESCRIPTIVE_LABELS = {
     *(names.PROVIDER_LABELS - {names.PROVISIONER_NAME}),

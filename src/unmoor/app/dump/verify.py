@@ -9,8 +9,6 @@ from collections.abc import Callable, Iterator
 from itertools import zip_longest
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.app.errors import Failure
@@ -18,9 +16,9 @@ from unmoor.app.snapshot import loader as snapshot_loader
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import documents
 from unmoor.app.snapshot.types import ClusterSnapshot, Inventory
-from unmoor.model import kinds, names
+from unmoor.model import kinds
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.provisioner import Consolidation
+from unmoor.model.karpenter import node_pool
 
 
 class VerificationResult(NamedTuple):
@@ -77,19 +75,14 @@ def compare_plans(
 
 
 def _enable_consolidation(projection: Projection) -> None:
-    for pool in projection.sorted(kinds.PROVISIONERS):
-        spec = replace(
-            pool.spec, consolidation=Consolidation(enabled=True), ttl_seconds_after_empty=None
-        )
-        projection.annotate(
-            replace(pool, spec=spec), {names.BUDGETS: None, names.CONSOLIDATE_AFTER: None}
-        )
+    for pool in projection.sorted(kinds.NODE_POOLS):
+        projection.put(node_pool.without_budgets(node_pool.with_consolidation(pool)))
 
 
 def _expire_all_nodes(projection: Projection) -> None:
-    for provisioner in projection.sorted(kinds.PROVISIONERS):
-        expired = replace(provisioner, spec=replace(provisioner.spec, ttl_seconds_until_expired=1))
-        projection.annotate(expired, {names.BUDGETS: None})
+    for provisioner in projection.sorted(kinds.NODE_POOLS):
+        expired = node_pool.with_claim_spec(provisioner, expire_after="1s")
+        projection.put(node_pool.without_budgets(expired))
     projection.advance_time(2)
 
 

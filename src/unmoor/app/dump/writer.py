@@ -26,7 +26,7 @@ from unmoor.runtime.ports import Undecodable
 
 WITHHELD = "not used when the dump was taken; the details are withheld"
 _HASH_FUNCTIONS: dict[str, Callable[[Any], str]] = {
-    kinds.PROVISIONERS.kind: provisioner_hash,
+    kinds.PROVISIONERS.kind: lambda provisioner: provisioner_hash(kinds.to_core(provisioner)),
     kinds.NODE_TEMPLATES.kind: template_hash,
 }
 

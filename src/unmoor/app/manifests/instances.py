@@ -65,7 +65,7 @@ def _provider_id(ref: Ref, body: JSON) -> str:
 
     A Machine without a UID does not count as launched, because its status is dropped on loading.
     """
-    if ref.kind != kinds.MACHINES.kind or not body["metadata"].get("uid"):
+    if kinds.stored_kind(ref.kind) != kinds.NODE_CLAIMS.kind or not body["metadata"].get("uid"):
         return ""
     return str(_get_dict(body, "status").get("providerID") or "")
 
@@ -127,7 +127,7 @@ def _build_instance(
 def _replace_provider_ids(ref: Ref, body: JSON, ids: dict[str, str]) -> JSON:
     if ref.kind == kinds.NODES.kind:
         return _replace_field(body, "spec", "providerID", ids)
-    if ref.kind != kinds.MACHINES.kind:
+    if kinds.stored_kind(ref.kind) != kinds.NODE_CLAIMS.kind:
         return body
     annotations = _replace_field(body["metadata"], "annotations", names.LINKED, ids)
     return _replace_field({**body, "metadata": annotations}, "status", "providerID", ids)

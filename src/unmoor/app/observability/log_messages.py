@@ -25,7 +25,7 @@ from unmoor.lifecycle.effects import (
     Terminate,
 )
 from unmoor.model import names
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import LEASES
 from unmoor.model.state.observations import ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
@@ -185,7 +185,7 @@ _MILESTONES = {
 """The log message for a patch that carries one of these metrics, instead of a generic message."""
 
 
-def _launch_fields(effect: Patch, machine: Machine | None) -> Fields:
+def _launch_fields(effect: Patch, machine: NodeClaim | None) -> Fields:
     status = effect.body.get("status") or {}
     labels = {} if machine is None else machine.metadata.labels
     return {

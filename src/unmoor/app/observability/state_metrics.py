@@ -155,7 +155,7 @@ def _pod_labels(view: View, pod: Pod) -> _LabelValues:
         "namespace": pod.namespace,
         "owner": "" if owner is None else f"{owner.kind}/{owner.name}",
         "node": pod.node_name,
-        "provisioner": node_labels.get(names.PROVISIONER_NAME, ""),
+        "provisioner": names.get_pool_name(node_labels),
         "zone": node_labels.get(names.ZONE, ""),
         "arch": node_labels.get(names.ARCH, ""),
         "capacity_type": node_labels.get(names.CAPACITY_TYPE, ""),

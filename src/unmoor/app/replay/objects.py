@@ -16,7 +16,7 @@ from unmoor.model import kinds, names
 from unmoor.model.config.aliases import override
 from unmoor.model.core.meta import JSON, OwnerReference, Ref
 from unmoor.model.karpenter.drift_fields import DriftReason
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.state.snapshot import View
 from unmoor.sim.fixtures import settings_config_map
 from unmoor.sim.node.kubelet import HOLLOW_LABEL, READY
@@ -51,8 +51,8 @@ def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> 
         elif ref.kind == "Node" and kinds.INSTANCES.ref(ref.name) not in objects:
             meta["labels"] = {**meta.get("labels", {}), HOLLOW_LABEL: names.TRUE}
         elif ref.kind == "Instance":
-            machine = view.get(kinds.MACHINES, body.get("spec", {}).get("machine", ""))
-            if machine and (drift := machine.condition(MACHINE_DRIFTED)) and drift.is_true:
+            machine = view.get(kinds.NODE_CLAIMS, body.get("spec", {}).get("machine", ""))
+            if machine and (drift := machine.condition(CLAIM_DRIFTED)) and drift.is_true:
                 body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
     config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
     data = override(

@@ -18,6 +18,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import Affinity, PodAffinityTerm
 from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import do_not_disrupt
 from unmoor.policy.termination import drain, last_replica
@@ -82,7 +83,7 @@ class ViolationWatcher:
     def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
         view, owner = self._view, pod.metadata.controller
         machine = view.machine_for_node(node) if (node := view.node(pod.node_name)) else None
-        origin = machine.converted_from if machine else ""
+        origin = machine.origin if machine else Origin.PROVISIONER
         if blocker := do_not_disrupt.get_pod_protection(pod, self._env.clock.now(), origin):
             yield ViolationKind.PROTECTED_POD, f"it is annotated {blocker.annotation}"
         for pdb in () if is_eviction else drain.get_pdbs(view, pod):

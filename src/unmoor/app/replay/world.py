@@ -12,6 +12,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from unmoor.app.replay.objects import PLACEHOLDER_LABEL, prepare_objects
+from unmoor.app.snapshot.export import choose_api
 from unmoor.app.snapshot.types import ClusterSnapshot, make_uid
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds
@@ -23,6 +24,7 @@ from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import Api, ApiError
 from unmoor.runtime.trace import Observer
+from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.controller import SimController
 from unmoor.sim.controllers import replay
 from unmoor.sim.controllers.node_lifecycle import NodeLifecycleController
@@ -69,6 +71,7 @@ class Restored(Environment):
             cloud=lambda api: _PermissiveCloud(api, survey.types),
             types={instance_type.name: instance_type for instance_type in survey.types},
             delays=delays,
+            manners=ServerFeatures(karpenter_api=choose_api(survey), holds_core_objects=True),
             epoch=survey.moment.wall,
         )
         self.survey = survey

@@ -299,7 +299,7 @@ class Sandbox:
                 pods=len(self._store.sorted(kinds.PODS)),
                 machines=sum(
                     m.metadata.annotations.get(names.MANAGED_BY) == self._options.cluster
-                    for m in self._store.sorted(kinds.MACHINES)
+                    for m in self._store.sorted(kinds.NODE_CLAIMS)
                 ),
                 prices=self._options.catalog.prices,
                 speed=self._options.speed,

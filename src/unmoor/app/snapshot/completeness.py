@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from unmoor.app.snapshot.types import INPUT_KINDS, Inventory, MissingKind
 from unmoor.model import kinds, names, resources
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter_v1 import NODE_POOLS
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.quantity import QuantityError
 
 REQUIRED_KINDS = {
@@ -73,7 +73,7 @@ def _expected_kinds(inventory: Inventory) -> Iterator[str]:
             yield from ("NodePool", "NodeClaim")
         elif node.provisioner_name:
             yield from ("Provisioner", "Machine")
-    yield from (p.spec.template.spec.node_class_ref.kind for p in inventory.sorted(NODE_POOLS))
+    yield from (p.node_class_ref.kind for p in inventory.sorted(NODE_POOLS) if p.node_class_ref)
     for pod in inventory.objects["Pod"].values():
         if (owner := pod.metadata.controller) is not None:
             yield owner.qualified_kind

@@ -11,9 +11,16 @@ from unmoor.app.manifests.reader import ManifestList
 from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON, Object, without_nulls
+from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.node_template import ID_FORMATS
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
+
+
+def choose_api(snapshot: ClusterSnapshot) -> KarpenterApi:
+    """Return the version of the exported pools and claims. Only Provisioners fit v1alpha5."""
+    origins = {pool.origin for pool in snapshot.store.all(kinds.NODE_POOLS).values()}
+    return KarpenterApi.V1ALPHA5 if origins <= {Origin.PROVISIONER} else KarpenterApi.V1
 
 
 def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
@@ -21,11 +28,12 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
 
     The snapshot must have been read with ``keeps_raw``. Load the result under the cluster name
     ``snapshot.store.identity.cluster`` into an environment with the instance types
-    ``snapshot.types``, whose clock starts at ``snapshot.moment.wall``.
+    ``snapshot.types`` and the version from ``choose_api``, whose clock starts at
+    ``snapshot.moment.wall``.
     """
     assert snapshot.raw, "read the snapshot with keeps_raw"
-    store = snapshot.store
-    stored = [(kind, obj) for kind in kinds.KINDS.values() for obj in store.sorted(kind)]
+    store, api = snapshot.store, choose_api(snapshot)
+    stored = [(kind, obj) for kind in kinds.for_api(api).values() for obj in store.sorted(kind)]
     uids = {obj.uid for _, obj in stored}
     objects: ManifestList = []
     for resource, obj in stored:
@@ -35,15 +43,24 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
         if resource is not kinds.PODS and "ownerReferences" in meta:
             # The garbage collector would delete objects whose owner is missing.
             meta["ownerReferences"] = [o for o in meta["ownerReferences"] if o["uid"] in uids]
+            for owner in meta["ownerReferences"]:
+                if api is KarpenterApi.V1 and kinds.stored_kind(owner["kind"]) != owner["kind"]:
+                    served = kinds.served_as(owner["kind"], api)
+                    owner.update(kind=served.kind, apiVersion=served.api_version)
         objects.append((resource.ref(obj.name, obj.namespace), body))
     return add_simulated_instances(objects, cluster=store.identity.cluster)[0]
 
 
 def _export_object(snapshot: ClusterSnapshot, resource: Resource[Any], obj: Object) -> JSON:
-    body = _to_json(obj)
-    if (raw := snapshot.raw.get((resource.kind, obj.key))) is not None:
+    body = _to_json(kinds.to_wire(obj))
+    if resource in (kinds.NODE_POOLS, kinds.NODE_CLAIMS):
+        # The simulated server prunes no field of these kinds, so those that v1 lacks are kept.
+        body = _to_json(obj)
+        body.pop("api", None)
+    elif (raw := snapshot.raw.get((resource.kind, obj.key))) is not None:
         full = without_nulls(msgspec.json.decode(raw))
-        body = _apply_diff(full, _to_json(msgspec.convert(full, resource.type)), body)
+        before = kinds.to_wire(kinds.to_core(msgspec.convert(full, resource.type)))
+        body = _apply_diff(full, _to_json(before), body)
     elif resource is kinds.NODE_TEMPLATES:
         # This template was converted from an EC2NodeClass. The simulated account does not have its
         # IDs but matches any tag, so select by tag instead.

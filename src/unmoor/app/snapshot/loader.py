@@ -1,8 +1,8 @@
 """Builds a cluster snapshot from an ``Inventory``, the objects as they were read.
 
-A cluster that unmoor manages is stored as it is. In any other, NodePools or node groups are
-converted to Provisioners, and their nodes are marked as managed, in memory only. No clock is read,
-so the same files give the same snapshot.
+A cluster that unmoor manages is stored as it is. In any other, the nodes of its pools or node
+groups are marked as managed, in memory only. No clock is read, so the same files give the same
+snapshot.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
 from unmoor.model.config import settings
 from unmoor.model.formatting import join_limited
+from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
@@ -122,14 +123,14 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
     )
     if is_managed:
         notes = [check_cluster_name(store)]
-        for pool in store.sorted(kinds.PROVISIONERS) if store.identity.scheme == AWS_SCHEME else ():
+        for pool in store.sorted(kinds.NODE_POOLS) if store.identity.scheme == AWS_SCHEME else ():
             adoption.overwrite(store, node_classes.annotate_unread(found, pool))
         if found.objects["NodePool"]:
             notes.append("unmoor manages this cluster and ignores the nodes of its NodePools")
     else:
         notes = [] if controller is NodeAutoscaler.NONE else [controller_note(controller)]
         notes += _convert(found, store, catalog.types, has_pools=has_pools)
-        for pool in store.sorted(kinds.PROVISIONERS):
+        for pool in store.sorted(kinds.NODE_POOLS):
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
     notes += node_classes.describe_unusable_pools(store)
@@ -175,29 +176,28 @@ def _convert(
     inventory: Inventory, store: Store, types: Sequence[InstanceType], *, has_pools: bool
 ) -> list[str]:
     if not has_pools:
-        for machine in store.sorted(kinds.MACHINES):
-            store.drop(kinds.MACHINES, machine)
+        for machine in store.sorted(kinds.NODE_CLAIMS):
+            store.drop(kinds.NODE_CLAIMS, machine)
         return [node_groups.convert(inventory, store)]
+    if not inventory.objects["Provisioner"]:
+        store.identity = msgspec.structs.replace(store.identity, api=KarpenterApi.V1)
     karpenter_v1.convert(inventory, store, types)
-    static = {p.uid for p in inventory.objects["NodePool"].values() if p.spec.replicas is not None}
     return [
         consolidation_hint(p.name)
-        for p in store.sorted(kinds.PROVISIONERS)
-        if p.converted_from
+        for p in store.sorted(kinds.NODE_POOLS)
+        if p.origin is Origin.NODE_POOL
         and not p.is_consolidation_enabled
         and p.ttl_after_empty_s is None
-        and p.uid not in static
+        and p.spec.replicas is None
     ]
 
 
 def _detect_autoscaler(inventory: Inventory) -> NodeAutoscaler:
     objects = inventory.objects
     nodes = objects["Node"].values()
-    if any(machine.managed_by for machine in objects["Machine"].values()):
+    if any(m.metadata.annotations.get(names.MANAGED_BY) for m in objects["Machine"].values()):
         return NodeAutoscaler.UNMOOR
-    is_labelled = any(
-        names.NODE_POOL in node.metadata.labels or node.provisioner_name for node in nodes
-    )
+    is_labelled = any(node.provisioner_name for node in nodes)
     if is_labelled or objects["NodePool"] or objects["Provisioner"]:
         return NodeAutoscaler.KARPENTER
     signs = (
@@ -220,7 +220,7 @@ def _build_store(inventory: Inventory, cluster_name: str) -> Store:
         parsed, errors = settings.read(config.data, name=name)
         for error in errors:
             inventory.report(config, str(error).removeprefix(f"{error.object}: "))
-    machines = list(objects["Machine"].values())
+    machines = [kinds.to_core(machine) for machine in objects["Machine"].values()]
     owner = _most_common(machine.managed_by for machine in machines)
     cluster = cluster_name or parsed.aws.cluster_name or owner or DEFAULT_CLUSTER
     managed = [machine for machine in machines if machine.managed_by == cluster]
@@ -233,10 +233,11 @@ def _build_store(inventory: Inventory, cluster_name: str) -> Store:
     store = Store(
         parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name)
     )
-    for kind, resource in kinds.KINDS.items():
+    stored = kinds.for_api(KarpenterApi.V1ALPHA5)  # NodePools and NodeClaims are added later.
+    for kind, resource in stored.items():
         for obj in inventory.sorted(resource) if kind in objects else ():
             store.put(resource, obj)
     for broken in inventory.broken:
-        if broken.ref.kind in kinds.KINDS:
-            store.mark_undecodable(kinds.KINDS[broken.ref.kind], broken)
+        if broken.ref.kind in stored:
+            store.mark_undecodable(stored[broken.ref.kind], broken)
     return store

@@ -17,8 +17,8 @@ from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.model import kinds
 from unmoor.model.core.meta import with_meta
-from unmoor.model.karpenter import provisioner
-from unmoor.model.karpenter_v1 import NODE_POOLS, NodePool
+from unmoor.model.karpenter import node_pool, provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 
 _V1ALPHA5_ONLY = {*provisioner.ProvisionerSpec.__struct_encode_fields__} - {"limits", "weight"}
 _NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
@@ -29,7 +29,7 @@ def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterabl
 
     Raises WhatIfError for an invalid edit, or for a value that a plan could not honor.
     """
-    originals = snapshot.unconverted.sorted(NODE_POOLS) if snapshot.unconverted else []
+    originals = snapshot.unconverted.sorted(kinds.NODE_POOLS) if snapshot.unconverted else []
     pools, others = {pool.name: pool for pool in originals}, []
     for edit in edits:
         match = what_if.EDIT_PATTERN.fullmatch(edit)
@@ -60,7 +60,7 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSna
     before = Projection(snapshot.store, snapshot.moment)
     after = Projection(before, snapshot.moment)
     set_fields(after, snapshot, edits)
-    for kind in kinds.KINDS.values():
+    for kind in kinds.for_api(snapshot.store.identity.api).values():
         for key, obj in after.all(kind).items():
             if obj != before.all(kind).get(key):
                 # A projection marks the nodes of a running command as deleted, so keep the
@@ -75,19 +75,17 @@ def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSna
 
 def remaining_notes(snapshot: ClusterSnapshot, projection: Projection) -> list[str]:
     """Return the snapshot's notes, without the hints that the edits have made obsolete."""
-    pools = projection.sorted(kinds.PROVISIONERS)
+    pools = projection.sorted(kinds.NODE_POOLS)
     obsolete = {consolidation_hint(pool.name) for pool in pools if pool.is_consolidation_enabled}
     return [note for note in snapshot.notes if note not in obsolete]
 
 
-def _convert_pool(
-    snapshot: ClusterSnapshot, pool: NodePool
-) -> tuple[provisioner.Provisioner, list[str]]:
-    """Return the Provisioner, and its validation and conversion problems."""
+def _convert_pool(snapshot: ClusterSnapshot, pool: NodePool) -> tuple[NodePool, list[str]]:
+    """Return the pool as a plan uses it, and its validation and conversion problems."""
     assert snapshot.unconverted is not None
     inventory = copy(snapshot.unconverted)
     inventory.skipped = []
     converted = convert_node_pool(inventory, pool, snapshot.types)
     converted = node_classes.annotate(inventory, snapshot.store, converted, snapshot.types)
     reported = (f"{skipped.object}: {skipped.problem}" for skipped in inventory.skipped)
-    return converted, [*reported, *map(str, provisioner.validate(converted))]
+    return converted, [*reported, *map(str, node_pool.validate(converted))]

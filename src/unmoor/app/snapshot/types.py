@@ -20,6 +20,7 @@ from unmoor.model import karpenter_v1, kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
@@ -146,7 +147,7 @@ T = TypeVar("T", bound=Object)
 
 INPUT_KINDS: dict[str, Resource[Any]] = {
     resource.kind: resource
-    for resource in (*kinds.KINDS.values(), *karpenter_v1.RESOURCES)
+    for resource in (*kinds.for_api(KarpenterApi.V1ALPHA5).values(), *karpenter_v1.RESOURCES)
     if resource not in (kinds.EVENTS, kinds.REVISIONS)
 }
 """The kinds that are read, by name."""

@@ -33,7 +33,7 @@ from unmoor.engine.scheduling.nodes import (
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import MAX_LISTED_NAMES, format_names, join_limited, pluralize
-from unmoor.model.karpenter.provisioner import INSTANCE_TYPE_KEYS
+from unmoor.model.karpenter.node_pool import INSTANCE_TYPE_KEYS
 from unmoor.model.requirement import IN, Requirement, Requirements, parse_int
 from unmoor.model.resources import PODS, Resources
 

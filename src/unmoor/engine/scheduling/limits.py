@@ -12,8 +12,8 @@ import msgspec
 
 from unmoor.engine.reasons import Constraint, FilterFailure
 from unmoor.model import resources
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
+from unmoor.model.karpenter.api import DEFAULT_TERMS, PoolTerms
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.resources import Resources
 from unmoor.model.validation import ErrorList
 
@@ -68,7 +68,7 @@ class RemainingLimits(msgspec.Struct, frozen=True, kw_only=True):
         return FilterFailure(Constraint.LIMITS, name, message, amount - remaining, self.provisioner)
 
 
-def compute_remaining(provisioner: Provisioner, used: Resources) -> RemainingLimits:
+def compute_remaining(provisioner: NodePool, used: Resources) -> RemainingLimits:
     """Return the limits that remain after ``used``. Never raises."""
     findings = ErrorList(provisioner.display_ref)
     findings.check_amounts(provisioner.terms.limits, provisioner.limits)

@@ -32,7 +32,7 @@ ZONE_AND_CAPACITY_TYPE = (names.ZONE, names.CAPACITY_TYPE)
 """The machine labels that the instance type does not determine."""
 OFFERING_KEYS = (*ZONE_AND_CAPACITY_TYPE, names.ZONE_ID)
 """Every label that follows from the offering, in the order of :func:`offering_values`."""
-NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.HOSTNAME))
+NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.NODE_POOL, names.HOSTNAME))
 """Labels that do not depend on the instance type, so they never exclude one."""
 
 

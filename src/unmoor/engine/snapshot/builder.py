@@ -21,11 +21,11 @@ from unmoor.model.core.meta import Key
 from unmoor.model.kinds import (
     CSI_NODES,
     DAEMON_SETS,
-    MACHINES,
+    NODE_CLAIMS,
+    NODE_POOLS,
     NODE_TEMPLATES,
     NODES,
     PODS,
-    PROVISIONERS,
 )
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -33,10 +33,10 @@ from unmoor.model.state.snapshot import View
 STATE_KINDS = (
     NODES.kind,
     PODS.kind,
-    MACHINES.kind,
+    NODE_CLAIMS.kind,
     CSI_NODES.kind,
     DAEMON_SETS.kind,
-    PROVISIONERS.kind,
+    NODE_POOLS.kind,
     NODE_TEMPLATES.kind,
 )
 """The kinds that a state is built from."""
@@ -116,7 +116,7 @@ class ClusterStateBuilder:
         in_flight = builder.build_in_flight(view, unlaunched)
         lost = [machine for machine in tracker.lost.values() if machine.name not in removed]
         nodes = builder.complete_starting(node_cache.list_nodes(removed))
-        provisioners = [p for p in view.sorted(PROVISIONERS) if not p.is_deleting]
+        provisioners = [p for p in view.sorted(NODE_POOLS) if not p.is_deleting]
         used = _sum_limited_capacity(
             frozenset(provisioner.name for provisioner in provisioners if provisioner.limits),
             [

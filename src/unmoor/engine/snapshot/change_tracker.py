@@ -21,8 +21,8 @@ from unmoor.model.core.meta import Key, Object
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import CSI_NODES, MACHINES, NODES, PODS, Resource
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import CSI_NODES, NODE_CLAIMS, NODES, PODS, Resource
 from unmoor.model.state.snapshot import View
 
 T = TypeVar("T", bound=Object)
@@ -46,8 +46,8 @@ class ChangeTracker:
 
     def __init__(self) -> None:
         self.sources: dict[StateNodeKey, NodeSources] = {}
-        self.unlaunched: dict[Key, Machine] = {}
-        self.lost: dict[Key, Machine] = {}
+        self.unlaunched: dict[Key, NodeClaim] = {}
+        self.lost: dict[Key, NodeClaim] = {}
         """Machines whose node is gone; the instance may still exist."""
         self._pods: dict[str, tuple[Pod, ...]] = {}
         self._overridden: frozenset[str] = frozenset()
@@ -60,7 +60,7 @@ class ChangeTracker:
         tracker = cls()
         tracker._pods = view.pods_by_node()
         reader = _ViewReader(view, tracker._pods, rescheduling, exclusions)
-        tracker._refresh(reader, view.all(NODES), view.all(MACHINES))
+        tracker._refresh(reader, view.all(NODES), view.all(NODE_CLAIMS))
         tracker._overridden = reader.overridden
         return tracker
 
@@ -72,7 +72,7 @@ class ChangeTracker:
         Returns None, with nothing updated, if the views cannot be diffed.
         """
         pods, nodes = _diff(last, view, PODS), _diff(last, view, NODES)
-        machines, csi_nodes = _diff(last, view, MACHINES), view.changed_since(last, CSI_NODES)
+        machines, csi_nodes = _diff(last, view, NODE_CLAIMS), view.changed_since(last, CSI_NODES)
         if pods is None or nodes is None or machines is None or csi_nodes is None:
             return None
         with_pod_changes = self._update_pods(*pods)
@@ -171,7 +171,7 @@ class _ViewReader:
         exclusions: Exclusions,
     ) -> None:
         self._view = view
-        self._nodes, self.machines = view.all(NODES), view.all(MACHINES)
+        self._nodes, self.machines = view.all(NODES), view.all(NODE_CLAIMS)
         self._csi_nodes = view.all(CSI_NODES)
         self._pods_by_node = pods_by_node
         self._rescheduling = frozenset(rescheduling)
@@ -186,7 +186,7 @@ class _ViewReader:
             (*self._losing_pods, *self._unreadable, *self._overdue, *self._externally_drained)
         )
 
-    def get_machine(self, key: Key) -> Machine | None:
+    def get_machine(self, key: Key) -> NodeClaim | None:
         """Return the machine unless it is being deleted."""
         machine = self.machines.get(key)
         return None if machine is None or machine.is_deleting else machine
@@ -215,7 +215,7 @@ class _ViewReader:
             nominated=get_nominated_pods(self._view, name),
         )
 
-    def machine_sources(self, machine: Machine | None) -> NodeSources | None:
+    def machine_sources(self, machine: NodeClaim | None) -> NodeSources | None:
         """Return the sources of a launched machine that has no node, otherwise None.
 
         If several Machines refer to one instance, only the first counts.
@@ -229,16 +229,16 @@ class _ViewReader:
         has_name_conflict = machine.key in self._nodes
         return NodeSources(node=None, machine=machine, pods=(), has_name_conflict=has_name_conflict)
 
-    def is_unlaunched(self, machine: Machine | None) -> bool:
+    def is_unlaunched(self, machine: NodeClaim | None) -> bool:
         return machine is not None and not machine.provider_id
 
-    def is_lost(self, machine: Machine | None) -> bool:
+    def is_lost(self, machine: NodeClaim | None) -> bool:
         """Check whether the machine had a node that is now gone."""
         if machine is None or not machine.provider_id or not machine.node_name:
             return False
         return not self._has_joined(machine)
 
-    def _has_joined(self, machine: Machine) -> bool:
+    def _has_joined(self, machine: NodeClaim) -> bool:
         return bool(self._view.nodes_by_provider_id(machine.provider_id))
 
 

@@ -28,7 +28,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import CSINode
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, RequirementError
 from unmoor.model.resources import Quantities, Resources
@@ -43,7 +43,7 @@ class NodeSources(msgspec.Struct, frozen=True):
     """The inputs of a StateNode, except DaemonSets: a node, a machine, or both."""
 
     node: Node | None
-    machine: Machine | None
+    machine: NodeClaim | None
     pods: tuple[Pod, ...]
     csi_node: CSINode | None = None
     has_unreadable_pods: bool = False
@@ -149,7 +149,10 @@ def _from_node(sources: NodeSources, node: Node) -> StateNode:
         allocatable=allocatable or {},
         is_initialized=is_initialized,
         is_ready=node.is_ready,
-        provisioner=labels.get(names.PROVISIONER_NAME, ""),
+        # A node without a claim may belong to Karpenter's NodePool of the same name.
+        provisioner=names.get_pool_name(labels)
+        if machine
+        else labels.get(names.PROVISIONER_NAME, ""),
     )
 
 
@@ -169,7 +172,7 @@ def _from_machine(sources: NodeSources) -> StateNode:
     )
 
 
-def _machine_labels(machine: Machine) -> dict[str, str]:
+def _machine_labels(machine: NodeClaim) -> dict[str, str]:
     """Return the node's future labels: the machine's, plus single-valued requirements."""
     certain = {}
     for expression in machine.spec.requirements:
@@ -197,7 +200,7 @@ def fill_missing(reported: dict[str, int], expected: Resources | None) -> dict[s
     return {**(expected or {}), **{name: amount for name, amount in reported.items() if amount}}
 
 
-def effective_capacity(node: Node | None, machine: Machine | None) -> dict[str, int]:
+def effective_capacity(node: Node | None, machine: NodeClaim | None) -> dict[str, int]:
     """Return the capacity that counts against a provisioner's limits and in its status.
 
     Unparsable node values come from the machine, as do missing or zero ones until the node is

@@ -37,15 +37,14 @@ from unmoor.engine.snapshot.node_cache import ReportedLimits
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType, Offering, OfferingName
 from unmoor.model.formatting import format_names
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import (
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import (
     INSTANCE_TYPE_KEYS,
-    Provisioner,
-    ProvisionerSpec,
+    NodePool,
     node_requirements,
     validate,
 )
-from unmoor.model.kinds import NODES, PROVISIONERS
+from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -94,9 +93,7 @@ class TemplateBuilder:
         self._volume_limits: dict[str, VolumeLimits] = {}
         self._launch_options: dict[object, _LaunchOptions | None] = {}
         self._forced_available: dict[int, tuple[InstanceType, InstanceType]] = {}
-        self._templates: dict[
-            str, tuple[ProvisionerSpec, _ExcludedOfferings, _Pool, MachineTemplate]
-        ] = {}
+        self._templates: dict[str, tuple[object, _ExcludedOfferings, _Pool, MachineTemplate]] = {}
         self._starting: dict[str, tuple[object, StateNode]] = {}
 
     def update(
@@ -116,7 +113,7 @@ class TemplateBuilder:
             self._templates = {}
         pools, limits = self._pools, self._volume_limits
         self._pools, self._volume_limits = {}, {}
-        for provisioner in view.all(PROVISIONERS).values():
+        for provisioner in view.all(NODE_POOLS).values():
             name, resolved_class = provisioner.name, node_classes.for_provisioner(view, provisioner)
             pool = pools.get(name)
             labels = agent_labels.get(name, AgentLabels())
@@ -152,7 +149,7 @@ class TemplateBuilder:
             self._starting[node.name], starting[index] = cached, cached[1]
         return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes
 
-    def build_in_flight(self, view: View, machines: Iterable[Machine]) -> list[InFlightMachine]:
+    def build_in_flight(self, view: View, machines: Iterable[NodeClaim]) -> list[InFlightMachine]:
         """Return the in-flight state of these machines.
 
         A machine whose types are all unavailable keeps them all: capacity may return before the
@@ -212,7 +209,7 @@ class TemplateBuilder:
 
     def build_templates(
         self,
-        provisioners: Iterable[Provisioner],
+        provisioners: Iterable[NodePool],
         used: Mapping[str, Resources],
         exclusions: Exclusions,
     ) -> list[MachineTemplate]:
@@ -228,9 +225,9 @@ class TemplateBuilder:
                 exclusions.avoided.get(provisioner.name, {}), exclusions.unavailable
             )
             pool = self._pools[provisioner.name]
-            if cached is None or cached[:3] != (provisioner.spec, excluded, pool):
+            if cached is None or cached[:3] != (provisioner.definition, excluded, pool):
                 cached = (
-                    provisioner.spec,
+                    provisioner.definition,
                     excluded,
                     pool,
                     _build_template(provisioner, pool, excluded),
@@ -250,7 +247,7 @@ class TemplateBuilder:
         return templates
 
 
-def _build_launch_options(machine: Machine, pool: _Pool) -> _LaunchOptions | None:
+def _build_launch_options(machine: NodeClaim, pool: _Pool) -> _LaunchOptions | None:
     """Return what an unlaunched machine can become, or None if its requirements are invalid.
 
     Unavailable types count toward the capacity. The machine's labels override its requirements,
@@ -304,7 +301,7 @@ def _with_reported_offering(
 
 
 def _build_template(
-    provisioner: Provisioner, pool: _Pool, excluded: _ExcludedOfferings
+    provisioner: NodePool, pool: _Pool, excluded: _ExcludedOfferings
 ) -> MachineTemplate:
     """Build the template, without limits."""
     build = partial(
@@ -320,7 +317,7 @@ def _build_template(
     if problem := pool.resolved_class.explain_unusable(types, pool.base):
         return build(
             requirements=requirements,
-            taints=provisioner.spec.taints,
+            taints=provisioner.spec.template.spec.taints,
             problem=f"{provisioner.display_ref}: {problem[0]}; {problem[1]}",
             cause=problem[0],
             remedy=problem[1],
@@ -338,10 +335,12 @@ def _build_template(
         )
         cause = f"{provisioner.terms.requirements}: {cause}"
     others = _excluded_by_defaults(provisioner, requirements, types, available)
-    overhead = pool.overhead.compute(requirements, provisioner.spec.taints, available, others)
+    overhead = pool.overhead.compute(
+        requirements, provisioner.spec.template.spec.taints, available, others
+    )
     return build(
         requirements=requirements,
-        taints=provisioner.spec.taints,
+        taints=provisioner.spec.template.spec.taints,
         types=pool.overhead.reduce(available, overhead),
         daemon_overhead=overhead.common,
         extra_overhead=overhead.extra,
@@ -357,7 +356,7 @@ def _build_template(
 
 
 def _excluded_by_defaults(
-    provisioner: Provisioner,
+    provisioner: NodePool,
     requirements: Requirements,
     types: tuple[InstanceType, ...],
     available: tuple[InstanceType, ...],
@@ -373,7 +372,7 @@ def _excluded_by_defaults(
 
 
 def _explain_invalid_requirements(
-    provisioner: Provisioner,
+    provisioner: NodePool,
     requirements: Requirements,
     types: tuple[InstanceType, ...],
     compatible: tuple[InstanceType, ...],

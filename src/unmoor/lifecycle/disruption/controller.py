@@ -18,7 +18,7 @@ from unmoor.lifecycle.disruption import cleanup, events, orchestration, phases, 
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
 from unmoor.model.disruption import Disruption, StallReason
-from unmoor.model.kinds import NODES, PROVISIONERS
+from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import pause
@@ -44,7 +44,7 @@ class Memory(msgspec.Struct, frozen=True):
 def pause_gauges(view: View, moment: Moment) -> Iterator[MetricSample]:
     by_scope = {
         "cluster": [pause.get_cluster_pause(view, moment)],
-        "provisioner": [pause.get_provisioner_pause(p, moment) for p in view.sorted(PROVISIONERS)],
+        "provisioner": [pause.get_provisioner_pause(p, moment) for p in view.sorted(NODE_POOLS)],
         "node": [pause.get_node_pause(node, moment) for node in view.all(NODES).values()],
     }
     for key, items in by_scope.items():

@@ -9,7 +9,6 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from unmoor.lifecycle.effects import Publish
-from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import (
     DisruptedNode,
@@ -20,10 +19,11 @@ from unmoor.model.disruption import (
     Stall,
 )
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
+from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.workload_recovery import UnrecoveredWorkload
 from unmoor.policy.methods.registry import get_method
@@ -45,7 +45,7 @@ def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload])
     return _command_verdict(command, Reason.WORKLOADS_RECOVERING, message, "DeprovisioningWaiting")
 
 
-def launching_verdict(command: Disruption, machines: Sequence[Machine]) -> Verdict:
+def launching_verdict(command: Disruption, machines: Sequence[NodeClaim]) -> Verdict:
     message = f"waiting for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
     return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
@@ -174,11 +174,13 @@ def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Ver
     )
 
 
-def terminating_events(node: Node, identity: DisruptedNode, command: Disruption) -> list[Publish]:
+def terminating_events(
+    view: View, node: Node, identity: DisruptedNode, command: Disruption
+) -> list[Publish]:
     msg = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
     refs = [object_ref(node)]
     if identity.machine:
-        refs.append(Ref("Machine", identity.machine, uid=identity.machine_uid))
+        refs.append(view.claim_ref(identity.machine, identity.machine_uid))
     return [Publish(regarding=ref, reason="DeprovisioningTerminating", message=msg) for ref in refs]
 
 

@@ -34,7 +34,8 @@ from unmoor.lifecycle.provisioning import exclusions
 from unmoor.lifecycle.step import Step
 from unmoor.model.core.meta import Condition, Ref
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
+from unmoor.model.karpenter import v1alpha5
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODES, stored_kind
 from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
@@ -119,9 +120,13 @@ def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
     match effect:
         case Observe() | Publish() | Nominate() | MarkUnavailable() | AssumeConditions():
             return effect
-        case Patch() if effect.ref.kind == MACHINES.kind and effect.subresource == "status":
+        case Patch() if (
+            stored_kind(effect.ref.kind) == NODE_CLAIMS.kind and effect.subresource == "status"
+        ):
             written = effect.body["status"].get("conditions", ())
             conditions = msgspec.convert(written, tuple[Condition, ...])
+            if effect.ref.kind != NODE_CLAIMS.kind:
+                conditions = v1alpha5.rename_conditions(conditions)
             return AssumeConditions(machine=effect.ref, conditions=conditions)
         case Create() | Patch() | Delete():
             return effect if effect.ref.kind == DISRUPTIONS.kind else None

@@ -339,7 +339,7 @@ def _delete_nodes(
     effects: list[AnyEffect] = []
     for node in phase.pending[:MAX_NODE_WRITES_PER_STEP]:
         effects.append(_delete_effect(node, view.identity.cluster, command))
-        effects += events.terminating_events(node, by_name[node.name], command)
+        effects += events.terminating_events(view, node, by_name[node.name], command)
     verdict = events.progress_verdict(
         command,
         f"waiting for nodes to terminate ({len(phase.remaining)} left): {phase.remaining[0].name}",

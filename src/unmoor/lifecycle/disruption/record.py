@@ -22,7 +22,7 @@ from unmoor.model import names, resources
 from unmoor.model.core.meta import Ref, parse_key
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionSpec, ReplacementSpec
 from unmoor.model.formatting import format_usd
-from unmoor.model.kinds import DISRUPTIONS, MACHINES
+from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
@@ -30,6 +30,7 @@ from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency, workload_recovery
 from unmoor.policy.disruption.types import Command
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
+from unmoor.policy.provisioning.reservations import MACHINE_PREFIX
 
 HASH_CHARS = 10
 MAX_RECORDED_MOVES = 2_000
@@ -37,7 +38,6 @@ MAX_RECORDED_MOVES = 2_000
 MAX_TRACKED_WORKLOADS = 2_000
 """Caps the workloads whose recovery is awaited (R3)."""
 MAX_SUMMARIZED_REPLACEMENTS = 2
-MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
 
 
 def build_create_effect(view: View, command: Command, moment: Moment) -> Create:

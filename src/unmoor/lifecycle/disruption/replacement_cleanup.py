@@ -22,8 +22,8 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import MACHINES, object_ref
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import ownership, pods
@@ -36,8 +36,8 @@ METRIC_REASON = "replacement_not_needed"
 """The ``reason`` label of ``machines_terminated``."""
 
 
-def find_replacements(view: View) -> list[Machine]:
-    annotated = [machine for machine in view.all(MACHINES).values() if machine.replacement_for]
+def find_replacements(view: View) -> list[NodeClaim]:
+    annotated = [machine for machine in view.all(NODE_CLAIMS).values() if machine.replacement_for]
     managed = [
         m for m in annotated if not m.is_deleting and ownership.is_managed_machine(m, view.identity)
     ]
@@ -58,7 +58,7 @@ def clean_up(view: View, moment: Moment) -> Step[Any]:
     return Step(effects=tuple(effects), verdicts=tuple(verdicts), wake_at=wake_at)
 
 
-def _clean_up_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+def _clean_up_machine(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     command = view.disruption(machine.replacement_for)
     if command is None:
         read_step = live_reads.confirm_command_gone(view, machine, machine.replacement_for, moment)
@@ -75,7 +75,7 @@ def describe_outcome(command: Disruption) -> str:
     return f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
 
 
-def _roll_back(view: View, machine: Machine, cause: str, moment: Moment) -> Step[Any]:
+def _roll_back(view: View, machine: NodeClaim, cause: str, moment: Moment) -> Step[Any]:
     if use := _describe_use(view, machine, moment):
         return Step(effects=(_release(machine, f"{cause}, and {use}"),))
     for node in view.nodes_by_provider_id(machine.provider_id):
@@ -87,7 +87,7 @@ def _roll_back(view: View, machine: Machine, cause: str, moment: Moment) -> Step
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.ROLLED_BACK,
-        message=f"deleting unused replacement machine {machine.name}: {cause}, and it has no pods",
+        message=f"deleting unused replacement {machine.display_name}: {cause}, and it has no pods",
         evidence={"disruption": machine.replacement_for},
         event="DeprovisioningCancelled",
         is_blocking=False,
@@ -98,11 +98,11 @@ def _roll_back(view: View, machine: Machine, cause: str, moment: Moment) -> Step
     return Step(effects=(delete,), verdicts=(verdict,))
 
 
-def _release(machine: Machine, cause: str) -> Patch:
+def _release(machine: NodeClaim, cause: str) -> Patch:
     return patch_metadata(machine, annotations={names.REPLACEMENT_FOR: None}, cause=cause)
 
 
-def _describe_use(view: View, machine: Machine, moment: Moment) -> str:
+def _describe_use(view: View, machine: NodeClaim, moment: Moment) -> str:
     """Describe why the Machine is in use, or return "" if it is not."""
     timeouts = pods.get_stuck_timeouts(view)
     nominee = nomination.find_machine_nominee(view, machine, moment)

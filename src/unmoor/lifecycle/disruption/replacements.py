@@ -20,8 +20,8 @@ from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, MACHINE_DRIFTED, Machine
-from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
@@ -54,13 +54,13 @@ class CreatingReplacements(msgspec.Struct, frozen=True):
 class RecordingReplacements(msgspec.Struct, frozen=True):
     """These Machines exist, but their UIDs are not in the status yet."""
 
-    machines: tuple[Machine, ...]
+    machines: tuple[NodeClaim, ...]
 
 
 class AwaitingReplacements(msgspec.Struct, frozen=True):
     """All replacements exist; these are not ready for pods yet."""
 
-    machines: tuple[Machine, ...]
+    machines: tuple[NodeClaim, ...]
 
 
 class ReplacementsReady(msgspec.Struct, frozen=True):
@@ -100,7 +100,7 @@ def _failure_cause(
     view: View,
     command: Disruption,
     replacement: ReplacementSpec,
-    machine: Machine | None,
+    machine: NodeClaim | None,
     moment: Moment,
 ) -> str:
     """Return why the replacement has failed, or "" if it has not."""
@@ -114,7 +114,7 @@ def _failure_cause(
         return "its node is being deleted"
     if machine.replacement_for != command.name:
         return "the Machine is not annotated as this command's replacement"
-    drifted = machine.condition(MACHINE_DRIFTED)
+    drifted = machine.condition(CLAIM_DRIFTED)
     if drifted is not None and drifted.status == "True":
         # Otherwise the drifted replacement would itself be replaced, in an endless loop.
         return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
@@ -138,7 +138,7 @@ def _create_blocker(
     """Return why the Machine cannot be created, or "" if nothing is known to prevent it."""
     provisioner = view.provisioner(replacement.provisioner)
     if provisioner is None or provisioner.is_deleting:
-        return f"provisioner {replacement.provisioner} was deleted"
+        return f"{view.identity.api.terms.noun} {replacement.provisioner} was deleted"
     if errors := validate(provisioner):
         return f"its provisioner is invalid: {errors[0]}"
     if not replacement.instance_types:
@@ -151,11 +151,11 @@ def _create_blocker(
         return message
     hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
     if hold is not None and not hold.allows_probe:
-        return f"provisioner {replacement.provisioner} cannot launch machines: {hold.message}"
+        return f"{provisioner.display_name} cannot launch machines: {hold.message}"
     return ""
 
 
-def _create_error(view: View, command: Disruption, provisioner: Provisioner) -> str:
+def _create_error(view: View, command: Disruption, provisioner: NodePool) -> str:
     """Return the provisioner's last create error since this phase began, or ""."""
     obs = view.observation(QueryKind.CREATION, provisioner.uid)
     since = command.status.phase_since
@@ -166,13 +166,14 @@ def _create_error(view: View, command: Disruption, provisioner: Provisioner) -> 
     )
 
 
-def describe_not_ready(view: View, machine: Machine) -> str:
+def describe_not_ready(view: View, machine: NodeClaim) -> str:
     """Describe what keeps a Machine from running pods; "" if it is ready."""
     for condition_type in LIFECYCLE_CONDITIONS:
         condition = machine.condition(condition_type)
         if condition is None or not condition.is_true:
             detail = (condition.message or condition.reason) if condition is not None else ""
-            return f"{condition_type} is not True{f' ({detail})' if detail else ''}"
+            name = machine.api.condition_type(condition_type)
+            return f"{name} is not True{f' ({detail})' if detail else ''}"
     for node in view.nodes_by_provider_id(machine.provider_id):
         if not node.is_ready:
             return f"its node {node.name} is not ready"
@@ -216,7 +217,7 @@ def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
     return tuple(sorted(types - {""}))
 
 
-def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
+def launch_events(command: Disruption, machines: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
     nodes = command.spec.summary
     message = f"launching for {command.action} of {nodes}: {command.spec.reason} ({command.name})"
     return tuple(
@@ -225,7 +226,7 @@ def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[P
     )
 
 
-def waiting_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
+def waiting_events(command: Disruption, machines: tuple[NodeClaim, ...]) -> tuple[Publish, ...]:
     message = f"waiting for the machine to become ready ({command.name})"
     return tuple(
         Publish(regarding=object_ref(m), reason="DeprovisioningWaitingReadiness", message=message)

@@ -25,8 +25,8 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
 from unmoor.model.cloudprovider.types import InstanceState, OfferingName
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import CONFIG_MAPS, MACHINES, object_ref
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import CONFIG_MAPS, NODE_CLAIMS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -95,13 +95,13 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 def _awaits_launch(view: View, notice: Interruption, age_s: float) -> bool:
     if age_s >= UNMATCHED_WAIT_S or all(map(view.machines_with_instance_id, notice.instance_ids)):
         return False
-    return bool(view.decode_errors(MACHINES)) or any(
+    return bool(view.decode_errors(NODE_CLAIMS)) or any(
         is_managed_machine(machine, view.identity) for machine in view.machines_without_instance()
     )
 
 
 def _interrupt(
-    view: View, notice: Interruption, machine: Machine, memory: Memory, moment: Moment
+    view: View, notice: Interruption, machine: NodeClaim, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
     """Return the next step for one Machine, or None once the notice needs no more changes to it."""
     if notice.kind is InterruptionKind.SPOT_WARNING and machine.reclaim_at is None:
@@ -114,7 +114,7 @@ def _interrupt(
 
 
 def _record_spot_warning(
-    view: View, notice: Interruption, machine: Machine, moment: Moment
+    view: View, notice: Interruption, machine: NodeClaim, moment: Moment
 ) -> Step[Memory]:
     """Write the deadline before the deletion, so that provisioning and the drain both see it."""
     reclaim_at = rfc3339(moment.plus(max(SPOT_NOTICE_S - moment.since_s(notice.sent_at), 0)))
@@ -138,7 +138,7 @@ def _record_spot_warning(
 
 
 def _delete_if_stopped(
-    view: View, notice: Interruption, machine: Machine, memory: Memory, moment: Moment
+    view: View, notice: Interruption, machine: NodeClaim, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
     """Confirm with the cloud first: a late message may refer to a restarted instance."""
     provider_id = machine.provider_ids[0]
@@ -165,7 +165,7 @@ def _delete_if_stopped(
     return query_step if moment.mono >= retry_at else Step(wake_at=retry_at)
 
 
-def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) -> Step[Memory]:
+def _delete(view: View, notice: Interruption, machine: NodeClaim, moment: Moment) -> Step[Memory]:
     labels = {"reason": "interruption", "provisioner": machine.provisioner_name}
     delete = Delete(
         ref=object_ref(machine),
@@ -175,7 +175,7 @@ def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) 
     terminating = msgspec.structs.replace(
         _verdict(view, notice, machine),
         event="TerminatingOnInterruption",
-        message=f"draining and terminating machine {machine.name} because of an interruption",
+        message=f"draining and terminating {machine.display_name} because of an interruption",
     )
     step = Step[Memory](effects=(delete, *publish(terminating)), wake_at=moment.mono)
     if notice.kind is InterruptionKind.SPOT_WARNING:
@@ -183,7 +183,7 @@ def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) 
     return join(_announce(view, notice, machine), step)
 
 
-def _report(view: View, notice: Interruption, machines: list[Machine]) -> list[Step[Memory]]:
+def _report(view: View, notice: Interruption, machines: list[NodeClaim]) -> list[Step[Memory]]:
     if notice.kind is InterruptionKind.MALFORMED:
         return [report_step(_malformed(view, notice))]
     if notice.kind is not InterruptionKind.REBALANCE:
@@ -192,18 +192,18 @@ def _report(view: View, notice: Interruption, machines: list[Machine]) -> list[S
     return [join(_announce(view, notice, machine), counted) for machine in machines]
 
 
-def _announce(view: View, notice: Interruption, machine: Machine) -> Step[Memory]:
+def _announce(view: View, notice: Interruption, machine: NodeClaim) -> Step[Memory]:
     return report_step(_verdict(view, notice, machine))
 
 
-def _verdict(view: View, notice: Interruption, machine: Machine) -> Verdict:
+def _verdict(view: View, notice: Interruption, machine: NodeClaim) -> Verdict:
     event, what = _EVENTS[notice.kind]
     detail = f" ({notice.detail})" if notice.detail else ""
     return Verdict(
         subject=object_ref(machine),
         method=Method.INTERRUPTION,
         reason=Reason.INTERRUPTED,
-        message=(f"instance {machine.provider_ids[0]} of machine {machine.name} {what}{detail}"),
+        message=(f"instance {machine.provider_ids[0]} of {machine.display_name} {what}{detail}"),
         evidence={"kind": str(notice.kind)},
         event=event,
         is_warning=notice.kind is not InterruptionKind.REBALANCE,

@@ -14,7 +14,7 @@ from unmoor.lifecycle.effects import AnyEffect, MetricSample, publish
 from unmoor.lifecycle.step import Step
 from unmoor.model import resources
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
@@ -63,7 +63,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     return Step(tuple(effects), Memory(moment.mono), verdicts, moment.after(interval_s))
 
 
-def _to_verdict(machine: Machine, issue: ConsistencyIssue) -> Verdict:
+def _to_verdict(machine: NodeClaim, issue: ConsistencyIssue) -> Verdict:
     return Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
@@ -77,7 +77,7 @@ def _to_verdict(machine: Machine, issue: ConsistencyIssue) -> Verdict:
 
 
 def check_termination(
-    view: View, machine: Machine, node: Node, moment: Moment
+    view: View, machine: NodeClaim, node: Node, moment: Moment
 ) -> list[ConsistencyIssue]:
     """Report a PDB that blocks the drain of a deleted Machine (T152)."""
     if not machine.is_deleting:
@@ -98,7 +98,7 @@ def check_termination(
 
 
 def check_node_shape(
-    view: View, machine: Machine, node: Node, moment: Moment
+    view: View, machine: NodeClaim, node: Node, moment: Moment
 ) -> list[ConsistencyIssue]:
     """Report resources that the node lacks or has too little of (T153)."""
     del view, moment
@@ -126,7 +126,7 @@ def check_node_shape(
     return issues
 
 
-CHECKS: tuple[Callable[[View, Machine, Node, Moment], list[ConsistencyIssue]], ...] = (
+CHECKS: tuple[Callable[[View, NodeClaim, Node, Moment], list[ConsistencyIssue]], ...] = (
     check_termination,
     check_node_shape,
 )

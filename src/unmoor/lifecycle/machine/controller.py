@@ -16,8 +16,8 @@ from unmoor.lifecycle.machine.launch import delete_failed_machine
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.cluster import AWS_SCHEME
-from unmoor.model.karpenter.machine import MACHINE_REGISTERED, Machine
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -44,56 +44,56 @@ class MachineIgnored(msgspec.Struct, frozen=True):
 class UnmanagedMachine(msgspec.Struct, frozen=True):
     """The Machine is not managed by this controller."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class MissingFinalizer(msgspec.Struct, frozen=True):
     """The Machine lacks the termination finalizer."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class MissingOwner(msgspec.Struct, frozen=True):
     """The Machine's provisioner exists but is not its owner yet (R4)."""
 
-    machine: Machine
-    provisioner: Provisioner
+    machine: NodeClaim
+    provisioner: NodePool
 
 
 class NodeMissing(msgspec.Struct, frozen=True):
     """The Machine's node was removed without being terminated."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class RegistrationTimedOut(msgspec.Struct, frozen=True):
     """No node has registered, or come back, within the timeout."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class MachineLaunching(msgspec.Struct, frozen=True):
     """The Machine has no instance yet."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class MachineRegistering(msgspec.Struct, frozen=True):
     """The Machine has no registered node."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class MachineInitializing(msgspec.Struct, frozen=True):
     """The node is registered but not initialized."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class MachineRunning(msgspec.Struct, frozen=True):
     """The Machine is initialized."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 Phase: TypeAlias = (
@@ -136,17 +136,17 @@ def determine_phase(view: View, key: str, moment: Moment) -> Phase:
     return MachineRunning(machine) if machine.is_initialized else MachineInitializing(machine)
 
 
-def _is_owned(machine: Machine) -> bool:
-    return any(ref.kind == "Provisioner" for ref in machine.metadata.owner_references)
+def _is_owned(machine: NodeClaim) -> bool:
+    return any(ref.kind == machine.api.terms.kind for ref in machine.metadata.owner_references)
 
 
-def _has_timed_out(view: View, machine: Machine, moment: Moment) -> bool:
+def _has_timed_out(view: View, machine: NodeClaim, moment: Moment) -> bool:
     if liveness_deadline(view, machine, moment) > moment.mono:
         return False
     return not machine.node_name or missing_node.is_node_missing(view, machine)
 
 
-def liveness_deadline(view: View, machine: Machine, moment: Moment) -> float:
+def liveness_deadline(view: View, machine: NodeClaim, moment: Moment) -> float:
     """Return when a Machine without a node is deleted (T128).
 
     A Machine whose node went missing has a longer timeout, since the node may come back.
@@ -227,7 +227,7 @@ def _reconcile_initialization(
             assert_never(never)
 
 
-def _report_unmanaged(view: View, machine: Machine) -> Step[Memory]:
+def _report_unmanaged(view: View, machine: NodeClaim) -> Step[Memory]:
     """Publish an event only if the Machine is annotated as ours, or its deletion is stuck."""
     is_annotated = has_managed_by_annotation(machine.metadata.annotations, view.identity)
     is_stuck = machine.is_deleting and names.TERMINATION_FINALIZER in machine.metadata.finalizers
@@ -244,24 +244,24 @@ def _report_unmanaged(view: View, machine: Machine) -> Step[Memory]:
     return report_step(verdict)
 
 
-def _add_termination_finalizer(machine: Machine) -> Step[Memory]:
+def _add_termination_finalizer(machine: NodeClaim) -> Step[Memory]:
     patch = add_finalizer(
         machine, names.TERMINATION_FINALIZER, cause="adding the termination finalizer"
     )
     return Step(effects=(patch,))
 
 
-def _add_owner(machine: Machine, provisioner: Provisioner) -> Step[Memory]:
+def _add_owner(machine: NodeClaim, provisioner: NodePool) -> Step[Memory]:
     """Make the Provisioner an owner, so that deleting it deletes the Machine and its node (R4)."""
     owners = (*machine.metadata.owner_references, owner_reference(provisioner))
-    patch = set_owners(machine, owners, cause=f"provisioner {provisioner.name} launched it")
+    patch = set_owners(machine, owners, cause=f"{provisioner.display_name} launched it")
     return Step(effects=(patch,))
 
 
 def _reconcile_launch(
-    view: View, machine: Machine, memory: Memory | None, moment: Moment
+    view: View, machine: NodeClaim, memory: Memory | None, moment: Moment
 ) -> Step[Memory]:
-    if machine.condition(MACHINE_REGISTERED) is None:
+    if machine.condition(CLAIM_REGISTERED) is None:
         # Persist the start of the liveness timeout before the first launch attempt (T129).
         return registration.register(view, machine, moment)
     step = launch.reconcile(view, machine, memory.lost_responses if memory else 0, moment)
@@ -276,7 +276,7 @@ def _reconcile_launch(
     )
 
 
-def _register(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
+def _register(view: View, machine: NodeClaim, moment: Moment) -> Step[Memory]:
     step: Step[Memory] = registration.register(view, machine, moment)
     due = liveness_deadline(view, machine, moment)
     if due <= moment.mono:
@@ -285,13 +285,13 @@ def _register(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
     return join(join(step, Step(wake_at=due)), missing_node.report_missing(view, machine, moment))
 
 
-def _handle_missing_node(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
+def _handle_missing_node(view: View, machine: NodeClaim, moment: Moment) -> Step[Memory]:
     """Start the missing-node timeout. It is stored in a condition, so it survives a restart."""
     read_step = missing_node.confirm_missing(view, machine, moment)
     return _register(view, machine, moment) if read_step is None else read_step
 
 
-def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
+def _delete_unregistered(view: View, machine: NodeClaim, moment: Moment) -> Step[Memory]:
     if machine.node_name:
         return missing_node.delete_machine(view, machine, moment)
     limit_min = view.settings.timing.registration_timeout_s / 60
@@ -301,7 +301,7 @@ def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[M
         method=Method.LIFECYCLE,
         reason=Reason.NEVER_REGISTERED,
         message=(
-            f"deleting machine {machine.name}: no node registered within {limit_min:g}m; check the "
+            f"deleting {machine.display_name}: no node registered within {limit_min:g}m; check the "
             "instance's console output, user data and connectivity to the API "
             f"server{_usual_cause(view, machine)}{_describe_backoff(machine, failure)}"
         ),
@@ -320,7 +320,7 @@ def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[M
     return join(step, Step(effects=(avoid,)))
 
 
-def _usual_cause(view: View, machine: Machine) -> str:
+def _usual_cause(view: View, machine: NodeClaim) -> str:
     if view.identity.scheme != AWS_SCHEME or not machine.is_launched:
         return ""
     return (
@@ -329,11 +329,11 @@ def _usual_cause(view: View, machine: Machine) -> str:
     )
 
 
-def _describe_backoff(machine: Machine, failure: RegistrationFailure | None) -> str:
+def _describe_backoff(machine: NodeClaim, failure: RegistrationFailure | None) -> str:
     if failure is None:
         return ""
     streak = f" ({failure.attempts} consecutive failures)" if failure.attempts > 1 else ""
     return (
-        f". Provisioner {machine.provisioner_name} avoids {failure.offering} for "
+        f". {machine.terms.kind} {machine.provisioner_name} avoids {failure.offering} for "
         f"{failure.backoff_s / 60:g}m{streak}"
     )

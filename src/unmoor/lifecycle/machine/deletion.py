@@ -29,7 +29,7 @@ from unmoor.lifecycle.machine.launch import may_have_launched
 from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import ProblemKind, QueryKind
@@ -41,42 +41,42 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 class InstanceShared(msgspec.Struct, frozen=True):
     """Other Machines refer to the deleted Machine's instance too."""
 
-    machine: Machine
+    machine: NodeClaim
     provider_id: str
-    others: tuple[Machine, ...]
+    others: tuple[NodeClaim, ...]
 
 
 class AwaitingNodes(msgspec.Struct, frozen=True):
     """The deleted Machine waits for its nodes to terminate."""
 
-    machine: Machine
+    machine: NodeClaim
     nodes: tuple[Node, ...]
 
 
 class NodeAmbiguous(msgspec.Struct, frozen=True):
     """An undecodable node, or one without a providerID, may belong to the deleted Machine."""
 
-    machine: Machine
+    machine: NodeClaim
     cause: str
 
 
 class TerminatingInstance(msgspec.Struct, frozen=True):
     """The deleted Machine has no node, so its instance can be terminated."""
 
-    machine: Machine
+    machine: NodeClaim
     provider_id: str
 
 
 class LaunchUnknown(msgspec.Struct, frozen=True):
     """The deleted Machine's launch may have created an instance that is not visible yet."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 class RemovingMachineFinalizer(msgspec.Struct, frozen=True):
     """The deleted Machine has no instance left to terminate."""
 
-    machine: Machine
+    machine: NodeClaim
 
 
 Phase: TypeAlias = (
@@ -89,7 +89,7 @@ Phase: TypeAlias = (
 )
 
 
-def determine_phase(view: View, machine: Machine) -> Phase:
+def determine_phase(view: View, machine: NodeClaim) -> Phase:
     provider_id = find_provider_id(view, machine)
     if others := other_claimants(view, machine, provider_id):
         return InstanceShared(machine, provider_id, others)
@@ -105,7 +105,7 @@ def determine_phase(view: View, machine: Machine) -> Phase:
     return TerminatingInstance(machine, provider_id)
 
 
-def _describe_ambiguous_node(view: View, machine: Machine) -> str:
+def _describe_ambiguous_node(view: View, machine: NodeClaim) -> str:
     """Describe a node that may be this Machine's and run pods; "" if there is none.
 
     A re-registered kubelet may not have its providerID yet. If the Machine never had a node, any
@@ -121,7 +121,7 @@ def _describe_ambiguous_node(view: View, machine: Machine) -> str:
     return ""
 
 
-def find_provider_id(view: View, machine: Machine) -> str:
+def find_provider_id(view: View, machine: NodeClaim) -> str:
     """Return the instance to terminate, from the status, the link annotation (T083) or the launch
     token.
     """
@@ -143,7 +143,7 @@ def find_provider_id(view: View, machine: Machine) -> str:
     return ""
 
 
-def _is_launch_unknown(view: View, machine: Machine) -> bool:
+def _is_launch_unknown(view: View, machine: NodeClaim) -> bool:
     """Check whether the launch may have created an instance that has not been found yet.
 
     It did not if the cloud rejected it, or if a list taken after
@@ -160,7 +160,7 @@ def _is_launch_unknown(view: View, machine: Machine) -> bool:
     return instance_status.predates_visibility(view, listed, machine)
 
 
-def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
+def other_claimants(view: View, machine: NodeClaim, provider_id: str) -> tuple[NodeClaim, ...]:
     return tuple(
         other
         for other in view.machines_for_instance(provider_id)
@@ -168,7 +168,7 @@ def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Mac
     )
 
 
-def _is_instance_finished(view: View, machine: Machine, provider_id: str) -> bool:
+def _is_instance_finished(view: View, machine: NodeClaim, provider_id: str) -> bool:
     if instance_status.is_terminating_or_gone(view, provider_id, machine):
         return True
     # If the cloud rejects the link annotation's providerID as malformed, there is no such instance.
@@ -210,7 +210,8 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
         method=Method.LIFECYCLE,
         reason=Reason.DUPLICATE_PROVIDER_ID,
         message=(
-            f"removing machine {machine.name} only: machine {listed} also claims instance "
+            f"removing {machine.display_name} only: "
+            f"{machine.terms.claim_noun} {listed} also claims instance "
             f"{phase.provider_id}, so the instance and its node are kept; delete that Machine too "
             "to terminate them"
         ),
@@ -229,23 +230,25 @@ def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
     )
     if transfers:
         return Step(effects=transfers, verdicts=(verdict,))
-    release = _remove_termination_finalizer(machine, f"machine {listed} also claims its instance")
+    release = _remove_termination_finalizer(
+        machine, f"{machine.terms.claim_noun} {listed} also claims its instance"
+    )
     return Step(effects=(release, *publish(verdict)), verdicts=(verdict,))
 
 
-def _transfer_ownership(node: Node, machine: Machine, new_owners: tuple[Machine, ...]) -> Patch:
+def _transfer_ownership(node: Node, machine: NodeClaim, new_owners: tuple[NodeClaim, ...]) -> Patch:
     leaving = {machine.uid, *(new_owner.uid for new_owner in new_owners)}
     kept = tuple(ref for ref in node.metadata.owner_references if ref.uid not in leaving)
     owners = (*kept, *(owner_reference(new_owner) for new_owner in new_owners))
     return set_owners(
         node,
         owners,
-        cause=f"machine {machine.name} is being deleted, and another claims the instance",
+        cause=f"{machine.display_name} is being deleted, and another claims the instance",
     )
 
 
 def _delete_nodes(
-    view: View, machine: Machine, nodes: tuple[Node, ...], moment: Moment
+    view: View, machine: NodeClaim, nodes: tuple[Node, ...], moment: Moment
 ) -> Step[Any]:
     """Delete the Machine's nodes; their own finalizer drains them (T082)."""
     verdict = Verdict(
@@ -253,13 +256,13 @@ def _delete_nodes(
         method=Method.LIFECYCLE,
         reason=Reason.NODES_REMAINING,
         message=(
-            f"machine {machine.name} is waiting for its nodes to drain: "
+            f"{machine.display_name} is waiting for its nodes to drain: "
             f"{', '.join(node.name for node in nodes)}"
         ),
         evidence={"nodes": len(nodes)},
         event="AwaitingNodes",
     )
-    cause = f"its machine {machine.name} is being deleted"
+    cause = f"its {machine.display_name} is being deleted"
     deletions = tuple(
         delete_node(n, view.identity.cluster, cause=cause) for n in nodes if not n.is_deleting
     )
@@ -268,13 +271,13 @@ def _delete_nodes(
     return Step(effects=(*deletions, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
 
 
-def _report_ambiguous_node(view: View, machine: Machine, cause: str, moment: Moment) -> Step[Any]:
+def _report_ambiguous_node(view: View, machine: NodeClaim, cause: str, moment: Moment) -> Step[Any]:
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.NODE_AMBIGUOUS,
         message=(
-            f"keeping machine {machine.name} and its instance, which may still run pods: {cause}, "
+            f"keeping {machine.display_name} and its instance, which may still run pods: {cause}, "
             "or delete the node if it belongs to another instance"
         ),
         event="NodeDoubtful",
@@ -284,7 +287,7 @@ def _report_ambiguous_node(view: View, machine: Machine, cause: str, moment: Mom
     return report_step(verdict, wake_at=requeue_at)
 
 
-def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+def _await_instance(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     timing, cluster = view.settings.timing, view.identity.cluster
     listed = view.observation(QueryKind.INSTANCES, cluster)
     if listed is not None and listed.problem is not None:
@@ -299,7 +302,7 @@ def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
             method=Method.LIFECYCLE,
             reason=Reason.AWAITING_CONFIRMATION,
             message=(
-                f"machine {machine.name} was deleted during its launch; keeping it until its "
+                f"{machine.display_name} was deleted during its launch; keeping it until its "
                 "instance is found, or none has appeared for "
                 f"{timing.instance_visibility_timeout_s:g}s (timing.instanceVisibilityTimeout)"
             ),
@@ -309,7 +312,7 @@ def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     return report_step(verdict, wake_at=moment.after(timing.instance_check_interval_s))
 
 
-def _terminate(view: View, machine: Machine, provider_id: str, moment: Moment) -> Step[Any]:
+def _terminate(view: View, machine: NodeClaim, provider_id: str, moment: Moment) -> Step[Any]:
     due = instance_status.termination_retry_at(view, provider_id)
     if due is not None and moment.mono < due:
         verdict = instance_status.termination_error_verdict(
@@ -331,5 +334,5 @@ def _terminate(view: View, machine: Machine, provider_id: str, moment: Moment) -
     )
 
 
-def _remove_termination_finalizer(machine: Machine, cause: str) -> Patch:
+def _remove_termination_finalizer(machine: NodeClaim, cause: str) -> Patch:
     return remove_finalizer(machine, names.TERMINATION_FINALIZER, cause=cause)

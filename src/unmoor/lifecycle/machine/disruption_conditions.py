@@ -26,16 +26,17 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.core.meta import Condition, with_annotations
 from unmoor.model.duration import format_duration
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import (
-    MACHINE_DRIFTED,
-    MACHINE_EMPTY,
-    MACHINE_EXPIRED,
-    MACHINE_LAUNCHED,
-    Machine,
+from unmoor.model.karpenter.node_claim import (
+    CLAIM_DRIFTED,
+    CLAIM_EMPTY,
+    CLAIM_EXPIRED,
+    CLAIM_LAUNCHED,
+    NodeClaim,
 )
-from unmoor.model.karpenter.provisioner import Provisioner, validate
-from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.karpenter.node_pool import NodePool, validate
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
@@ -47,8 +48,8 @@ from unmoor.policy.ownership import is_managed_machine, is_managed_node
 from unmoor.policy.provisioning import nomination
 
 ANNOTATION_VALUES = {
-    MACHINE_EXPIRED: names.DISRUPTION_EXPIRED,
-    MACHINE_DRIFTED: names.DISRUPTION_DRIFTED,
+    CLAIM_EXPIRED: names.DISRUPTION_EXPIRED,
+    CLAIM_DRIFTED: names.DISRUPTION_DRIFTED,
 }
 """The node annotation's value for each condition, in the order in which disruption methods run."""
 STUCK_SLACK_S = 0.1
@@ -66,38 +67,39 @@ class ConditionResult(msgspec.Struct, frozen=True):
 
 
 def check_expiration(
-    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+    view: View, machine: NodeClaim, provisioner: NodePool, moment: Moment
 ) -> ConditionResult:
     """Check the TTL, counted from the older of Machine and node (T118, T119)."""
     ttl_s = cost.get_ttl_s(machine, provisioner)
     created_at = cost.get_creation_time(view, machine)
     if ttl_s is None or created_at is None:
-        return ConditionResult(MACHINE_EXPIRED)
+        return ConditionResult(CLAIM_EXPIRED)
     expires_at = add_seconds(created_at, ttl_s)
     if moment.wall < expires_at:
-        return ConditionResult(MACHINE_EXPIRED, wake_at=moment.at(expires_at))
+        return ConditionResult(CLAIM_EXPIRED, wake_at=moment.at(expires_at))
     # The message omits the current age, so that it does not cause repeated patches.
     message = (
-        f"expired at {rfc3339(expires_at)}, after {format_duration(ttl_s)} (ttlSecondsUntilExpired)"
+        f"expired at {rfc3339(expires_at)}, after {format_duration(ttl_s)} "
+        f"({provisioner.terms.expiry})"
     )
-    return ConditionResult(MACHINE_EXPIRED, conditions.true(MACHINE_EXPIRED, "TTLExpired", message))
+    return ConditionResult(CLAIM_EXPIRED, conditions.true(CLAIM_EXPIRED, "TTLExpired", message))
 
 
 def check_drift(
-    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+    view: View, machine: NodeClaim, provisioner: NodePool, moment: Moment
 ) -> ConditionResult:
     """Check for drift. An inconclusive check keeps the existing condition."""
     timing = view.settings.timing
     wake_at = moment.after(timing.drift_check_interval_s)
-    launched = machine.condition(MACHINE_LAUNCHED)
+    launched = machine.condition(CLAIM_LAUNCHED)
     if launched is None or launched.status == "False":
-        return ConditionResult(MACHINE_DRIFTED)
+        return ConditionResult(CLAIM_DRIFTED)
     if not is_drift_enabled(view.settings, machine):
-        return ConditionResult(MACHINE_DRIFTED, wake_at=wake_at)
-    if provisioner.converted_from and machine.has(MACHINE_DRIFTED):
-        # The Provisioner was converted from Karpenter, which set this condition from hashes and
-        # cloud responses that unmoor cannot reproduce.
-        return ConditionResult(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
+        return ConditionResult(CLAIM_DRIFTED, wake_at=wake_at)
+    if provisioner.origin is not Origin.PROVISIONER and machine.has(CLAIM_DRIFTED):
+        # Karpenter set this condition, from hashes and cloud responses that unmoor cannot
+        # reproduce.
+        return ConditionResult(CLAIM_DRIFTED, machine.condition(CLAIM_DRIFTED), wake_at)
     result = detect_drift(view, machine, provisioner)
     queries: tuple[Observe, ...] = ()
     obs = view.instance(machine.provider_id)
@@ -110,11 +112,11 @@ def check_drift(
     if result.awaits_confirmation or is_selection_pending(view, provisioner):
         wake_at = min(wake_at, moment.after(timing.pending_pod_retry_interval_s))
     if not result.differences:
-        existing = machine.condition(MACHINE_DRIFTED)
+        existing = machine.condition(CLAIM_DRIFTED)
         is_kept = existing is not None and result.is_undetermined(existing.reason)
-        return ConditionResult(MACHINE_DRIFTED, existing if is_kept else None, wake_at, queries)
-    condition = conditions.true(MACHINE_DRIFTED, result.differences[0].reason, result.message)
-    return ConditionResult(MACHINE_DRIFTED, condition, wake_at, queries)
+        return ConditionResult(CLAIM_DRIFTED, existing if is_kept else None, wake_at, queries)
+    condition = conditions.true(CLAIM_DRIFTED, result.differences[0].reason, result.message)
+    return ConditionResult(CLAIM_DRIFTED, condition, wake_at, queries)
 
 
 def _next_poll_at(observation: Observation[Any], interval_s: float) -> float:
@@ -124,18 +126,18 @@ def _next_poll_at(observation: Observation[Any], interval_s: float) -> float:
 
 
 def check_emptiness(
-    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+    view: View, machine: NodeClaim, provisioner: NodePool, moment: Moment
 ) -> ConditionResult:
     """Check for workload pods. Without ``ttlSecondsAfterEmpty`` there is no condition (R6)."""
     nodes = view.nodes_by_provider_id(machine.provider_id)
     if provisioner.ttl_after_empty_s is None or not machine.is_initialized or len(nodes) != 1:
-        return ConditionResult(MACHINE_EMPTY)
+        return ConditionResult(CLAIM_EMPTY)
     node = nodes[0]
     is_nominated = nomination.find_nominated_pod(view, node, moment) is not None
     if is_nominated or view.unreadable_pods_on(node.name):
         # No event signals that a nomination expired, or that an unreadable pod was fixed.
         return ConditionResult(
-            MACHINE_EMPTY,
+            CLAIM_EMPTY,
             wake_at=moment.after(view.settings.timing.nominated_node_check_interval_s),
         )
     limit_s = view.settings.timing.stuck_terminating_timeout_s
@@ -144,11 +146,11 @@ def check_emptiness(
         # A terminating pod counts until it is gone or stuck, and no event signals the latter (R5).
         stop_times = [pod.stops_by for pod in counted if pod.stops_by is not None]
         stuck_at = [moment.at(add_seconds(end, limit_s + STUCK_SLACK_S)) for end in stop_times]
-        return ConditionResult(MACHINE_EMPTY, wake_at=earliest(*stuck_at))
-    return ConditionResult(MACHINE_EMPTY, conditions.true(MACHINE_EMPTY))
+        return ConditionResult(CLAIM_EMPTY, wake_at=earliest(*stuck_at))
+    return ConditionResult(CLAIM_EMPTY, conditions.true(CLAIM_EMPTY))
 
 
-CHECKS: tuple[Callable[[View, Machine, Provisioner, Moment], ConditionResult], ...] = (
+CHECKS: tuple[Callable[[View, NodeClaim, NodePool, Moment], ConditionResult], ...] = (
     check_expiration,
     check_drift,
     check_emptiness,
@@ -185,15 +187,15 @@ def reconcile(
 
 
 def with_hashes(
-    machine: Machine, provisioner: Provisioner, hashes: dict[str, str]
-) -> tuple[Machine, Provisioner]:
-    annotations = {names.PROVISIONER_HASH: provisioner_hash(provisioner)}
+    machine: NodeClaim, provisioner: NodePool, hashes: dict[str, str]
+) -> tuple[NodeClaim, NodePool]:
+    annotations = {provisioner.terms.pool_hash: provisioner_hash(provisioner)}
     return with_annotations(machine, hashes), with_annotations(provisioner, annotations)
 
 
 def has_stale_conditions(view: View, moment: Moment) -> bool:
-    for stored in view.sorted(PROVISIONERS):
-        provisioner = with_annotations(stored, {names.PROVISIONER_HASH: provisioner_hash(stored)})
+    for stored in view.sorted(NODE_POOLS):
+        provisioner = with_annotations(stored, {stored.terms.pool_hash: provisioner_hash(stored)})
         for machine in () if validate(stored) else view.machines_launched_by(stored.name):
             if machine.is_deleting or not is_managed_machine(machine, view.identity):
                 continue
@@ -207,7 +209,7 @@ def has_stale_conditions(view: View, moment: Moment) -> bool:
 
 
 def _sync_node_annotation(
-    view: View, machine: Machine, results: Sequence[ConditionResult]
+    view: View, machine: NodeClaim, results: Sequence[ConditionResult]
 ) -> tuple[Patch, ...]:
     """Mirror the conditions on the node. The current value is kept while it still applies."""
     active = [
@@ -229,9 +231,11 @@ def _sync_node_annotation(
     return (patch_if_unchanged(node, body, cause=cause),)
 
 
-def apply_results(machine: Machine, results: Sequence[ConditionResult], moment: Moment) -> Machine:
+def apply_results(
+    machine: NodeClaim, results: Sequence[ConditionResult], moment: Moment
+) -> NodeClaim:
     after = conditions.merge(
-        machine.status.conditions,
+        machine,
         [result.condition for result in results if result.condition is not None],
         removed=[result.type for result in results if result.condition is None],
         moment=moment,
@@ -241,7 +245,7 @@ def apply_results(machine: Machine, results: Sequence[ConditionResult], moment: 
 
 
 def patch_conditions(
-    machine: Machine, results: Sequence[ConditionResult], moment: Moment
+    machine: NodeClaim, results: Sequence[ConditionResult], moment: Moment
 ) -> Step[Any]:
     """Set and remove the conditions in one patch (T121, T122)."""
     desired = [result.condition for result in results if result.condition is not None]
@@ -263,9 +267,9 @@ def patch_conditions(
     return Step(effects=(*patch, *queries), wake_at=wake_at)
 
 
-def _disruption_metrics(machine: Machine, condition: Condition) -> Iterator[MetricSample]:
+def _disruption_metrics(machine: NodeClaim, condition: Condition) -> Iterator[MetricSample]:
     pool = machine.provisioner_name
-    kind = condition.type.removeprefix("Machine").lower()
+    kind = condition.type.lower()
     yield MetricSample("machines_disrupted", {"type": kind, "provisioner": pool})
-    if condition.type == MACHINE_DRIFTED:
+    if condition.type == CLAIM_DRIFTED:
         yield MetricSample("machines_drifted", {"type": condition.reason, "provisioner": pool})

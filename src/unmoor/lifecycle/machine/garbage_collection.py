@@ -30,8 +30,8 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState
 from unmoor.model.core.meta import Ref
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
-from unmoor.model.kinds import MACHINES, NODES, PROVISIONERS, object_ref
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import Observation, Problem, QueryKind
 from unmoor.model.state.snapshot import View
@@ -123,8 +123,8 @@ def _machines_without_instance(
 ) -> list[Step[Memory]]:
     alive = {i.provider_id for i in listed.result or () if not i.state.is_terminating}
     steps = []
-    still_alive: list[Machine] = []
-    unlisted = [m for m in view.all(MACHINES).values() if m.provider_id not in alive]
+    still_alive: list[NodeClaim] = []
+    unlisted = [m for m in view.all(NODE_CLAIMS).values() if m.provider_id not in alive]
     for machine in sorted(unlisted, key=lambda machine: machine.key):
         if not _is_collectable_machine(view, machine, listed):
             continue
@@ -135,7 +135,7 @@ def _machines_without_instance(
             query = Observe(
                 kind=QueryKind.INSTANCE,
                 subject=machine.provider_id,
-                cause=f"the instance of machine {machine.name} is not listed",
+                cause=f"the instance of {machine.display_name} is not listed",
             )
             steps.append(Step[Memory](effects=(query,)))
         elif is_missing_but_alive(view, machine.provider_id, moment):
@@ -154,22 +154,22 @@ def _machines_without_instance(
     return [*steps, _report_missing_but_alive(view, still_alive, moment)]
 
 
-def _is_collectable_machine(view: View, machine: Machine, listed: InstanceList) -> bool:
+def _is_collectable_machine(view: View, machine: NodeClaim, listed: InstanceList) -> bool:
     if machine.is_deleting or not machine.provider_id:
         return False
-    launched_at = machine.since(MACHINE_LAUNCHED)
+    launched_at = machine.since(CLAIM_LAUNCHED)
     if launched_at is None or not is_managed_machine(machine, view.identity):
         return False
     return listed.at.since_s(launched_at) > view.settings.timing.machine_gc_grace_period_s
 
 
-def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
+def _collect_machine(machine: NodeClaim, moment: Moment) -> Step[Memory]:
     """Delete a Machine whose instance is gone (T149)."""
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
-        message=f"instance {machine.provider_id} of machine {machine.name} no longer exists",
+        message=f"instance {machine.provider_id} of {machine.display_name} no longer exists",
         evidence={
             "provider_id": machine.provider_id,
             "age_s": round(moment.since_s(machine.metadata.creation_timestamp)),
@@ -183,7 +183,7 @@ def _collect_machine(machine: Machine, moment: Moment) -> Step[Memory]:
 
 
 def _report_missing_but_alive(
-    view: View, still_alive: list[Machine], moment: Moment
+    view: View, still_alive: list[NodeClaim], moment: Moment
 ) -> Step[Memory]:
     """Keep Machines whose node still heartbeats: the credentials may be for another account."""
     verdicts = tuple(
@@ -192,7 +192,7 @@ def _report_missing_but_alive(
             method=Method.LIFECYCLE,
             reason=Reason.INSTANCE_MISSING_NODE_ALIVE,
             message=(
-                f"keeping machine {machine.name}: the cloud cannot find instance "
+                f"keeping {machine.display_name}: the cloud cannot find instance "
                 f"{machine.provider_id}, but "
                 f"{find_liveness_evidence(view, machine.provider_id, moment)}; check that unmoor's "
                 "credentials are for the instance's account and region"
@@ -209,7 +209,7 @@ def _report_missing_but_alive(
 def _instances_without_machine(
     view: View, listed: InstanceList, moment: Moment
 ) -> list[Step[Memory]]:
-    if undecodable := sorted(view.decode_errors(MACHINES)):
+    if undecodable := sorted(view.decode_errors(NODE_CLAIMS)):
         # An undecodable Machine could own any instance, so none is collected.
         return [Step(verdicts=(_undecodable_verdict(view, undecodable[0][1]),))]
     tokens = _in_flight_tokens(view)
@@ -226,7 +226,7 @@ def _instances_without_machine(
 
 
 def _in_flight_tokens(view: View) -> frozenset[str]:
-    machines = view.all(MACHINES).values()
+    machines = view.all(NODE_CLAIMS).values()
     tokens = {machine.launch_token for machine in machines if not machine.provider_id}
     return frozenset(tokens - {""})
 
@@ -243,7 +243,7 @@ def _is_collectable_instance(view: View, instance: CloudInstance, listed: Instan
 def _check_instance(
     view: View, instance: CloudInstance, listed: InstanceList, moment: Moment
 ) -> Step[Memory]:
-    provisioner = instance.labels.get(names.PROVISIONER_NAME, "")
+    provisioner = names.get_pool_name(instance.labels)
     is_known = not provisioner or view.provisioner(provisioner) is not None
     if not is_known and not _is_abandoned_launch(view, instance):
         return Step(verdicts=(_unknown_provisioner_verdict(view, instance, provisioner),))
@@ -267,7 +267,7 @@ def _confirm_orphaned(
     view: View, instance: CloudInstance, listed: InstanceList
 ) -> Step[Memory] | None:
     """Read the Machine and nodes live, since a watch may lag. None once that is done."""
-    ref = MACHINES.ref(instance.machine)
+    ref = view.claim_ref(instance.machine)
     get_machine = Observe(
         kind=QueryKind.OBJECT,
         subject=str(ref),
@@ -305,11 +305,11 @@ def _is_abandoned_launch(view: View, instance: CloudInstance) -> bool:
 
 def _undecodable_verdict(view: View, name: str) -> Verdict:
     return Verdict(
-        subject=MACHINES.ref(name),
+        subject=view.claim_ref(name),
         method=Method.LIFECYCLE,
         reason=Reason.INVALID,
         message=(
-            f"machine {name} cannot be decoded ({view.decode_errors(MACHINES)['', name]}); "
+            f"machine {name} cannot be decoded ({view.decode_errors(NODE_CLAIMS)['', name]}); "
             "instance garbage collection is suspended until it is fixed or deleted"
         ),
         event="Invalid",
@@ -398,9 +398,9 @@ def _attach_to_objects(view: View, instance: CloudInstance, verdict: Verdict) ->
     object.
     """
     nodes = tuple(object_ref(node) for node in view.nodes_by_provider_id(instance.provider_id))
-    provisioner = instance.labels.get(names.PROVISIONER_NAME, "")
-    owners = ((MACHINES, instance.machine), (PROVISIONERS, provisioner))
-    refs = nodes or tuple(resource.ref(name) for resource, name in owners if name)[:1]
+    provisioner = names.get_pool_name(instance.labels)
+    owners = (view.claim_ref(instance.machine), view.pool_ref(provisioner))
+    refs = nodes or tuple(ref for ref in owners if ref.name)[:1]
     if not refs:
         return msgspec.structs.replace(verdict, event="")
     return msgspec.structs.replace(verdict, subject=refs[0], also_publish_on=refs[1:])

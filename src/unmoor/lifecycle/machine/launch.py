@@ -33,7 +33,7 @@ from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest, OfferingName
 from unmoor.model.formatting import UNKNOWN, format_usd
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, exponential_delay_s
 from unmoor.model.quantity import QuantityError
@@ -114,7 +114,7 @@ def may_have_launched(problem: Problem) -> bool:
     return problem.kind in _INCONCLUSIVE or problem.keeps_token
 
 
-def determine_phase(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Phase:
+def determine_phase(view: View, machine: NodeClaim, lost_responses: int, moment: Moment) -> Phase:
     if linked := machine.linked_to:
         return _linked_phase(view, linked, moment)  # T125
     token = machine.launch_token
@@ -150,7 +150,7 @@ def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
     return LaunchBackoff(until, obs.problem) if moment.mono < until else LinkingInstance(linked)
 
 
-def _attempt_number(machine: Machine) -> int:
+def _attempt_number(machine: NodeClaim) -> int:
     text = machine.metadata.annotations.get(names.LAUNCH_ATTEMPT, "0")
     # A malformed annotation restarts the count.
     return int(text) if _ATTEMPT_PATTERN.fullmatch(text) else 0
@@ -162,7 +162,7 @@ def _backoff_s(view: View, attempts: int) -> float:
     return exponential_delay_s(timing.launch_backoff_s, attempts - 1, timing.max_launch_backoff_s)
 
 
-def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Step[int]:
+def reconcile(view: View, machine: NodeClaim, lost_responses: int, moment: Moment) -> Step[int]:
     """Take one step. The memory is the number of consecutive lost responses."""
     phase = determine_phase(view, machine, lost_responses, moment)
     match phase:
@@ -189,7 +189,7 @@ def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment)
             assert_never(never)
 
 
-def _record_attempt(machine: Machine, number: int) -> Patch:
+def _record_attempt(machine: NodeClaim, number: int) -> Patch:
     """Store the attempt number with a resourceVersion, so that a stale write cannot repeat an
     attempt.
     """
@@ -198,7 +198,7 @@ def _record_attempt(machine: Machine, number: int) -> Patch:
 
 
 def _launch(
-    view: View, machine: Machine, token: str, lost_responses: int, avoid: tuple[OfferingName, ...]
+    view: View, machine: NodeClaim, token: str, lost_responses: int, avoid: tuple[OfferingName, ...]
 ) -> Step[int]:
     try:
         requests = resources.parse_resources(machine.spec.resources.requests)
@@ -225,7 +225,7 @@ def _launch(
         requirements=tuple((r.key, r.operator, r.values) for r in machine.spec.requirements),
         requests=requests,
         labels=machine.metadata.labels,
-        tags={names.PROVISIONER_NAME: machine.provisioner_name},
+        tags={machine.terms.name_label: machine.provisioner_name},
         avoid=avoid,
         node_class=node_class,
         settings=view.settings.aws,
@@ -240,7 +240,7 @@ def _launch(
     return Step(effects=(launch,), memory=lost_responses + 1)
 
 
-def _invalid(machine: Machine, field: str, problem: str) -> Step[int]:
+def _invalid(machine: NodeClaim, field: str, problem: str) -> Step[int]:
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
@@ -254,7 +254,7 @@ def _invalid(machine: Machine, field: str, problem: str) -> Step[int]:
 
 
 def _report_backoff(
-    machine: Machine, until: float, problem: Problem, lost_responses: int, moment: Moment
+    machine: NodeClaim, until: float, problem: Problem, lost_responses: int, moment: Moment
 ) -> Step[int]:
     """Record the failure in the Launched condition until a later attempt succeeds."""
     needs_fix = problem.kind is ProblemKind.INVALID
@@ -265,7 +265,7 @@ def _report_backoff(
         method=Method.LIFECYCLE,
         reason=Reason.LAUNCH_FAILED,
         message=(
-            f"failed to launch machine {machine.name} ({problem.kind}): {message}; "
+            f"failed to launch {machine.display_name} ({problem.kind}): {message}; "
             f"{'launches will fail until this is fixed' if needs_fix else 'retrying'}"
         ),
         evidence={
@@ -277,7 +277,7 @@ def _report_backoff(
         is_warning=needs_fix or (problem.keeps_token and problem.kind is ProblemKind.FAILED),
     )
     patch = conditions.update(
-        machine, conditions.false(MACHINE_LAUNCHED, reason, message), moment=moment
+        machine, conditions.false(CLAIM_LAUNCHED, reason, message), moment=moment
     )
     effects: tuple[AnyEffect, ...] = (*patch, *publish(verdict))
     return Step(effects=effects, memory=lost_responses, verdicts=(verdict,), wake_at=until)
@@ -291,14 +291,14 @@ def truncate_message(message: str) -> str:
     return f"{message[:_MESSAGE_HEAD_CHARS]}...{message[-tail_chars:]}"
 
 
-def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:
+def _out_of_capacity(machine: NodeClaim, problem: Problem) -> Step[int]:
     """Delete a Machine for which the cloud has no capacity (T126)."""
     message = truncate_message(problem.message)
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSUFFICIENT_CAPACITY,
-        message=f"insufficient capacity for machine {machine.name}: {message}",
+        message=f"insufficient capacity for {machine.display_name}: {message}",
         evidence={"provisioner": machine.provisioner_name},
         event="InsufficientCapacityError",
         is_warning=True,
@@ -309,12 +309,12 @@ def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:
     )
 
 
-def _linked_instance_missing(machine: Machine, provider_id: str) -> Step[int]:
+def _linked_instance_missing(machine: NodeClaim, provider_id: str) -> Step[int]:
     verdict = Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
-        message=f"machine {machine.name} is linked to {provider_id}, which does not exist",
+        message=f"{machine.display_name} is linked to {provider_id}, which does not exist",
         evidence={"provider_id": provider_id},
         event="InstanceMissing",
         is_warning=True,
@@ -324,7 +324,7 @@ def _linked_instance_missing(machine: Machine, provider_id: str) -> Step[int]:
 
 
 def delete_failed_machine(
-    machine: Machine, verdict: Verdict, *, cause: str, metric_reason: str
+    machine: NodeClaim, verdict: Verdict, *, cause: str, metric_reason: str
 ) -> Step[Any]:
     """Delete a Machine, publish the verdict and count the termination.
 
@@ -336,7 +336,7 @@ def delete_failed_machine(
     return Step(effects=(delete, *publish(verdict)), verdicts=(verdict,))
 
 
-def _record_instance(machine: Machine, instance: CloudInstance, moment: Moment) -> Step[int]:
+def _record_instance(machine: NodeClaim, instance: CloudInstance, moment: Moment) -> Step[int]:
     desired = merge_labels(machine, instance)
     new = {key: value for key, value in desired.items() if key not in machine.metadata.labels}
     if new:
@@ -349,7 +349,7 @@ def _record_instance(machine: Machine, instance: CloudInstance, moment: Moment) 
     }
     metrics = (MetricSample("machines_launched", {"provisioner": machine.provisioner_name}),)
     patch = conditions.update(
-        machine, conditions.true(MACHINE_LAUNCHED), moment=moment, status=status, metrics=metrics
+        machine, conditions.true(CLAIM_LAUNCHED), moment=moment, status=status, metrics=metrics
     )
     return Step(effects=patch)
 
@@ -360,7 +360,7 @@ def _price_annotations(instance: CloudInstance) -> dict[str, str]:
     return annotations | ({names.PRICE_BOOK: book} if book else {})
 
 
-def merge_labels(machine: Machine, instance: CloudInstance) -> dict[str, str]:
+def merge_labels(machine: NodeClaim, instance: CloudInstance) -> dict[str, str]:
     """Merge by precedence: cloud labels < single-valued requirements < the Machine's labels."""
     offering = {
         names.INSTANCE_TYPE: instance.instance_type,
@@ -371,7 +371,7 @@ def merge_labels(machine: Machine, instance: CloudInstance) -> dict[str, str]:
     return {**cloud, **_single_valued_labels(machine, cloud), **machine.metadata.labels}
 
 
-def _single_valued_labels(machine: Machine, cloud_labels: Mapping[str, str]) -> dict[str, str]:
+def _single_valued_labels(machine: NodeClaim, cloud_labels: Mapping[str, str]) -> dict[str, str]:
     """Return the single-valued requirements that the launched instance does not contradict."""
     values = {}
     for req in machine.spec.requirements:

@@ -16,14 +16,14 @@ import msgspec
 from unmoor.lifecycle import instance_status, live_reads
 from unmoor.lifecycle.machine.launch import delete_failed_machine
 from unmoor.lifecycle.step import Step, report_step
-from unmoor.model.karpenter.machine import MACHINE_REGISTERED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_REGISTERED, NodeClaim
 from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-def needs_recovery(view: View, machine: Machine) -> bool:
+def needs_recovery(view: View, machine: NodeClaim) -> bool:
     """Check whether a registered Machine has lost its node while its instance is running.
 
     Garbage collection handles an instance that is terminating or gone.
@@ -32,7 +32,7 @@ def needs_recovery(view: View, machine: Machine) -> bool:
     return not is_terminating and is_node_missing(view, machine)
 
 
-def is_node_missing(view: View, machine: Machine) -> bool:
+def is_node_missing(view: View, machine: NodeClaim) -> bool:
     """Check that the Machine had a node, and that no existing node can be its own.
 
     A re-registered kubelet may not have its providerID yet.
@@ -47,31 +47,31 @@ def is_node_missing(view: View, machine: Machine) -> bool:
     return node is None or bool(node.provider_id)
 
 
-def missing_since(machine: Machine, moment: Moment) -> datetime:
-    condition = machine.condition(MACHINE_REGISTERED)
+def missing_since(machine: NodeClaim, moment: Moment) -> datetime:
+    condition = machine.condition(CLAIM_REGISTERED)
     since = None if condition is None or condition.is_true else condition.last_transition_time
     return since or moment.wall  # No condition yet: the timeout starts now.
 
 
-def confirm_missing(view: View, machine: Machine, moment: Moment) -> Step[Any] | None:
+def confirm_missing(view: View, machine: NodeClaim, moment: Moment) -> Step[Any] | None:
     """Read the node live. Returns None once the result is in the view."""
     return live_reads.ensure_fresh(view, live_reads.get_node(view, machine), 0.0, moment)
 
 
-def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+def report_missing(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     if not is_node_missing(view, machine):
         return Step()
     until = add_seconds(missing_since(machine, moment), view.settings.timing.missing_node_timeout_s)
     verdict = _node_lost_verdict(
         machine,
-        f"node {machine.node_name} of machine {machine.name} was removed without being terminated; "
+        f"node {machine.node_name} of {machine.display_name} was removed without being terminated; "
         f"restart its kubelet to register it again; if no node registers by {rfc3339(until)} "
         "(timing.missingNodeTimeout), the machine is deleted and its instance terminated",
     )
     return report_step(verdict)
 
 
-def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+def delete_machine(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     read_step = confirm_missing(view, machine, moment)
     if read_step is not None:
         return read_step
@@ -85,7 +85,7 @@ def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     limit_min = view.settings.timing.missing_node_timeout_s / 60
     verdict = _node_lost_verdict(
         machine,
-        f"node {machine.node_name} of machine {machine.name} has been missing for {limit_min:g}m; "
+        f"node {machine.node_name} of {machine.display_name} has been missing for {limit_min:g}m; "
         "deleting the machine and terminating its instance",
     )
     return delete_failed_machine(
@@ -93,7 +93,7 @@ def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     )
 
 
-def _bound_pods(view: View, machine: Machine) -> tuple[str, ...]:
+def _bound_pods(view: View, machine: NodeClaim) -> tuple[str, ...]:
     """Return the pods that may still run there. PodGC deletes the pods of a missing node."""
     bound = [pod.key for pod in view.pods_on(machine.node_name) if not pod.is_terminal]
     undecodable = [key for key, _ in view.unreadable_pods_on(machine.node_name)]
@@ -101,11 +101,11 @@ def _bound_pods(view: View, machine: Machine) -> tuple[str, ...]:
 
 
 def _wait_for_pods(
-    view: View, machine: Machine, pods: tuple[str, ...], moment: Moment
+    view: View, machine: NodeClaim, pods: tuple[str, ...], moment: Moment
 ) -> Step[Any]:
     verdict = _node_lost_verdict(
         machine,
-        f"node {machine.node_name} of machine {machine.name} has been missing for longer than "
+        f"node {machine.node_name} of {machine.display_name} has been missing for longer than "
         f"timing.missingNodeTimeout, but pod {pods[0]} is still bound to it; keeping the machine "
         "until no pod is bound; restart the kubelet, or delete the pods if they no longer run",
     )
@@ -114,7 +114,7 @@ def _wait_for_pods(
     return report_step(with_count, wake_at=requeue_at)
 
 
-def _node_lost_verdict(machine: Machine, message: str) -> Verdict:
+def _node_lost_verdict(machine: NodeClaim, message: str) -> Verdict:
     return Verdict(
         subject=object_ref(machine),
         method=Method.LIFECYCLE,

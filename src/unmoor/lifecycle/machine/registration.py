@@ -30,8 +30,8 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Condition, OwnerReference
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.machine import MACHINE_INITIALIZED, MACHINE_REGISTERED, Machine
-from unmoor.model.kinds import MACHINES
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, CLAIM_REGISTERED, NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
@@ -59,7 +59,7 @@ STARTUP_TAINTS_EXIST = "StartupTaintsExist"
 """The Initialized condition's reason while a startup taint remains."""
 
 
-def find_node(view: View, machine: Machine) -> Node | PendingReason:
+def find_node(view: View, machine: NodeClaim) -> Node | PendingReason:
     if not machine.is_launched:
         return NOT_LAUNCHED, "the instance has not been launched"
     nodes = view.nodes_by_provider_id(machine.provider_id)
@@ -73,11 +73,11 @@ def find_node(view: View, machine: Machine) -> Node | PendingReason:
     return nodes[0]
 
 
-def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+def register(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     node = find_node(view, machine)
     if not isinstance(node, Node):
-        registered = conditions.false(MACHINE_REGISTERED, *node)
-        initialized = conditions.false(MACHINE_INITIALIZED, *node)
+        registered = conditions.false(CLAIM_REGISTERED, *node)
+        initialized = conditions.false(CLAIM_INITIALIZED, *node)
         return Step(effects=conditions.update(machine, registered, initialized, moment=moment))
     if node.is_deleting:
         return Step()  # The Machine is deleted along with its node.
@@ -85,13 +85,13 @@ def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
         return Step(effects=(registration_patch(machine, node),))
     if not node.metadata.is_owned_by(machine.uid) and is_managed_node(view, node):
         # Another Machine registered it first. With both as owners, deleting one keeps the node.
-        cause = f"machine {machine.name} also claims its instance"
+        cause = f"{machine.display_name} also claims its instance"
         return Step(effects=(set_owners(node, _owners(machine, node), cause=cause),))
     metrics = (MetricSample("machines_registered", {"provisioner": machine.provisioner_name}),)
     return Step(
         effects=conditions.update(
             machine,
-            conditions.true(MACHINE_REGISTERED),
+            conditions.true(CLAIM_REGISTERED),
             moment=moment,
             status={"nodeName": node.name},
             metrics=metrics,
@@ -104,7 +104,7 @@ def is_registered(node: Node) -> bool:
     return is_labelled and names.TERMINATION_FINALIZER in node.metadata.finalizers
 
 
-def registration_patch(machine: Machine, node: Node) -> Patch:
+def registration_patch(machine: NodeClaim, node: Node) -> Patch:
     """Return the single patch that registers a node (T131-T137)."""
     metadata: dict[str, Any] = {
         "finalizers": _with_finalizer(node),
@@ -127,7 +127,7 @@ def registration_patch(machine: Machine, node: Node) -> Patch:
         metadata["annotations"] = {names.MANAGED_BY: machine.managed_by}
     labels = {"provisioner": machine.provisioner_name}
     metrics = () if machine.linked_to else (MetricSample("nodes_created", labels),)
-    cause = f"registering the node of machine {machine.name}"
+    cause = f"registering the node of {machine.display_name}"
     return patch_if_unchanged(node, body, cause=cause, metrics=metrics)
 
 
@@ -138,7 +138,7 @@ def _with_finalizer(node: Node) -> list[str]:
     return [*existing, names.TERMINATION_FINALIZER]
 
 
-def _owners(machine: Machine, node: Node) -> tuple[OwnerReference, ...]:
+def _owners(machine: NodeClaim, node: Node) -> tuple[OwnerReference, ...]:
     """Make the Machine an owner of the node in place of the Provisioner (R4).
 
     Deleting the Provisioner then reaches the node through the Machine.
@@ -147,12 +147,12 @@ def _owners(machine: Machine, node: Node) -> tuple[OwnerReference, ...]:
     kept = tuple(
         ref
         for ref in node.metadata.owner_references
-        if ref.kind != "Provisioner" and ref.uid != machine_ref.uid
+        if ref.kind != machine.api.terms.kind and ref.uid != machine_ref.uid
     )
     return (*kept, machine_ref)
 
 
-def restore_registration(view: View, machine: Machine) -> Step[Any]:
+def restore_registration(view: View, machine: NodeClaim) -> Step[Any]:
     """Keep the registered label on the node; taints are not synced again (T133).
 
     A node with neither label nor finalizer was re-created by its kubelet, and is registered anew.
@@ -173,7 +173,7 @@ def _was_registered(node: Node) -> bool:
     return is_labelled or names.TERMINATION_FINALIZER in node.metadata.finalizers
 
 
-def reinitialize(view: View, machine: Machine) -> Step[Any]:
+def reinitialize(view: View, machine: NodeClaim) -> Step[Any]:
     node = find_node(view, machine)
     if not isinstance(node, Node) or node.is_deleting or node.is_initialized:
         return Step()
@@ -186,7 +186,7 @@ def _initialized_patch(node: Node) -> Patch:
     return set_labels(node, {names.INITIALIZED: names.TRUE}, cause="node is initialized")
 
 
-def initialize(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+def initialize(view: View, machine: NodeClaim, moment: Moment) -> Step[Any]:
     """Take one step towards initialization: the node's label first, the condition after it."""
     node = find_node(view, machine)
     if not isinstance(node, Node):
@@ -201,14 +201,14 @@ def initialize(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     metrics = (MetricSample("machines_initialized", {"provisioner": machine.provisioner_name}),)
     return Step(
         effects=conditions.update(
-            machine, conditions.true(MACHINE_INITIALIZED), moment=moment, metrics=metrics
+            machine, conditions.true(CLAIM_INITIALIZED), moment=moment, metrics=metrics
         )
     )
 
 
-def ready_to_initialize(view: View) -> Iterator[tuple[Machine, Node]]:
+def ready_to_initialize(view: View) -> Iterator[tuple[NodeClaim, Node]]:
     """Yield managed Machines, with their nodes, that only lack the Initialized condition."""
-    for machine in view.sorted(MACHINES):
+    for machine in view.sorted(NODE_CLAIMS):
         if machine.is_initialized or machine.is_deleting or not machine.is_launched:
             continue
         node = find_node(view, machine) if is_managed_machine(machine, view.identity) else None
@@ -218,12 +218,12 @@ def ready_to_initialize(view: View) -> Iterator[tuple[Machine, Node]]:
             yield machine, node
 
 
-def _set_not_initialized(machine: Machine, blocker: PendingReason, moment: Moment) -> Step[Any]:
-    condition: Condition = conditions.false(MACHINE_INITIALIZED, *blocker)
+def _set_not_initialized(machine: NodeClaim, blocker: PendingReason, moment: Moment) -> Step[Any]:
+    condition: Condition = conditions.false(CLAIM_INITIALIZED, *blocker)
     return Step(effects=conditions.update(machine, condition, moment=moment))
 
 
-def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None:
+def initialization_blocker(machine: NodeClaim, node: Node) -> PendingReason | None:
     if not node.is_ready:
         return "NodeNotReady", f"node {node.name} is not Ready"
     for startup_taint in machine.spec.startup_taints:
@@ -244,7 +244,7 @@ def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None
     return _unregistered_resource(machine, node)
 
 
-def _unregistered_resource(machine: Machine, node: Node) -> PendingReason | None:
+def _unregistered_resource(machine: NodeClaim, node: Node) -> PendingReason | None:
     for name, requested in sorted(machine.spec.resources.requests.items()):
         try:
             is_requested = resources.parse_amount(name, requested) > 0

@@ -27,7 +27,7 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import Key, Ref
 from unmoor.model.core.pod import Pod
-from unmoor.model.kinds import MACHINES, NODES, PODS
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import eviction_order
@@ -265,9 +265,10 @@ class MachineBatch:
     def result(self) -> ProvisioningResult:
         in_flight = [node.name for node in self._cluster.nodes if not node.is_node]
         in_flight += [machine.name for machine in self._cluster.in_flight]
-        refs = {name: MACHINES.ref(to_machine_name(name)) for name in in_flight}
+        claim_ref = self._cluster.view.claim_ref
+        refs = {name: claim_ref(to_machine_name(name)) for name in in_flight}
         refs |= {node.name: NODES.ref(node.name) for node in self._cluster.nodes if node.is_node}
-        refs |= {planned_name: MACHINES.ref(name) for planned_name, name in self._names.items()}
+        refs |= {planned_name: claim_ref(name) for planned_name, name in self._names.items()}
         placements = self._plan.placements.items()
         return ProvisioningResult(
             cluster=self._cluster,

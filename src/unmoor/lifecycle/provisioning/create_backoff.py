@@ -11,8 +11,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import PROVISIONERS, object_ref
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_CLAIMS, NODE_POOLS, object_ref, served_as
 from unmoor.model.moment import Moment, exponential_delay_s
 from unmoor.model.state.observations import Problem, QueryKind
 from unmoor.model.state.snapshot import View
@@ -40,7 +40,7 @@ def update_backoffs(
     ``previous``: the backoffs that the last pass returned.
     """
     backoffs = {}
-    for provisioner in view.sorted(PROVISIONERS):
+    for provisioner in view.sorted(NODE_POOLS):
         obs = view.observation(QueryKind.CREATION, provisioner.uid)
         if obs is None or obs.problem is None:
             continue
@@ -52,9 +52,7 @@ def update_backoffs(
         until = obs.retry_at(_backoff_s(view, count))
         backoffs[provisioner.name] = CreateBackoff(obs.problem, obs.at.mono, count, until)
     verdicts = [
-        _verdict(p, backoffs[p.name], moment)
-        for p in view.sorted(PROVISIONERS)
-        if p.name in backoffs
+        _verdict(p, backoffs[p.name], moment) for p in view.sorted(NODE_POOLS) if p.name in backoffs
     ]
     return backoffs, tuple(verdicts)
 
@@ -73,9 +71,10 @@ def _backoff_s(view: View, count: int) -> float:
     )
 
 
-def _verdict(provisioner: Provisioner, backoff: CreateBackoff, moment: Moment) -> Verdict:
+def _verdict(provisioner: NodePool, backoff: CreateBackoff, moment: Moment) -> Verdict:
     """Publish an event for each new error, and none while waiting."""
-    message = describe_rejection(backoff, f"the Machines of provisioner {provisioner.name}")
+    kind = served_as(NODE_CLAIMS.kind, provisioner.api).kind
+    message = describe_rejection(backoff, f"the {kind}s of {provisioner.display_name}")
     return Verdict(
         subject=object_ref(provisioner),
         method=Method.PROVISIONING,

@@ -24,7 +24,7 @@ from unmoor.model.core.meta import Key, Ref, find_condition
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.taint import Taint
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.kinds import MACHINES, NODES, PROVISIONERS, object_ref
+from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Problem
 from unmoor.model.state.snapshot import View
@@ -249,10 +249,10 @@ def _skipped_verdicts(cluster: ClusterState) -> Iterator[Verdict]:
         cause = template.problem or (template.hold.message if template.hold is not None else "")
         if template.max_machines == 0:
             yield Verdict(
-                subject=PROVISIONERS.ref(template.provisioner),
+                subject=cluster.view.pool_ref(template.provisioner),
                 method=Method.PROVISIONING,
                 reason=Reason.PROVISIONER_SKIPPED,
-                message=f"provisioner {template.provisioner} is skipped: {cause}",
+                message=f"{template.terms.noun} {template.provisioner} is skipped: {cause}",
                 is_blocking=False,
             )
 
@@ -260,12 +260,13 @@ def _skipped_verdicts(cluster: ClusterState) -> Iterator[Verdict]:
 def _created_verdicts(result: ProvisioningResult) -> Iterator[Verdict]:
     for name, counts in sorted(result.created.items()):
         pods, machines = counts.pods, counts.machines
+        terms = result.cluster.view.pool_terms(name)
         yield Verdict(
-            subject=PROVISIONERS.ref(name),
+            subject=result.cluster.view.pool_ref(name),
             method=Method.PROVISIONING,
             reason=Reason.PLANNED,
             message=(
-                f"provisioner {name} is creating {pluralize(machines, 'machine')} for "
+                f"{terms.noun} {name} is creating {pluralize(machines, terms.claim_noun)} for "
                 f"{pluralize(pods, 'unschedulable pod')}{format_to_evict(counts.to_evict)}"
             ),
             evidence={"pods": pods, "machines": machines},
@@ -373,7 +374,7 @@ def _startup_taint_event(pod: Pod, message: str) -> Publish:
 
 
 def _nominated_event(pod: Pod, target: Ref) -> Publish:
-    suffix = ", which is launching" if target.kind == MACHINES.kind else ""
+    suffix = ", which is launching" if target.kind != NODES.kind else ""
     message = f"pod should schedule on {target.kind.lower()} {target.name}{suffix}"
     return Publish(regarding=object_ref(pod), reason=NOMINATED, message=message)
 

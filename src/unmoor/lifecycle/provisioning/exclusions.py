@@ -14,8 +14,8 @@ from unmoor.lifecycle.machine.launch import truncate_message
 from unmoor.lifecycle.provisioning import create_backoff
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.model import resources
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
@@ -50,7 +50,7 @@ def _provisioner_holds(
     at a time is tried, since the failed offerings are excluded anyway.
     """
     holds = {}
-    for provisioner in view.sorted(PROVISIONERS):
+    for provisioner in view.sorted(NODE_POOLS):
         if shortage := offerings.get_recent_capacity_error(view, provisioner, moment):
             error = truncate_message(shortage.message)
             message = f"its last launch failed with insufficient capacity: {error}"
@@ -61,7 +61,7 @@ def _provisioner_holds(
         holds[name] = ProvisionerHold(
             create_backoff.describe_rejection(backoff), allows_probe=moment.mono >= backoff.until
         )
-    for provisioner in view.sorted(PROVISIONERS):
+    for provisioner in view.sorted(NODE_POOLS):
         if message := _describe_exceeded_limits(provisioner):
             holds[provisioner.name] = ProvisionerHold(message)
     for name, pause in get_provisioner_backoffs(view, unready_nodes, moment).items():
@@ -69,7 +69,7 @@ def _provisioner_holds(
     return holds
 
 
-def _describe_exceeded_limits(provisioner: Provisioner) -> str:
+def _describe_exceeded_limits(provisioner: NodePool) -> str:
     """Describe the limits that ``status.resources`` exceeds. It may count machines that the solver
     omits.
     """

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from typing import Any
 
 import msgspec
 
@@ -20,9 +19,15 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import MACHINES, PODS, object_ref
-from unmoor.model.requirement import IN, NodeSelectorRequirement
+from unmoor.model.karpenter.node_claim import (
+    NodeClaim,
+    NodeClaimRequirement,
+    NodeClaimResources,
+    NodeClaimSpec,
+)
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_CLAIMS, PODS, object_ref, served_as, to_wire
+from unmoor.model.requirement import IN
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import build_hash_annotations
 
@@ -59,16 +64,20 @@ class MachinePurpose(msgspec.Struct, frozen=True):
 
 def create(
     view: View,
-    provisioner: Provisioner,
+    provisioner: NodePool,
     planned: NewMachine,
     name: str,
     types_by_name: Mapping[str, InstanceType],
     purpose: MachinePurpose = MachinePurpose(),
 ) -> Create:
     types, offerings = format_names(planned.instance_types), _describe_offerings(planned)
+    resource = served_as(NODE_CLAIMS.kind, provisioner.api)
+    claim = NodeClaim(
+        spec=_spec(provisioner, planned), api=provisioner.api, origin=provisioner.origin
+    )
     body: JSON = {
-        "apiVersion": MACHINES.api_version,
-        "kind": MACHINES.kind,
+        "apiVersion": resource.api_version,
+        "kind": resource.kind,
         "metadata": {
             "name": name,
             "labels": _labels(provisioner, planned, types_by_name),
@@ -76,13 +85,13 @@ def create(
             "finalizers": [names.TERMINATION_FINALIZER],
             "ownerReferences": [msgspec.to_builtins(owner_reference(provisioner))],
         },
-        "spec": _spec(provisioner, planned),
+        **msgspec.to_builtins(to_wire(claim)),
     }
     metric = MetricSample(
         "machines_created", {"reason": purpose.reason, "provisioner": provisioner.name}
     )
     return Create(
-        ref=MACHINES.ref(name),
+        ref=resource.ref(name),
         body=body,
         owner=object_ref(provisioner),
         cause=(
@@ -96,7 +105,7 @@ def generate_name(view: View, provisioner: str, seed: str, used_names: Collectio
     digest = hashlib.sha256(seed.encode()).hexdigest()[:HASH_CHARS]
     name = base = f"{provisioner[:MAX_PREFIX_CHARS].rstrip('.-')}-{digest}"
     number = 1
-    undecodable = view.decode_errors(MACHINES)
+    undecodable = view.decode_errors(NODE_CLAIMS)
     while name in used_names or view.machine(name) is not None or ("", name) in undecodable:
         number += 1
         name = f"{base}-{number}"
@@ -132,7 +141,7 @@ def _describe_price(planned: NewMachine) -> str:
 
 
 def _labels(
-    provisioner: Provisioner, planned: NewMachine, types_by_name: Mapping[str, InstanceType]
+    provisioner: NodePool, planned: NewMachine, types_by_name: Mapping[str, InstanceType]
 ) -> dict[str, str]:
     """Return the Machine's labels, choosing a value for each custom label that the requirements
     leave open.
@@ -150,32 +159,26 @@ def _labels(
     return {**chosen, **provisioner.node_labels}
 
 
-def _annotations(view: View, provisioner: Provisioner, planned: NewMachine) -> dict[str, str]:
+def _annotations(view: View, provisioner: NodePool, planned: NewMachine) -> dict[str, str]:
     generated = {
         names.CREATED_FOR: ",".join("/".join(pod) for pod in planned.pods[:MAX_ANNOTATED_PODS]),
         names.MANAGED_BY: view.identity.cluster,
         **build_hash_annotations(view, provisioner),
     }
-    return {**provisioner.spec.annotations, **generated}
+    return {**provisioner.spec.template.metadata.annotations, **generated}
 
 
-def _spec(provisioner: Provisioner, planned: NewMachine) -> dict[str, Any]:
-    template = provisioner.spec
-    type_requirement = NodeSelectorRequirement(
-        key=names.INSTANCE_TYPE, operator=IN, values=planned.instance_types
-    )
+def _spec(provisioner: NodePool, planned: NewMachine) -> NodeClaimSpec:
     requirements = [
-        part
+        NodeClaimRequirement(part.key, part.operator, part.values)
         for requirement in planned.requirements
         if requirement.key not in _OMITTED_KEYS
         for part in requirement.to_api()
     ]
-    spec = {
-        "requirements": (*requirements, type_requirement),
-        "resources": {"requests": resources.render(planned.requests)},
-        "taints": template.taints,
-        "startupTaints": template.startup_taints,
-        "kubelet": template.kubelet_configuration,
-        "machineTemplateRef": template.provider_ref,
-    }
-    return {field: msgspec.to_builtins(value) for field, value in spec.items() if value}
+    requirements.append(NodeClaimRequirement(names.INSTANCE_TYPE, IN, planned.instance_types))
+    return msgspec.structs.replace(
+        provisioner.spec.template.spec,
+        requirements=tuple(requirements),
+        resources=NodeClaimResources(dict(resources.render(planned.requests))),
+        expire_after=provisioner.expire_after,
+    )

@@ -21,7 +21,7 @@ from unmoor.model.karpenter.node_template import (
     Subnet,
     validate,
 )
-from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, object_ref
+from unmoor.model.kinds import NODE_POOLS, NODE_TEMPLATES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
@@ -63,7 +63,7 @@ def _is_managed(view: View, template: AWSNodeTemplate) -> bool:
     """Check that a provisioner uses the template and has managed Machines, or none yet."""
     if not view.identity.cluster or not view.identity.scheme:
         return False
-    users = [p for p in view.sorted(PROVISIONERS) if get_node_template(view, p) is template]
+    users = [p for p in view.sorted(NODE_POOLS) if get_node_template(view, p) is template]
     machines = [m for p in users for m in view.machines_launched_by(p.name)]
     if not machines:
         return bool(users)

@@ -33,12 +33,12 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.event_dedupe import deduplicate
 from unmoor.lifecycle.step import Step
-from unmoor.model import names, resources
+from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Condition, find_condition
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.provisioner import ACTIVE, Provisioner, node_requirements, validate
-from unmoor.model.kinds import PROVISIONERS, object_ref
+from unmoor.model.karpenter.node_pool import ACTIVE, NodePool, node_requirements, validate
+from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
@@ -99,7 +99,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     provisioner = view.provisioner(key)
     if provisioner is None:
         return Step(metrics=_delete_gauges(key))
-    if provisioner.is_deleting or ("", key) in view.decode_errors(PROVISIONERS):
+    if provisioner.is_deleting or ("", key) in view.decode_errors(NODE_POOLS):
         return Step(memory=memory)  # The cached object is stale or about to be deleted.
     version = provisioner.metadata.resource_version
     if memory is not None and memory.resource_version == version:
@@ -141,7 +141,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
 
 
 def _check_instance_types(
-    view: View, provisioner: Provisioner, memory: Memory | None
+    view: View, provisioner: NodePool, memory: Memory | None
 ) -> InstanceTypeCheck | None:
     """Match the requirements against the instance types; None until those are known."""
     listed = offerings.get_observed_types(view)
@@ -167,7 +167,7 @@ def _check_instance_types(
 
 
 def desired_status(
-    view: View, provisioner: Provisioner, errors: tuple[FieldError, ...], usage: ProvisionerUsage
+    view: View, provisioner: NodePool, errors: tuple[FieldError, ...], usage: ProvisionerUsage
 ) -> DesiredStatus:
     created = [m.metadata.creation_timestamp for m in view.machines_launched_by(provisioner.name)]
     times = [time for time in (*created, provisioner.status.last_scale_time) if time is not None]
@@ -189,11 +189,11 @@ def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
     )
 
 
-def _is_hash_current(provisioner: Provisioner, desired: DesiredStatus) -> bool:
-    return desired.hash in {"", provisioner.metadata.annotations.get(names.PROVISIONER_HASH)}
+def _is_hash_current(provisioner: NodePool, desired: DesiredStatus) -> bool:
+    return desired.hash in {"", provisioner.metadata.annotations.get(provisioner.terms.pool_hash)}
 
 
-def _is_status_current(provisioner: Provisioner, desired: DesiredStatus) -> bool:
+def _is_status_current(provisioner: NodePool, desired: DesiredStatus) -> bool:
     status, new = provisioner.status, desired.active
     old = find_condition(status.conditions, ACTIVE)
     return (
@@ -205,7 +205,7 @@ def _is_status_current(provisioner: Provisioner, desired: DesiredStatus) -> bool
     )
 
 
-def _stored_resources(provisioner: Provisioner) -> Resources | None:
+def _stored_resources(provisioner: NodePool) -> Resources | None:
     try:
         return resources.parse_resources(provisioner.status.resources)
     except QuantityError:
@@ -214,7 +214,7 @@ def _stored_resources(provisioner: Provisioner) -> Resources | None:
 
 def _next_patch(
     view: View,
-    provisioner: Provisioner,
+    provisioner: NodePool,
     desired: DesiredStatus,
     memory: Memory | None,
     moment: Moment,
@@ -240,7 +240,9 @@ def _next_patch(
         return (
             (
                 patch_metadata(
-                    provisioner, annotations={names.PROVISIONER_HASH: desired.hash}, cause=cause
+                    provisioner,
+                    annotations={provisioner.terms.pool_hash: desired.hash},
+                    cause=cause,
                 ),
             ),
             None,
@@ -249,7 +251,7 @@ def _next_patch(
     return (_status_patch(provisioner, desired, moment),), None, None
 
 
-def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Moment) -> AnyEffect:
+def _status_patch(provisioner: NodePool, desired: DesiredStatus, moment: Moment) -> AnyEffect:
     before = provisioner.status
     removed = dict.fromkeys(name for name in before.resources if name not in desired.capacity)
     status: dict[str, Any] = {"resources": {**removed, **resources.render(desired.capacity)}}
@@ -260,7 +262,7 @@ def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Mome
     return set_conditions(provisioner, after, status, cause=cause)
 
 
-def _verdicts(provisioner: Provisioner, errors: tuple[FieldError, ...]) -> tuple[Verdict, ...]:
+def _verdicts(provisioner: NodePool, errors: tuple[FieldError, ...]) -> tuple[Verdict, ...]:
     verdicts = tuple(
         _warning(provisioner, str(error), {"field": error.field, "value": error.value})
         for error in errors[:MAX_REPORTED_ERRORS]
@@ -276,7 +278,7 @@ def _verdicts(provisioner: Provisioner, errors: tuple[FieldError, ...]) -> tuple
 
 
 def _warning(
-    provisioner: Provisioner, message: str, evidence: dict[str, Any], event: str = "Invalid"
+    provisioner: NodePool, message: str, evidence: dict[str, Any], event: str = "Invalid"
 ) -> Verdict:
     return Verdict(
         subject=object_ref(provisioner),
@@ -289,7 +291,7 @@ def _warning(
     )
 
 
-def _gauges(provisioner: Provisioner, used: Resources) -> dict[tuple[str, str], float]:
+def _gauges(provisioner: NodePool, used: Resources) -> dict[tuple[str, str], float]:
     """Map (metric, resource) to a value; CPU is in cores. A zero limit has no percentage."""
     limits = compute_remaining(provisioner, {}).amounts
     values = {}

@@ -9,12 +9,12 @@ from __future__ import annotations
 from typing import Any
 
 from unmoor.lifecycle.step import Step, report_step
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, PROVISIONERS, Resource
+from unmoor.model.kinds import DISRUPTIONS, NODE_CLAIMS, NODE_POOLS, Resource, served_as
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-REPORTED_KINDS: tuple[Resource[Any], ...] = (DISRUPTIONS, MACHINES, PROVISIONERS)
+REPORTED_KINDS: tuple[Resource[Any], ...] = (DISRUPTIONS, NODE_CLAIMS, NODE_POOLS)
 """Built-in kinds are omitted: their owners would not look for unmoor's events."""
 MAX_EVENTS_PER_STEP = 20
 
@@ -22,7 +22,7 @@ MAX_EVENTS_PER_STEP = 20
 def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:
     del key, memory, moment
     verdicts = tuple(
-        _warning(resource, name, problem)
+        _warning(served_as(resource.kind, view.identity.api), name, problem)
         for resource in REPORTED_KINDS
         for (_, name), problem in sorted(view.decode_errors(resource).items())
     )[:MAX_EVENTS_PER_STEP]

@@ -45,7 +45,7 @@ from unmoor.policy.ownership import (
     is_managed_scheme,
 )
 from unmoor.policy.shutdown.non_graceful import format_items
-from unmoor.policy.termination.drain import get_deadline
+from unmoor.policy.termination.drain import get_deadline, get_default_deadline_s
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
@@ -187,7 +187,7 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
     return drain.DrainOptions(
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
-        deadline=get_deadline(node, view.settings.drain_deadline_s),
+        deadline=get_deadline(node, get_default_deadline_s(view, node)),
     )
 
 

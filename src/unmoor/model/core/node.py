@@ -59,7 +59,7 @@ class Node(Object):
 
     @property
     def provisioner_name(self) -> str:
-        return self.metadata.labels.get(names.PROVISIONER_NAME, "")
+        return names.get_pool_name(self.metadata.labels)
 
     @property
     def disruption(self) -> str:

@@ -10,7 +10,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import karpenter_v1, schema, validation_rules
 from unmoor.model.disruption import DisruptionPhase, ExclusionReason, StallReason
-from unmoor.model.karpenter.provisioner import ACTIVE, MAX_TTL_S
+from unmoor.model.karpenter.node_pool import ACTIVE, MAX_TTL_S
 
 KARPENTER_APIS = ("v1alpha5", "v1")
 

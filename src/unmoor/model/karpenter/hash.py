@@ -18,12 +18,12 @@ import msgspec
 from unmoor.model import duration, names, quantity
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.kubelet import KubeletConfiguration, is_percentage
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import (
     AWSNodeTemplate,
     BlockDeviceMapping,
     MetadataOptions,
 )
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.resources import Quantities
 
 VERSION = "unmoor-3-"
@@ -44,7 +44,7 @@ StaticFields: TypeAlias = dict[str, Any]
 """Normalized values by field name, without empty ones."""
 
 
-def provisioner_hash(provisioner: Provisioner) -> str:
+def provisioner_hash(provisioner: NodePool) -> str:
     return hash_fields(provisioner_fields(provisioner))
 
 
@@ -60,14 +60,15 @@ def is_current(text: str) -> bool:
     return text.startswith(VERSION)
 
 
-def provisioner_fields(provisioner: Provisioner) -> StaticFields:
-    spec = provisioner.spec
+def provisioner_fields(provisioner: NodePool) -> StaticFields:
+    meta, spec = provisioner.spec.template.metadata, provisioner.spec.template.spec
     static = {
-        "annotations": spec.annotations,
-        "labels": _normalize_labels(spec.labels),
+        "annotations": meta.annotations,
+        "labels": _normalize_labels(meta.labels),
         "taints": _normalize_taints(spec.taints),
         "startupTaints": _normalize_taints(spec.startup_taints),
-        "kubeletConfiguration": _normalize_kubelet(spec.kubelet_configuration),
+        "kubeletConfiguration": _normalize_kubelet(spec.kubelet),
+        "terminationGracePeriod": _normalize_duration(spec.termination_grace_period),
     }
     return _without_empty(static)
 

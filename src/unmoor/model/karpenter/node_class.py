@@ -16,6 +16,7 @@ from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.karpenter import ec2_node_class, v1alpha1
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms, get_selectors
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import (
     CUSTOM_AMI_FAMILY,
     DEFAULT_AMI_FAMILY,
@@ -24,7 +25,6 @@ from unmoor.model.karpenter.node_template import (
     BlockDeviceMapping,
     MetadataOptions,
 )
-from unmoor.model.karpenter.provisioner import Provisioner
 
 WINDOWS_BUILDS = {
     "Windows2019": "10.0.17763",
@@ -169,13 +169,13 @@ def from_node_class(
     )
 
 
-def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None) -> NodeClass:
+def from_provisioner(provisioner: NodePool, template: AWSNodeTemplate | None) -> NodeClass:
     """Return the NodeClass of a Provisioner and its referenced or inline node template.
 
     If the AMI family does not imply an operating system, it is taken from the Provisioner's labels
     and requirements.
     """
-    node_class = from_template(template, provisioner.spec.kubelet_configuration)
+    node_class = from_template(template, provisioner.kubelet)
     imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))
     is_os_unknown = template is None or bool(node_class.launch_template)
     is_os_unknown = is_os_unknown or node_class.ami_family == CUSTOM_AMI_FAMILY
@@ -187,22 +187,22 @@ def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None)
     )
 
 
-def inline_template(provisioner: Provisioner) -> AWSNodeTemplate | None:
+def inline_template(provisioner: NodePool) -> AWSNodeTemplate | None:
     """Return ``spec.provider`` as a template named after the pool; None if absent or malformed."""
-    if provisioner.spec.provider is None:
+    if provisioner.inline_provider is None:
         return None
     try:
-        spec = msgspec.convert(provisioner.spec.provider, AWSNodeTemplateSpec)
+        spec = msgspec.convert(provisioner.inline_provider, AWSNodeTemplateSpec)
     except msgspec.ValidationError:
         return None
     return AWSNodeTemplate(metadata=ObjectMeta(name=provisioner.name), spec=spec)
 
 
-def _requires_windows(provisioner: Provisioner) -> bool:
-    return provisioner.spec.labels.get(names.OS) == names.WINDOWS or any(
+def _requires_windows(provisioner: NodePool) -> bool:
+    return provisioner.template_labels.get(names.OS) == names.WINDOWS or any(
         (names.normalize_label(req.key), req.operator, req.values)
         == (names.OS, "In", (names.WINDOWS,))
-        for req in provisioner.spec.requirements
+        for req in provisioner.spec.template.spec.requirements
     )
 
 

@@ -27,10 +27,10 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import PersistentVolumeClaim, VolumeAttachment
 from unmoor.model.core.workload import ReplicaSet
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.karpenter.terms import DEFAULT_TERMS, PoolTerms
-from unmoor.model.kinds import KIND_BY_TYPE, KINDS, Resource
+from unmoor.model.karpenter.api import KarpenterApi, PoolTerms
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, Resource, served_as, stored_kind, to_core
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.versioned_table import TableSnapshot, VersionedTable
 
@@ -47,7 +47,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     ``cluster`` and ``scheme`` decide which Machines and nodes it manages. ``scheme`` is the prefix
     of the cloud's provider IDs, such as "aws", or "" without a cloud provider. ``is_observing``
     means that decisions are only reported, not executed. ``namespace`` and ``settings_name`` locate
-    the settings ConfigMap.
+    the settings ConfigMap. ``api`` is the version of the pools and claims that it watches.
     """
 
     cluster: str = ""
@@ -57,6 +57,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     settings_name: str = CONFIG_MAP_NAME
     has_fencing: bool = False
     has_interruptions: bool = False
+    api: KarpenterApi = KarpenterApi.V1ALPHA5
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):
@@ -82,11 +83,11 @@ def _index_unbound(pod: Pod) -> tuple[str, ...]:
     return () if pod.spec.node_name or pod.is_terminal else ("",)
 
 
-def _index_instance_ids(machine: Machine) -> list[str]:
+def _index_instance_ids(machine: NodeClaim) -> list[str]:
     return [instance_id(claim) for claim in machine.provider_ids]
 
 
-def _index_unlaunched(machine: Machine) -> tuple[str, ...]:
+def _index_unlaunched(machine: NodeClaim) -> tuple[str, ...]:
     return () if machine.provider_ids or machine.is_deleting else ("",)
 
 
@@ -113,11 +114,11 @@ INDEXES: tuple[Index, ...] = (
     ),
     Index("nodes_by_provider_id", "Node", lambda node: _non_empty(node.spec.provider_id)),
     Index("nodes_by_disruption", "Node", lambda node: _non_empty(node.disruption)),
-    Index("machines_by_provider_id", "Machine", lambda machine: _non_empty(machine.provider_id)),
-    Index("machines_by_instance", "Machine", lambda machine: machine.provider_ids),
-    Index("machines_by_instance_id", "Machine", _index_instance_ids),
-    Index("machines_without_instance", "Machine", _index_unlaunched),
-    Index("machines_by_provisioner", "Machine", lambda m: _non_empty(m.provisioner_name)),
+    Index("machines_by_provider_id", "NodeClaim", lambda machine: _non_empty(machine.provider_id)),
+    Index("machines_by_instance", "NodeClaim", lambda machine: machine.provider_ids),
+    Index("machines_by_instance_id", "NodeClaim", _index_instance_ids),
+    Index("machines_without_instance", "NodeClaim", _index_unlaunched),
+    Index("machines_by_provisioner", "NodeClaim", lambda m: _non_empty(m.provisioner_name)),
     Index("pdbs_by_namespace", "PodDisruptionBudget", lambda pdb: [pdb.namespace]),
     Index("pdbs_by_label", "PodDisruptionBudget", _index_pdb_label),
     Index("disruptions_by_cooldown_uid", "Disruption", lambda disruption: disruption.cooldown_uids),
@@ -125,12 +126,18 @@ INDEXES: tuple[Index, ...] = (
     Index("attachments_by_node", "VolumeAttachment", lambda a: _non_empty(a.spec.node_name)),
 )
 _INDEXES_BY_KIND: dict[str, tuple[Index, ...]] = {
-    kind: tuple(index for index in INDEXES if index.kind == kind) for kind in KINDS
+    kind: tuple(index for index in INDEXES if index.kind == stored_kind(kind)) for kind in KINDS
 }
 
 
 _NO_FAILURES: dict[Key, DecodeFailure] = {}
 """Shared by frozen views for kinds without decode errors. Never modified."""
+
+
+def by_kind(factory: Callable[[], V]) -> dict[str, V]:
+    """Return a new container for each kind. The versions of a Karpenter kind share one."""
+    stored = {kind: factory() for kind in KINDS if stored_kind(kind) == kind}
+    return {kind: stored[stored_kind(kind)] for kind in KINDS}
 
 
 class View:
@@ -145,12 +152,12 @@ class View:
         self.settings = settings
         self.identity = identity
         self.version = 0
-        self._objects: dict[str, AnyTable[Key, Any]] = {kind: VersionedTable() for kind in KINDS}
+        self._objects: dict[str, AnyTable[Key, Any]] = by_kind(VersionedTable)
         self._indexes: dict[str, AnyTable[Hashable, tuple[Key, ...]]] = {
             index.name: VersionedTable() for index in INDEXES
         }
         self._observations: defaultdict[QueryKind, dict[str, Observation[Any]]] = defaultdict(dict)
-        self._undecodable: dict[str, dict[Key, DecodeFailure]] = {kind: {} for kind in KINDS}
+        self._undecodable: dict[str, dict[Key, DecodeFailure]] = by_kind(dict)
 
     @classmethod
     def from_objects(
@@ -187,17 +194,26 @@ class View:
         obj: Node | None = self._objects["Node"].get(("", name))
         return obj
 
-    def machine(self, name: str) -> Machine | None:
-        obj: Machine | None = self._objects["Machine"].get(("", name))
+    def machine(self, name: str) -> NodeClaim | None:
+        obj: NodeClaim | None = self._objects["NodeClaim"].get(("", name))
         return obj
 
-    def provisioner(self, name: str) -> Provisioner | None:
-        obj: Provisioner | None = self._objects["Provisioner"].get(("", name))
+    def provisioner(self, name: str) -> NodePool | None:
+        obj: NodePool | None = self._objects["NodePool"].get(("", name))
         return obj
 
     def pool_terms(self, name: str) -> PoolTerms:
         provisioner = self.provisioner(name)
-        return provisioner.terms if provisioner else DEFAULT_TERMS
+        return provisioner.terms if provisioner else self.identity.api.terms
+
+    def pool_ref(self, name: str) -> Ref:
+        """Return a reference, without UID, to a pool that need not exist."""
+        pool = self.provisioner(name)
+        return served_as("NodePool", pool.api if pool else self.identity.api).ref(name)
+
+    def claim_ref(self, name: str, uid: str = "") -> Ref:
+        """Return a reference to a claim that need not exist, in the cluster's API version."""
+        return served_as("NodeClaim", self.identity.api).ref(name, uid=uid)
 
     def disruption(self, name: str) -> Disruption | None:
         obj: Disruption | None = self._objects["Disruption"].get(("", name))
@@ -239,35 +255,35 @@ class View:
         """
         return self._lookup("disruptions_by_cooldown_uid", "Disruption", node_uid)
 
-    def machines_by_provider_id(self, provider_id: str) -> tuple[Machine, ...]:
+    def machines_by_provider_id(self, provider_id: str) -> tuple[NodeClaim, ...]:
         return (
-            self._lookup("machines_by_provider_id", "Machine", provider_id) if provider_id else ()
+            self._lookup("machines_by_provider_id", "NodeClaim", provider_id) if provider_id else ()
         )
 
-    def machines_for_instance(self, provider_id: str) -> tuple[Machine, ...]:
+    def machines_for_instance(self, provider_id: str) -> tuple[NodeClaim, ...]:
         """The Machines that refer to the instance with this provider ID. Normally there is one.
 
         A Machine refers to it in ``status.providerID``, or in the ``karpenter.sh/linked``
         annotation, which names an existing instance to adopt.
         """
-        return self._lookup("machines_by_instance", "Machine", provider_id) if provider_id else ()
+        return self._lookup("machines_by_instance", "NodeClaim", provider_id) if provider_id else ()
 
-    def machines_with_instance_id(self, instance: str) -> tuple[Machine, ...]:
-        return self._lookup("machines_by_instance_id", "Machine", instance) if instance else ()
+    def machines_with_instance_id(self, instance: str) -> tuple[NodeClaim, ...]:
+        return self._lookup("machines_by_instance_id", "NodeClaim", instance) if instance else ()
 
-    def machines_without_instance(self) -> tuple[Machine, ...]:
-        return self._lookup("machines_without_instance", "Machine", "")
+    def machines_without_instance(self) -> tuple[NodeClaim, ...]:
+        return self._lookup("machines_without_instance", "NodeClaim", "")
 
     def has_machine_for(self, provider_id: str) -> bool:
         return self._indexes["machines_by_instance"].get(provider_id) is not None
 
-    def machine_for_node(self, node: Node) -> Machine | None:
+    def machine_for_node(self, node: Node) -> NodeClaim | None:
         """The Machine with this node's provider ID, or None if there is none or more than one."""
         machines = self.machines_by_provider_id(node.provider_id)
         return machines[0] if len(machines) == 1 else None
 
-    def machines_launched_by(self, provisioner: str) -> tuple[Machine, ...]:
-        return self._lookup("machines_by_provisioner", "Machine", provisioner)
+    def machines_launched_by(self, provisioner: str) -> tuple[NodeClaim, ...]:
+        return self._lookup("machines_by_provisioner", "NodeClaim", provisioner)
 
     def pdbs_in(self, namespace: str) -> tuple[PodDisruptionBudget, ...]:
         return self._lookup("pdbs_by_namespace", "PodDisruptionBudget", namespace)
@@ -368,6 +384,7 @@ class View:
         self._undecodable = {kind: dict(items) for kind, items in other._undecodable.items()}
 
     def _put(self, obj: Object) -> None:
+        obj = to_core(obj)
         kind, key = KIND_BY_TYPE[type(obj)], obj.key
         self._set(kind, key, self._objects[kind].get(key), obj)
 
@@ -421,4 +438,4 @@ def _remove_sorted(keys: tuple[Key, ...], key: Key) -> tuple[Key, ...]:
     return keys[:position] + keys[position + 1 :]
 
 
-__all__ = ["INDEXES", "Index", "OperatorIdentity", "View"]
+__all__ = ["INDEXES", "Index", "OperatorIdentity", "View", "by_kind"]

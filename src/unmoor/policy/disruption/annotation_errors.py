@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from unmoor.model import names
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.validation import FieldError, truncate_text
 from unmoor.policy import pause
 from unmoor.policy.disruption import budgets
@@ -24,7 +24,7 @@ _ANNOTATION_PREFIX = "unmoor.dev/"
 KNOWN_ANNOTATIONS = (names.BUDGETS, names.OBSERVE, names.PAUSED)
 
 
-def validate_annotations(provisioner: Provisioner) -> tuple[FieldError, ...]:
+def validate_annotations(provisioner: NodePool) -> tuple[FieldError, ...]:
     """Return the errors in these annotations, in the order of the table."""
     errors = budgets.parse_budgets(provisioner)[1]
     problems = (
@@ -39,21 +39,21 @@ def validate_annotations(provisioner: Provisioner) -> tuple[FieldError, ...]:
     )
 
 
-def _check_observe(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
+def _check_observe(provisioner: NodePool) -> Iterator[tuple[str, str, str, str]]:
     value = provisioner.metadata.annotations.get(names.OBSERVE, "")
     if value.strip().lower() not in {"", names.TRUE, names.FALSE}:
         remedy = f"use {names.TRUE}, or {names.FALSE} to allow disruption"
         yield names.OBSERVE, value, f"it is treated as {names.TRUE}", remedy
 
 
-def _check_pause(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
+def _check_pause(provisioner: NodePool) -> Iterator[tuple[str, str, str, str]]:
     value = provisioner.metadata.annotations.get(names.PAUSED, "")
     parsed = pause.parse_pause(value)
     if parsed is not None and parsed.parse_error:
         yield names.PAUSED, value, parsed.parse_error, pause.INVALID_TIME_REMEDY
 
 
-def _check_misspelled(provisioner: Provisioner) -> Iterator[tuple[str, str, str, str]]:
+def _check_misspelled(provisioner: NodePool) -> Iterator[tuple[str, str, str, str]]:
     for key, value in sorted(provisioner.metadata.annotations.items()):
         if (
             key.startswith(_ANNOTATION_PREFIX)

@@ -19,7 +19,7 @@ import msgspec
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import NODES
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
@@ -166,7 +166,7 @@ class _BudgetTracker:
                 )
         return None
 
-    def get_remaining(self, provisioner: Provisioner, reason: str) -> int | None:
+    def get_remaining(self, provisioner: NodePool, reason: str) -> int | None:
         """Return the remaining budget, or None if it is unlimited."""
         limit = self._get_allowed(provisioner, reason).max_nodes
         return None if limit is None else limit - self._counts.unavailable[provisioner.name]
@@ -175,7 +175,7 @@ class _BudgetTracker:
         self._counts.unavailable[candidate.provisioner.name] += 1
         self._counts.disrupting[candidate.provisioner.name] += 1
 
-    def _get_allowed(self, provisioner: Provisioner, reason: str) -> AllowedDisruptions:
+    def _get_allowed(self, provisioner: NodePool, reason: str) -> AllowedDisruptions:
         key = (provisioner.name, reason)
         if key not in self._allowed_cache:
             nodes, now = self._counts.nodes[provisioner.name], self._ctx.moment.wall

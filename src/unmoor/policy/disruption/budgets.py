@@ -1,8 +1,8 @@
-"""Parses and evaluates a Provisioner's disruption budgets.
+"""Parses and evaluates a pool's disruption budgets.
 
-The annotation ``unmoor.dev/budgets`` holds a JSON list in the format of Karpenter's NodePool
-budgets: a node count or percentage, optionally limited to some reasons and to scheduled windows in
-UTC. The most restrictive active budget applies. An invalid budget allows no disruptions.
+A budget is a node count or percentage, optionally limited to some reasons and to scheduled windows
+in UTC. The most restrictive active budget applies. An invalid budget allows no disruptions. A
+Provisioner has its budgets in the annotation ``unmoor.dev/budgets``.
 
 Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but consume them.
 """
@@ -20,7 +20,7 @@ from cronsim import CronSim, CronSimError
 
 from unmoor.model import duration, names
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
 
@@ -51,19 +51,6 @@ _PERCENT = re.compile(r"([0-9]{1,3})%")
 _WHOLE_MINUTES = re.compile(r"(?=[0-9])(?:[0-9]{1,9}h)?(?:[0-9]{1,9}m)?(?:0s)?")
 
 
-class Budget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One budget. ``nodes`` is a count or a percentage such as ``10%``.
-
-    ``schedule`` (cron, UTC) opens a window of ``duration``; set both or neither. Without
-    ``reasons`` it applies to all.
-    """
-
-    nodes: str | int = "10%"
-    schedule: str | None = None
-    duration: str | None = None
-    reasons: tuple[str, ...] | None = None
-
-
 class AllowedDisruptions(msgspec.Struct, frozen=True):
     """How many nodes may be disrupted at once. ``max_nodes`` is None if unlimited."""
 
@@ -71,13 +58,10 @@ class AllowedDisruptions(msgspec.Struct, frozen=True):
     message: str = ""
 
 
-def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
-    text = provisioner.metadata.annotations.get(names.BUDGETS)
-    if text is None:
-        return (), ()
-    try:
-        parsed = msgspec.json.decode(text, type=tuple[Budget, ...])
-    except msgspec.MsgspecError as error:
+def parse_budgets(provisioner: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
+    parsed = provisioner.spec.disruption.budgets
+    if error := provisioner.budgets_error:
+        text = provisioner.metadata.annotations.get(names.BUDGETS, "")
         remedy = f'use a JSON list such as [{{"nodes": "10%"}}]: {error}'
         return (), (_build_error(provisioner, "", text, "it cannot be parsed", remedy),)
     if len(parsed) > MAX_BUDGETS:
@@ -91,12 +75,12 @@ def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[F
     return parsed, tuple(errors)
 
 
-def has_budgets(provisioner: Provisioner) -> bool:
-    return names.BUDGETS in provisioner.metadata.annotations
+def has_budgets(provisioner: NodePool) -> bool:
+    return bool(provisioner.spec.disruption.budgets or provisioner.budgets_error)
 
 
 def get_allowed(
-    provisioner: Provisioner, reason: str, nodes: int, now: datetime
+    provisioner: NodePool, reason: str, nodes: int, now: datetime
 ) -> AllowedDisruptions:
     """Return how many of the provisioner's ``nodes`` may be disrupted for this reason."""
     parsed, errors = parse_budgets(provisioner)
@@ -122,7 +106,7 @@ def get_most_restrictive(
 
 
 def get_next_allowed_time(
-    provisioner: Provisioner, reason: str, nodes: int, disrupting: int, now: datetime
+    provisioner: NodePool, reason: str, nodes: int, disrupting: int, now: datetime
 ) -> datetime | None:
     """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed.
 
@@ -235,6 +219,6 @@ def _check_schedule(schedule: str) -> str:
     return ""
 
 
-def _build_error(pool: Provisioner, path: str, value: str, problem: str, remedy: str) -> FieldError:
+def _build_error(pool: NodePool, path: str, value: str, problem: str, remedy: str) -> FieldError:
     field = pool.terms.budgets + path
     return FieldError(pool.display_ref, field, truncate_text(value), problem, remedy)

@@ -17,8 +17,8 @@ import msgspec
 from unmoor.model.core.node import Node
 from unmoor.model.core.pdb import PodDisruptionBudget
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import Provisioner, validate
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool, validate
 from unmoor.model.kinds import NODES, PDBS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
@@ -63,7 +63,7 @@ class CandidateCache:
         self._timeouts = pods.get_stuck_timeouts(view)
         self._pods = view.pods_by_node() if index_pods else None
         self._unreadable = view.nodes_with_unreadable_pods()
-        self._machines: dict[str, Machine | None] = {}
+        self._machines: dict[str, NodeClaim | None] = {}
         self._errors: dict[int, tuple[FieldError, ...]] = {}
         self.entries: dict[str, _Entry] = {}
         """The entries computed so far, by node name. Later passes never modify them."""
@@ -92,7 +92,7 @@ class CandidateCache:
             self._pdbs[key] = drain.get_pdbs(self.view, pod)
         return self._pdbs[key]
 
-    def get_machine(self, node: Node) -> Machine | None:
+    def get_machine(self, node: Node) -> NodeClaim | None:
         """Return the node's Machine, or None if it has none or is not managed."""
         if node.name not in self._machines:
             machine = self.view.machine_for_node(node)
@@ -105,7 +105,7 @@ class CandidateCache:
             self._machines[node.name] = managed
         return self._machines[node.name]
 
-    def get_errors(self, provisioner: Provisioner) -> tuple[FieldError, ...]:
+    def get_errors(self, provisioner: NodePool) -> tuple[FieldError, ...]:
         errors = self._errors.get(id(provisioner))
         if errors is None:
             errors = self._errors[id(provisioner)] = validate(provisioner)

@@ -18,8 +18,8 @@ from unmoor.model import names
 from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.terms import get_terms
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
@@ -101,7 +101,7 @@ def _evaluate(
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is None:
         # Without a provisioner the method cannot evaluate the node, so this is always published.
-        noun = get_terms(machine.converted_from).noun
+        noun = machine.terms.noun
         message = f'its {noun} "{node.provisioner_name}" does not exist'
         missing = build_blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
         return _blocked_result(*_check_node_metadata(node, machine, method), missing)
@@ -144,7 +144,7 @@ def _explain_unmanaged(view: View, node: Node, method: Method) -> Verdict:
 
 
 def _check_eligibility(
-    view: View, node: Node, machine: Machine, method: Method, running: str
+    view: View, node: Node, machine: NodeClaim, method: Method, running: str
 ) -> Verdict | None:
     if node.is_deleting or machine.is_deleting:
         message = f"node {node.name} is being deleted"
@@ -156,7 +156,7 @@ def _check_eligibility(
         message = f"node {node.name} is not initialized"
         return _ineligible_verdict(node, machine, method, Reason.NOT_INITIALIZED, message)
     if not node.provisioner_name:
-        message = f'node {node.name} has no label "{get_terms(machine.converted_from).name_label}"'
+        message = f'node {node.name} has no label "{machine.terms.name_label}"'
         return _ineligible_verdict(node, machine, method, Reason.LABEL_MISSING, message)
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is not None and provisioner.is_deleting:
@@ -169,12 +169,12 @@ def _check_eligibility(
 # Checks that block a node which a method would disrupt.
 
 
-def _check_node_metadata(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
+def _check_node_metadata(node: Node, machine: NodeClaim, method: Method) -> Iterator[Verdict]:
     if annotation := do_not_disrupt.get_node_protection(node, machine):
         message = f'it has the annotation "{annotation}"; remove it to allow disruption'
         yield build_blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
     for label in REQUIRED_LABELS:
-        if label not in node.metadata.labels and not machine.converted_from:
+        if label not in node.metadata.labels and machine.origin is Origin.PROVISIONER:
             message = f'the required label "{label}" is missing'
             yield build_blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
 
@@ -336,7 +336,7 @@ def _pdb_verdict(candidate: Candidate, method: Method, pdb_name: str, message: s
 
 
 def _ineligible_verdict(
-    node: Node, machine: Machine | None, method: Method, reason: Reason, message: str
+    node: Node, machine: NodeClaim | None, method: Method, reason: Reason, message: str
 ) -> Verdict:
     return Verdict(
         subject=object_ref(node),

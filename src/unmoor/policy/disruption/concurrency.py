@@ -14,12 +14,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from unmoor.model import names
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, StallReason
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import stall, workload_recovery
@@ -54,10 +54,10 @@ def has_started(view: View, command: Disruption) -> bool:
     return command.phase is not DisruptionPhase.PENDING or bool(view.nodes_in(command.name))
 
 
-def allows_concurrency(view: View, pool: Provisioner) -> bool:
+def allows_concurrency(view: View, pool: NodePool) -> bool:
     """Return whether several commands may disrupt the pool's nodes at once."""
     limit = view.settings.max_concurrent_commands
-    return pool.converted_from == names.FROM_NODE_POOL if limit is None else limit > 1
+    return pool.origin is Origin.NODE_POOL if limit is None else limit > 1
 
 
 def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[str, str]:
@@ -73,7 +73,7 @@ def find_start_blockers(view: View, waiting: Disruption | None = None) -> dict[s
     elif waiting is not None:
         counted = [] if waiting.spec.is_concurrent else _filter_serial(active)
     else:
-        has_concurrent = any(allows_concurrency(view, p) for p in view.sorted(PROVISIONERS))
+        has_concurrent = any(allows_concurrency(view, p) for p in view.sorted(NODE_POOLS))
         counted = _filter_serial(active) if not has_concurrent else []
     blockers = {c.name: f"disruption {c.name} is {c.phase} and must finish first" for c in counted}
     for command in active:

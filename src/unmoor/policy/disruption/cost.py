@@ -12,28 +12,22 @@ from math import isfinite
 from types import MappingProxyType
 from typing import TypeAlias
 
-from unmoor.model import duration, names
+from unmoor.model import names
 from unmoor.model.config.settings import FEWEST_PODS, LEAST_COST
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import NodeClaim, parse_seconds
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.types import Candidate
 
 
-def get_ttl_s(machine: Machine, provisioner: Provisioner) -> int | None:
+def get_ttl_s(machine: NodeClaim, provisioner: NodePool) -> int | None:
     """Return the machine's lifetime in seconds, None when it never expires."""
-    override = machine.metadata.annotations.get(names.EXPIRE_AFTER)
-    if override is None:
-        return provisioner.spec.ttl_seconds_until_expired
-    try:
-        return round(duration.parse(override))
-    except duration.DurationError:
-        return None
+    return parse_seconds(machine.spec.expire_after or provisioner.expire_after)
 
 
-def get_creation_time(view: View, machine: Machine) -> datetime | None:
+def get_creation_time(view: View, machine: NodeClaim) -> datetime | None:
     """Return the earlier creation time of the Machine and its Node, if it has exactly one."""
     nodes = view.nodes_by_provider_id(machine.provider_id)
     objects = (machine, *nodes) if len(nodes) == 1 else (machine,)

@@ -15,7 +15,6 @@ A NodePool's ``consolidateAfter`` also protects a node for a time after each pod
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from datetime import datetime
 
 import msgspec
@@ -23,8 +22,9 @@ import msgspec
 from unmoor.model import duration, names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import MACHINE_INITIALIZED, Machine
-from unmoor.model.moment import Moment, add_seconds, rfc3339, to_utc
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, NodeClaim
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -45,26 +45,28 @@ class ProtectedPod(msgspec.Struct, frozen=True):
         return f"remove it to allow disruption{expiry}"
 
 
-def get_node_protection(node: Node, machine: Machine) -> str:
+def get_node_protection(node: Node, machine: NodeClaim) -> str:
     """Return the annotation that protects a node, "" when none does."""
-    annotations, origin = node.metadata.annotations, machine.converted_from
+    annotations, origin = node.metadata.annotations, machine.origin
     value = annotations.get(names.DO_NOT_DISRUPT)
-    if value == names.TRUE or (value is not None and origin != names.FROM_NODE_POOL):
+    if value == names.TRUE or (value is not None and origin is not Origin.NODE_POOL):
         return names.DO_NOT_DISRUPT
     is_disabled = annotations.get(names.SCALE_DOWN_DISABLED) == names.TRUE
-    return names.SCALE_DOWN_DISABLED if is_disabled and origin == names.FROM_NODE_GROUP else ""
+    return names.SCALE_DOWN_DISABLED if is_disabled and origin is Origin.NODE_GROUP else ""
 
 
-def get_pod_protection(pod: Pod, moment: Moment, converted_from: str = "") -> ProtectedPod | None:
+def get_pod_protection(
+    pod: Pod, moment: Moment, origin: Origin = Origin.PROVISIONER
+) -> ProtectedPod | None:
     """Return the annotation that protects a workload pod now, if any.
 
-    ``converted_from`` is what the node's Provisioner was converted from. cluster-autoscaler's
-    annotation applies only if that is a node group.
+    ``origin`` is that of the node's pool. cluster-autoscaler's annotation applies only in a node
+    group.
     """
     if pod.is_do_not_evict:
         return ProtectedPod(pod, names.DO_NOT_EVICT)
     safe = pod.metadata.annotations.get(names.SAFE_TO_EVICT)
-    if converted_from == names.FROM_NODE_GROUP and safe in {names.FALSE, "on-completion"}:
+    if origin is Origin.NODE_GROUP and safe in {names.FALSE, "on-completion"}:
         return ProtectedPod(pod, names.SAFE_TO_EVICT)
     return _check_do_not_disrupt(pod, moment)
 
@@ -77,10 +79,10 @@ def find_protected_pods(
     ``workload_pods`` are its pods that may block disruption. On a NodePool's node, DaemonSet and
     static pods are checked too.
     """
-    origin = candidate.provisioner.converted_from
+    origin = candidate.provisioner.origin
     annotated = (pod for pod in workload_pods if pod.metadata.annotations)
     yield from filter(None, (get_pod_protection(pod, moment, origin) for pod in annotated))
-    if origin == names.FROM_NODE_POOL:
+    if origin is Origin.NODE_POOL:
         for pod in view.pods_on(candidate.node.name):
             protected = _check_do_not_disrupt(pod, moment)
             if protected and pod.is_daemon_or_static and not (pod.is_terminal or pod.is_deleting):
@@ -105,25 +107,23 @@ def _check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
     return ProtectedPod(pod, names.DO_NOT_DISRUPT, until) if moment.wall < until else None
 
 
-def get_last_pod_event(machine: Machine, pods: Iterable[Pod] = ()) -> datetime | None:
+def get_last_pod_event(machine: NodeClaim, pods: Iterable[Pod] = ()) -> datetime | None:
     """Return the time from which ``consolidateAfter`` counts.
 
-    It is the latest of the Machine's last-pod-event annotation, its initialization, and the start
+    It is the latest of the claim's ``lastPodEventTime``, its initialization, and the start
     times of ``pods``.
     """
-    times = [machine.since(MACHINE_INITIALIZED), *(pod.status.start_time for pod in pods)]
-    with suppress(KeyError, ValueError):
-        times.append(
-            to_utc(datetime.fromisoformat(machine.metadata.annotations[names.LAST_POD_EVENT]))
-        )
+    times = [machine.since(CLAIM_INITIALIZED), *(pod.status.start_time for pod in pods)]
+    times.append(machine.status.last_pod_event_time)
     return max(filter(None, times), default=None)
 
 
 def check_consolidate_after(candidate: Candidate, method: Method, moment: Moment) -> Verdict | None:
     """Return a blocking verdict until the node's ``consolidateAfter`` has elapsed."""
-    after = candidate.provisioner.metadata.annotations.get(names.CONSOLIDATE_AFTER, "")
-    since = get_last_pod_event(candidate.machine, candidate.pods) if after else None
-    if since is None or moment.wall >= (until := add_seconds(since, _parse_seconds(after))):
+    after = candidate.provisioner.spec.disruption.consolidate_after
+    after_s = candidate.provisioner.consolidate_after_s or 0
+    since = get_last_pod_event(candidate.machine, candidate.pods) if after_s else None
+    if since is None or moment.wall >= (until := add_seconds(since, after_s)):
         return None
     message = (
         f"the pods of node {candidate.node.name} changed less than consolidateAfter ({after}) ago; "

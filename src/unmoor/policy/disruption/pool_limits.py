@@ -1,7 +1,7 @@
 """Checks commands against ``minValues``, ``limits.nodes`` and a node group's minimum size.
 
-Only Provisioners that were converted from a NodePool or node group for a plan have these limits
-(docs/input.md). They apply to the number of nodes that the pool would have after the command.
+A Provisioner has none of these limits. They apply to the number of nodes that the pool would have
+after the command.
 """
 
 from __future__ import annotations
@@ -16,21 +16,20 @@ from unmoor.engine.scheduling.nodes import OFFERING_KEYS, label_values
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import pluralize
-from unmoor.model.requirement import parse_int
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 
 
 class PoolLimitViolation(NamedTuple):
-    """A violated limit: its pool, the annotation that defines it, and a message."""
+    """A violated limit: its pool, the name of the limit in JSON output, and a message."""
 
     pool: str
-    annotation: str
+    bound: str
     message: str
 
     @property
     def evidence(self) -> dict[str, str]:
-        return {"pool": self.pool, "bound": self.annotation}
+        return {"pool": self.pool, "bound": self.bound}
 
 
 def get_label_values(types: Iterable[InstanceType], key: str) -> set[str]:
@@ -53,7 +52,9 @@ def check_launch_limits(
 ) -> PoolLimitViolation | None:
     for machine in machines:
         pool = machine.provisioner
-        max_nodes = parse_int(_get_annotation(ctx, pool, names.MAX_NODES))
+        if (owner := ctx.view.provisioner(pool)) is None:
+            continue
+        max_nodes = owner.max_nodes
         if (
             max_nodes is not None
             and (size := _get_size_after(ctx, pool, nodes, machines)) > max_nodes
@@ -62,9 +63,9 @@ def check_launch_limits(
                 f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
             )
             return PoolLimitViolation(pool, names.MAX_NODES, message)
-        for pair in _get_annotation(ctx, pool, names.MIN_VALUES).split(","):
-            key, _, text = pair.partition("=")
-            if min_values := parse_int(text):
+        for req in owner.spec.template.spec.requirements:
+            if min_values := req.min_values:
+                key = names.normalize_label(req.key)
                 resolved = node_classes.resolve_for_pool(ctx.view, pool)
                 types = [resolved[name] for name in machine.instance_types]
                 if (count := len(get_label_values(types, key))) < min_values:
@@ -81,7 +82,8 @@ def check_min_size(
 ) -> PoolLimitViolation | None:
     removed = Counter(candidate.provisioner.name for candidate in nodes)
     for pool in removed - Counter(machine.provisioner for machine in machines):
-        min_nodes = parse_int(_get_annotation(ctx, pool, names.MIN_NODES))
+        owner = ctx.view.provisioner(pool)
+        min_nodes = owner and owner.min_nodes
         if min_nodes and (size := _get_size_after(ctx, pool, nodes, machines)) < min_nodes:
             message = (
                 f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
@@ -89,11 +91,6 @@ def check_min_size(
             )
             return PoolLimitViolation(pool, names.MIN_NODES, message)
     return None
-
-
-def _get_annotation(ctx: DisruptionContext, pool: str, key: str) -> str:
-    owner = ctx.view.provisioner(pool)
-    return owner.metadata.annotations.get(key, "") if owner and owner.converted_from else ""
 
 
 def _get_size_after(

@@ -15,7 +15,7 @@ from unmoor.model.cloudprovider.types import price_for_labels
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import ActualCosts, Disruption, PricedNode
 from unmoor.model.formatting import format_usd
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.removal import get_worst_launch_price
 from unmoor.policy.disruption.simulation import is_reschedulable
@@ -64,7 +64,7 @@ class NodePricer:
             replacements.append(_build_price_record(replacement.name, price))
         return ActualCosts(nodes=tuple(nodes), replacements=tuple(replacements))
 
-    def _lookup(self, labels: Mapping[str, str], machine: Machine | None) -> float | None:
+    def _lookup(self, labels: Mapping[str, str], machine: NodeClaim | None) -> float | None:
         at_launch = machine.metadata.annotations.get(names.PRICE, "") if machine else ""
         return price_for_labels(self._types, labels) or parse_usd(at_launch) or None
 

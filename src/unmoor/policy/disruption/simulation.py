@@ -25,7 +25,7 @@ from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -72,7 +72,7 @@ def compute_throttle(placements: int, view: View, moment: Moment) -> SearchThrot
 def _get_fingerprint(view: View) -> tuple[object, ...]:
     return (
         view.settings,
-        [(p.spec, p.metadata.annotations) for p in view.sorted(PROVISIONERS)],
+        [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
         [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
     )
 

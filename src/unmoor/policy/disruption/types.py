@@ -16,8 +16,8 @@ from unmoor.engine.results import NewMachine, SchedulingResult
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import DisruptedNode, MovedOwner
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import object_ref
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -32,8 +32,8 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
     """A node that may be disrupted. ``pods`` are those that make it non-empty."""
 
     node: Node
-    machine: Machine
-    provisioner: Provisioner
+    machine: NodeClaim
+    provisioner: NodePool
     pods: tuple[Pod, ...] = ()
 
     @property
@@ -189,7 +189,7 @@ def reject_candidate(
 
 
 def build_blocked_verdict(
-    node: Node, machine: Machine, method: Method, reason: Reason, cause: str, **evidence: str
+    node: Node, machine: NodeClaim, method: Method, reason: Reason, cause: str, **evidence: str
 ) -> Verdict:
     """Return a verdict that is published as an event on the Node and the Machine."""
     return Verdict(

@@ -28,9 +28,9 @@ from unmoor.model.karpenter.discovery import (
     template_selectors,
 )
 from unmoor.model.karpenter.drift_fields import DriftReason
-from unmoor.model.karpenter.machine import MACHINE_LAUNCHED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -76,7 +76,7 @@ class DriftResult(msgspec.Struct, frozen=True):
         return reason in self.unknown or (bool(self.unknown) and reason not in set(DriftReason))
 
 
-def detect_drift(view: View, machine: Machine, provisioner: Provisioner) -> DriftResult:
+def detect_drift(view: View, machine: NodeClaim, provisioner: NodePool) -> DriftResult:
     """Compare a machine with what its provisioner would launch now."""
     diffs = [
         DriftDifference(DriftReason.PROVISIONER, change)
@@ -98,11 +98,11 @@ def detect_drift(view: View, machine: Machine, provisioner: Provisioner) -> Drif
     return DriftResult(tuple(diffs), unknown)
 
 
-def needs_instance_lookup(view: View, machine: Machine, provisioner: Provisioner) -> bool:
+def needs_instance_lookup(view: View, machine: NodeClaim, provisioner: NodePool) -> bool:
     return bool(machine.provider_id) and get_node_template(view, provisioner) is not None
 
 
-def is_selection_pending(view: View, provisioner: Provisioner) -> bool:
+def is_selection_pending(view: View, provisioner: NodePool) -> bool:
     template = get_node_template(view, provisioner)
     if template is None:
         return False
@@ -110,16 +110,16 @@ def is_selection_pending(view: View, provisioner: Provisioner) -> bool:
 
 
 def _compare_requirements(
-    machine: Machine, node: Node | None, provisioner: Provisioner
+    machine: NodeClaim, node: Node | None, provisioner: NodePool
 ) -> Iterator[DriftDifference]:
     """Yield the provisioner's requirements that the Machine's or Node's labels violate (R11).
 
     Only explicit requirements are checked, so implicit defaults never cause drift (R6).
     """
-    sources = [(f"machine {machine.name}", machine.metadata.labels)]
+    sources = [(f"{machine.display_name}", machine.metadata.labels)]
     if node is not None and node.is_initialized:
         sources.append((f"node {node.name}", node.metadata.labels))
-    for req in Requirements.from_api(provisioner.spec.requirements):
+    for req in Requirements.from_api(provisioner.spec.template.spec.requirements):
         for subject, labels in sources:
             value = _get_label(labels, req.key)
             if req.allows(value):
@@ -143,7 +143,7 @@ def _get_label(labels: dict[str, str], key: str) -> str | None:
 
 
 def _detect_cloud_drift(
-    view: View, machine: Machine, template: AWSNodeTemplate
+    view: View, machine: NodeClaim, template: AWSNodeTemplate
 ) -> tuple[list[DriftDifference], dict[DriftReason, str]]:
     selectors = template_selectors(template)
     resolved = view.observation(QueryKind.SELECTION, selectors.subject)
@@ -165,7 +165,7 @@ def _detect_cloud_drift(
             selectors,
             resolved.previous or selection_from_status(template) or resolved.result,
         )
-        launched = machine.condition(MACHINE_LAUNCHED)
+        launched = machine.condition(CLAIM_LAUNCHED)
         launched_at = None if launched is None else launched.last_transition_time
         predates_launch = launched_at is not None and resolved.at.wall < launched_at
         for reason in differing:
@@ -178,7 +178,7 @@ def _detect_cloud_drift(
 
 
 def _compare(
-    machine: Machine, instance: CloudInstance, selectors: SelectorTerms, selection: Selection
+    machine: NodeClaim, instance: CloudInstance, selectors: SelectorTerms, selection: Selection
 ) -> dict[DriftReason, DriftDifference | str | None]:
     """Return, by reason, the difference, or why it is unknown, or None for a match."""
     if selectors.is_launch_template:
@@ -191,7 +191,7 @@ def _compare(
 
 
 def _compare_image(
-    machine: Machine, instance: CloudInstance, selection: Selection
+    machine: NodeClaim, instance: CloudInstance, selection: Selection
 ) -> DriftDifference | str | None:
     """Compare with the image that a launch would use: the first whose requirements match.
 

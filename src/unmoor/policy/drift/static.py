@@ -12,6 +12,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.hash import (
     VERSION,
@@ -22,19 +23,13 @@ from unmoor.model.karpenter.hash import (
     serialize_fields,
     template_fields,
 )
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, Machine
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
+from unmoor.model.karpenter.node_pool import AWS_CLASS_KINDS, NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.kinds import NODE_TEMPLATES
 from unmoor.model.state.snapshot import View
 
 UNSET_VALUE = "unset"
-TEMPLATE_KIND = "AWSNodeTemplate"
-REASON_BY_HASH = {
-    names.PROVISIONER_HASH: DriftReason.PROVISIONER,
-    names.NODE_TEMPLATE_HASH: DriftReason.NODE_TEMPLATE,
-}
-"""The drift reason for each hash annotation."""
 
 
 class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -44,7 +39,7 @@ class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     template: dict[str, str] | None = None
 
 
-def is_drift_enabled(settings: Settings, machine: Machine) -> bool:
+def is_drift_enabled(settings: Settings, machine: NodeClaim) -> bool:
     """Return whether drift detection applies to the machine (R15).
 
     The feature gate decides. If it is unset, drift covers the machines that unmoor launched and
@@ -52,89 +47,93 @@ def is_drift_enabled(settings: Settings, machine: Machine) -> bool:
     """
     if settings.drift_enabled is not None:
         return settings.drift_enabled
-    if machine.converted_from == names.FROM_NODE_POOL:
+    if machine.origin is Origin.NODE_POOL:
         return True  # v1 has no gate
     return names.LAUNCH_ATTEMPT in machine.metadata.annotations and not machine.linked_to
 
 
-def get_template_name(provisioner: Provisioner) -> str:
+def get_template_name(provisioner: NodePool) -> str:
     """Return the name of the provisioner's node template, or ""."""
-    ref = provisioner.spec.provider_ref
-    return "" if ref is None or ref.kind not in {"", TEMPLATE_KIND} else ref.name
+    ref = provisioner.node_class_ref
+    return "" if ref is None or ref.kind not in AWS_CLASS_KINDS else ref.name
 
 
-def get_node_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
+def get_node_template(view: View, provisioner: NodePool) -> AWSNodeTemplate | None:
     """Return the provisioner's node template, or None if it is not in the view."""
     name = get_template_name(provisioner)
     return view.get(NODE_TEMPLATES, name) if name else None
 
 
-def build_hash_annotations(view: View, provisioner: Provisioner) -> dict[str, str]:
+def build_hash_annotations(view: View, provisioner: NodePool) -> dict[str, str]:
     pool_fields = provisioner_fields(provisioner)
     template = get_node_template(view, provisioner)
-    annotations = {names.PROVISIONER_HASH: hash_fields(pool_fields)}
+    annotations = {provisioner.terms.pool_hash: hash_fields(pool_fields)}
     record = StaticFieldRecord(provisioner=serialize_fields(pool_fields))
     if template is not None:
         fields = template_fields(template)
-        annotations[names.NODE_TEMPLATE_HASH] = hash_fields(fields)
+        annotations[provisioner.terms.class_hash] = hash_fields(fields)
         record = msgspec.structs.replace(record, template=serialize_fields(fields))
     annotations[names.STATIC_FIELDS] = msgspec.json.encode(record, order="sorted").decode()
     return annotations
 
 
 def get_missing_annotations(
-    view: View, machine: Machine, provisioner: Provisioner
+    view: View, machine: NodeClaim, provisioner: NodePool
 ) -> dict[str, str]:
     """Return the hash annotations to add or update, or {} if the machine's are current (R15, R45).
 
     A machine that was already marked as drifted because of an older-version hash stays drifted.
     """
-    existing = machine.metadata.annotations
-    missing = [key for key in REASON_BY_HASH if not is_current(existing.get(key, ""))]
+    existing, terms = machine.metadata.annotations, provisioner.terms
+    reasons = {
+        terms.pool_hash: DriftReason.PROVISIONER,
+        terms.class_hash: DriftReason.NODE_TEMPLATE,
+    }
+    missing = [key for key in reasons if not is_current(existing.get(key, ""))]
     if not missing:
         return {}  # The common case, which needs no hashing.
     desired = build_hash_annotations(view, provisioner)
     missing = [key for key in missing if key in desired]
-    drifted = machine.condition(MACHINE_DRIFTED)
+    drifted = machine.condition(CLAIM_DRIFTED)
     reason = drifted.reason if drifted is not None and drifted.status == "True" else ""
-    kept = {k: existing[k] for k in missing if existing.get(k) and REASON_BY_HASH[k] == reason}
+    kept = {k: existing[k] for k in missing if existing.get(k) and reasons[k] == reason}
     if not missing:
         return {}
     backfilled = {key: desired[key] for key in missing if key not in kept}
     older = {key: f"{VERSION}was-{hash_}" for key, hash_ in kept.items()}
     record = _read_record(machine)
     current = msgspec.json.decode(desired[names.STATIC_FIELDS], type=StaticFieldRecord)
-    if names.PROVISIONER_HASH in backfilled:
+    if terms.pool_hash in backfilled:
         record = msgspec.structs.replace(record, provisioner=current.provisioner)
-    if names.NODE_TEMPLATE_HASH in backfilled:
+    if terms.class_hash in backfilled:
         record = msgspec.structs.replace(record, template=current.template)
     encoded = msgspec.json.encode(record, order="sorted").decode()
     return {**backfilled, **older, names.STATIC_FIELDS: encoded}
 
 
-def diff_provisioner(machine: Machine, provisioner: Provisioner) -> tuple[str, ...]:
+def diff_provisioner(machine: NodeClaim, provisioner: NodePool) -> tuple[str, ...]:
     """Describe the provisioner's static fields that changed since the machine was created.
 
     Return () if either side has no hash of the current version (T106, T107).
     """
-    if not is_current(provisioner.metadata.annotations.get(names.PROVISIONER_HASH, "")):
+    if not is_current(provisioner.metadata.annotations.get(provisioner.terms.pool_hash, "")):
         return ()
     return _diff_fields(
         machine,
-        names.PROVISIONER_HASH,
+        provisioner.terms.pool_hash,
         _read_record(machine).provisioner,
         provisioner_fields(provisioner),
     )
 
 
-def diff_template(machine: Machine, template: AWSNodeTemplate) -> tuple[str, ...]:
+def diff_template(machine: NodeClaim, template: AWSNodeTemplate) -> tuple[str, ...]:
     return _diff_fields(
-        machine, names.NODE_TEMPLATE_HASH, _read_record(machine).template, template_fields(template)
+        machine, machine.terms.class_hash, _read_record(machine).template, template_fields(template)
     )
 
 
 def _diff_fields(
-    machine: Machine, annotation: str, before: dict[str, str] | None, current: StaticFields
+    machine: NodeClaim, annotation: str, before: dict[str, str] | None, current: StaticFields
 ) -> tuple[str, ...]:
     recorded = machine.metadata.annotations.get(annotation, "")
     if not is_current(recorded) or recorded == hash_fields(current):
@@ -152,7 +151,7 @@ def _diff_fields(
     return changes or hash_change
 
 
-def _read_record(machine: Machine) -> StaticFieldRecord:
+def _read_record(machine: NodeClaim) -> StaticFieldRecord:
     """Return the static field values in the machine's annotation.
 
     Users can edit it, so an invalid value gives an empty result rather than an error.

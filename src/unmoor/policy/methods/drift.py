@@ -17,8 +17,8 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.disruption import Disruption
 from unmoor.model.karpenter.discovery import find_empty_selectors, template_selectors
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.observations import QueryKind
@@ -40,7 +40,7 @@ from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 ROLLING_METHOD = RollingMethod(
-    Method.DRIFT, MACHINE_DRIFTED, names.DISRUPTION_DRIFTED, budgets.DRIFTED
+    Method.DRIFT, CLAIM_DRIFTED, names.DISRUPTION_DRIFTED, budgets.DRIFTED
 )
 
 
@@ -60,8 +60,8 @@ def propose(ctx: DisruptionContext) -> Proposal:
 
 def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node = candidate.node
-    condition = candidate.machine.condition(MACHINE_DRIFTED)
-    drifted_s = rolling_replacement.get_condition_age_s(candidate, MACHINE_DRIFTED, moment)
+    condition = candidate.machine.condition(CLAIM_DRIFTED)
+    drifted_s = rolling_replacement.get_condition_age_s(candidate, CLAIM_DRIFTED, moment)
     if drifted_s is None or condition is None:
         message = f"node {node.name} is not known to have drifted"
         return reject_candidate(candidate, Method.DRIFT, Reason.NOT_DRIFTED, message)
@@ -73,11 +73,11 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
 
 
 def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
-    conditions = {c.node.uid: c.machine.condition(MACHINE_DRIFTED) for c in scan.candidates}
+    conditions = {c.node.uid: c.machine.condition(CLAIM_DRIFTED) for c in scan.candidates}
     return {uid: f"{c.reason}: {c.message}" for uid, c in conditions.items() if c}
 
 
-def _get_provisioners(scan: CandidateScan) -> dict[str, Provisioner]:
+def _get_provisioners(scan: CandidateScan) -> dict[str, NodePool]:
     return {candidate.provisioner.name: candidate.provisioner for candidate in scan.candidates}
 
 
@@ -96,7 +96,7 @@ def _apply_drift_ratio_limit(ctx: DisruptionContext, scan: CandidateScan) -> Can
     blocked = {}
     for name, provisioner in _get_provisioners(scan).items():
         machines = ctx.view.machines_launched_by(name)
-        drifted = sum(machine.has(MACHINE_DRIFTED) for machine in machines)
+        drifted = sum(machine.has(CLAIM_DRIFTED) for machine in machines)
         if drifted > max_ratio * len(machines):
             blocked[name] = (
                 f"{drifted} of the {len(machines)} machines of {provisioner.display_name} have "
@@ -180,7 +180,7 @@ def _check_replacement_drifted(
         return None
     until = rfc3339(add_seconds(created_at, backoff_s))
     message = (
-        f"machine {candidate.machine.name}, which replaced "
+        f"{candidate.machine.display_name}, which replaced "
         f"{', '.join(node.name for node in command.spec.nodes)} in {command.name}, has drifted in "
         "the same way, so launched machines do not match their spec; retrying "
         f"{round(backoff_s / 60)} minutes after its creation, or as soon as it is deleted (blocked "
@@ -192,7 +192,7 @@ def _check_replacement_drifted(
 
 def _get_drift_signature(candidate: Candidate) -> str:
     """Return the drift reason and message without node and machine names."""
-    condition = candidate.machine.condition(MACHINE_DRIFTED)
+    condition = candidate.machine.condition(CLAIM_DRIFTED)
     message = "" if condition is None else f"{condition.reason}: {condition.message}"
     return rolling_replacement.strip_names(message, (candidate.node.name, candidate.machine.name))
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.machine import MACHINE_EMPTY
+from unmoor.model.karpenter.node_claim import CLAIM_EMPTY
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.policy.disruption import budget_accounting, budgets, candidates
 from unmoor.policy.disruption.context import DisruptionContext
@@ -39,10 +39,10 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     if ttl_s is None:
         # R6: unset means never.
         message = f"{provisioner.display_name} {provisioner.terms.no_emptiness}"
-        if provisioner.spec.ttl_seconds_after_empty is not None:
+        if provisioner.overridden_empty_ttl_s is not None:
             message = f"{provisioner.display_name} enables consolidation, which overrides its TTL"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)
-    since = candidate.machine.since(MACHINE_EMPTY)
+    since = candidate.machine.since(CLAIM_EMPTY)
     if since is None:
         message = f"node {node.name} is not known to be empty"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_EMPTY, message)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from unmoor.model import names
 from unmoor.model.duration import format_duration
-from unmoor.model.karpenter.machine import MACHINE_EXPIRED
+from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy.disruption import budgets, cost
 from unmoor.policy.disruption.context import DisruptionContext
@@ -19,7 +19,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 
 ROLLING_METHOD = RollingMethod(
     Method.EXPIRATION,
-    MACHINE_EXPIRED,
+    CLAIM_EXPIRED,
     names.DISRUPTION_EXPIRED,
     budgets.EXPIRED,
     is_oldest_first=True,
@@ -49,7 +49,7 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
             f"{candidate.provisioner.display_name} {candidate.provisioner.terms.no_expiration}"
         )
         return reject_candidate(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
-    expired_s = rolling_replacement.get_condition_age_s(candidate, MACHINE_EXPIRED, moment)
+    expired_s = rolling_replacement.get_condition_age_s(candidate, CLAIM_EXPIRED, moment)
     if expired_s is None:
         message = f"node {node.name} has not expired (its TTL is {format_duration(ttl_s)})"
         return reject_candidate(

@@ -21,7 +21,7 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.moment import Moment
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import (
@@ -327,7 +327,7 @@ def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) ->
 
 
 def get_sort_key(
-    node: Node, machine: Machine | None, spec: RollingMethod
+    node: Node, machine: NodeClaim | None, spec: RollingMethod
 ) -> tuple[float, float, str]:
     """Return a sort key that puts the node with the oldest condition first (T050, T062)."""
     since = None if machine is None else machine.since(spec.condition)

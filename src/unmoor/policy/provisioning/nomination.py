@@ -18,8 +18,8 @@ from unmoor.model import names
 from unmoor.model.core.meta import Key, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import MACHINES, NODES, PODS
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -32,7 +32,7 @@ def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
             return pod
     machines = view.machines_by_provider_id(node.provider_id)
     # A nomination for a machine carries over to its node (T174).
-    targets = [NODES.ref(node.name), *(MACHINES.ref(machine.name) for machine in machines)]
+    targets = [NODES.ref(node.name), *(view.claim_ref(machine.name) for machine in machines)]
     for target in targets:
         for pod in _list_nominated_pods(view, target, moment):
             if pod.node_name != node.name:
@@ -40,9 +40,9 @@ def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
     return None
 
 
-def find_machine_nominee(view: View, machine: Machine, moment: Moment) -> Pod | None:
+def find_machine_nominee(view: View, machine: NodeClaim, moment: Moment) -> Pod | None:
     """Return a pod that is nominated to a machine without a node, if any."""
-    return next(iter(_list_nominated_pods(view, MACHINES.ref(machine.name), moment)), None)
+    return next(iter(_list_nominated_pods(view, view.claim_ref(machine.name), moment)), None)
 
 
 def get_window_s(view: View) -> float:
@@ -72,7 +72,7 @@ def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dic
     return nominations
 
 
-def read_planned_pods(machine: Machine | None) -> tuple[Key, ...]:
+def read_planned_pods(machine: NodeClaim | None) -> tuple[Key, ...]:
     """Return the pods that a machine was launched for, according to its annotation."""
     text = "" if machine is None else machine.metadata.annotations.get(names.CREATED_FOR, "")
     parts = (entry.strip().partition("/") for entry in text.split(","))
@@ -81,7 +81,7 @@ def read_planned_pods(machine: Machine | None) -> tuple[Key, ...]:
 
 def _list_upcoming_targets(
     view: View, state: ClusterState
-) -> Iterator[tuple[str, Ref, Machine | None]]:
+) -> Iterator[tuple[str, Ref, NodeClaim | None]]:
     """Yield the uninitialized nodes and in-flight machines.
 
     Each item is its name in ``state``, the reference under which its nominations are stored, and
@@ -93,14 +93,14 @@ def _list_upcoming_targets(
         node = view.node(state_node.name) if state_node.is_node else None
         if node is None:
             machine_name = to_machine_name(state_node.name)
-            yield state_node.name, MACHINES.ref(machine_name), view.machine(machine_name)
+            yield state_node.name, view.claim_ref(machine_name), view.machine(machine_name)
             continue
         yield state_node.name, NODES.ref(state_node.name), None
         for machine in view.machines_by_provider_id(node.provider_id):
-            yield state_node.name, MACHINES.ref(machine.name), machine
+            yield state_node.name, view.claim_ref(machine.name), machine
     for in_flight in state.in_flight:
         machine_name = to_machine_name(in_flight.name)
-        yield in_flight.name, MACHINES.ref(machine_name), view.machine(machine_name)
+        yield in_flight.name, view.claim_ref(machine_name), view.machine(machine_name)
 
 
 def _list_nominated_pods(view: View, target: Ref, moment: Moment) -> list[Pod]:

@@ -20,9 +20,9 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType, OfferingName
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import NODE_POOLS, stored_kind
 from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.model.state.observations import Observation, Problem, QueryKind
 from unmoor.model.state.snapshot import View
@@ -42,7 +42,7 @@ class RegistrationFailure(msgspec.Struct, frozen=True):
 
 
 def build_registration_failure(
-    view: View, machine: Machine, moment: Moment
+    view: View, machine: NodeClaim, moment: Moment
 ) -> RegistrationFailure | None:
     """Return the failure count and backoff for the offering of a machine that never registered.
 
@@ -83,7 +83,7 @@ def get_avoided_offerings(view: View, moment: Moment) -> dict[str, dict[str, str
             by_key.setdefault(key, {})[offering] = until
     if not by_key:
         return {}  # The common case.
-    by_name = {p.name: by_key.get(_get_provisioner_key(p)) for p in view.sorted(PROVISIONERS)}
+    by_name = {p.name: by_key.get(_get_provisioner_key(p)) for p in view.sorted(NODE_POOLS)}
     return {name: entries for name, entries in by_name.items() if entries is not None}
 
 
@@ -92,21 +92,23 @@ def list_avoided_by(view: View, provisioner: str, moment: Moment) -> tuple[Offer
     return tuple(OfferingName(*name.rsplit(" ", 2)) for name in offering_names)
 
 
-def _get_provisioner_key(provisioner: Provisioner) -> str:
+def _get_provisioner_key(provisioner: NodePool) -> str:
     """Return a key that changes with anything that affects whether machines register."""
-    ref = provisioner.spec.provider_ref
+    ref = provisioner.node_class_ref
     template = f"{ref.kind}/{ref.name}" if ref is not None else ""
     return f"{provisioner.uid}/{provisioner_hash(provisioner)}/{template}"
 
 
-def _is_launched_by(machine: Machine, provisioner: Provisioner) -> bool:
+def _is_launched_by(machine: NodeClaim, provisioner: NodePool) -> bool:
     """Return False if the machine refers to another provisioner or an earlier version of it."""
-    owners = (ref for ref in machine.metadata.owner_references if ref.kind == PROVISIONERS.kind)
-    recorded_hash = machine.metadata.annotations.get(names.PROVISIONER_HASH, "")
+    owners = (
+        ref for ref in machine.metadata.owner_references if stored_kind(ref.kind) == NODE_POOLS.kind
+    )
+    recorded_hash = machine.metadata.annotations.get(provisioner.terms.pool_hash, "")
     return (
         all(owner.uid == provisioner.uid for owner in owners)
         and recorded_hash in {"", provisioner_hash(provisioner)}
-        and machine.spec.machine_template_ref in (None, provisioner.spec.provider_ref)
+        and machine.spec.node_class_ref in (None, provisioner.node_class_ref)
     )
 
 
@@ -193,9 +195,7 @@ def get_unavailable_duration_s(view: View, offering: str) -> float:
     return 0.0 if observation is None else _get_capacity_backoff_s(view, observation.result or 1)
 
 
-def get_recent_capacity_error(
-    view: View, provisioner: Provisioner, moment: Moment
-) -> Problem | None:
+def get_recent_capacity_error(view: View, provisioner: NodePool, moment: Moment) -> Problem | None:
     """Return the capacity error of a provisioner's last launch.
 
     Return None if there is none, or if it is older than the longest backoff.

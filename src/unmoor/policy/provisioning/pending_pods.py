@@ -22,7 +22,7 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
 from unmoor.model.formatting import join_limited
-from unmoor.model.kinds import MACHINES, NODES, object_ref
+from unmoor.model.kinds import NODE_CLAIMS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.requirement import DOES_NOT_EXIST
 from unmoor.model.state.snapshot import View
@@ -114,7 +114,7 @@ def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:
 
 def _list_deleted_nodes(view: View) -> list[Node]:
     """Return the nodes that are being deleted, or whose Machine is."""
-    deleted = {m.provider_id for m in view.all(MACHINES).values() if m.is_deleting}
+    deleted = {m.provider_id for m in view.all(NODE_CLAIMS).values() if m.is_deleting}
     deleted.discard("")
     return [n for n in view.all(NODES).values() if n.is_deleting or n.provider_id in deleted]
 

@@ -21,7 +21,7 @@ from unmoor.model import names, resources
 from unmoor.model.core.meta import Key, parse_key, with_meta
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import Disruption, DisruptionPhase, ReplacementSpec
-from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
+from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -29,7 +29,8 @@ from unmoor.policy.pods import has_ephemeral_volume
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.pending_pods import PendingPods, build_skipped_verdict
 
-MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
+MACHINE_PREFIX = "machine/"
+"""Marks a claim among the destinations in a Disruption, in every API version."""
 MAX_DELAY_S = 120.0
 """:meth:`Reservations.defer` skips a pod for at most this long after other pods last blocked it."""
 CLAIM_WAIT_S = 5.0

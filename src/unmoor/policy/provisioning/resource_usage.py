@@ -20,7 +20,7 @@ import msgspec
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import resources
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODES
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -59,7 +59,7 @@ def compute_usage(view: View, provisioner: str) -> ProvisionerUsage:
     )
 
 
-def _list_instances(view: View, provisioner: str) -> Iterator[tuple[Node | None, Machine | None]]:
+def _list_instances(view: View, provisioner: str) -> Iterator[tuple[Node | None, NodeClaim | None]]:
     seen = set()
     for machine in view.machines_launched_by(provisioner):
         if machine.provider_id in seen:
@@ -68,21 +68,22 @@ def _list_instances(view: View, provisioner: str) -> Iterator[tuple[Node | None,
             seen.add(machine.provider_id)
         nodes = view.nodes_by_provider_id(machine.provider_id)
         yield (nodes[0] if nodes else None), machine
+    label = view.identity.api.terms.name_label  # The other version's pool may have this name too.
     for node in view.all(NODES).values():
-        if node.provisioner_name != provisioner or node.provider_id in seen:
+        if node.metadata.labels.get(label, "") != provisioner or node.provider_id in seen:
             continue
         machines = view.machines_by_provider_id(node.provider_id)
         if not any(machine.provisioner_name for machine in machines):
             yield node, (machines[0] if machines else None)
 
 
-def _is_managed(view: View, node: Node | None, machine: Machine | None) -> bool:
+def _is_managed(view: View, node: Node | None, machine: NodeClaim | None) -> bool:
     if machine is not None:
         return is_managed_machine(machine, view.identity)
     return node is not None and is_managed_node(view, node)
 
 
-def _get_capacity_key(node: Node | None, machine: Machine | None) -> _CapacityKey:
+def _get_capacity_key(node: Node | None, machine: NodeClaim | None) -> _CapacityKey:
     """Return a cache key that is equal for instances with the same capacity."""
     reported = node.status.capacity if node is not None else {}
     expected = machine.status.capacity if machine is not None else {}

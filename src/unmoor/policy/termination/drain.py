@@ -28,6 +28,7 @@ from unmoor.model.core.pdb import (
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_claim import parse_seconds
 from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -69,8 +70,17 @@ class DrainDeadline(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, not_before=not_before)
 
 
+def get_default_deadline_s(view: View, node: Node) -> float | None:
+    """Return the shorter of the setting and the ``terminationGracePeriod`` of the node's claim."""
+    claims = view.machines_by_provider_id(node.provider_id)
+    limits = [parse_seconds(claim.spec.termination_grace_period) for claim in claims]
+    return min(
+        (s for s in (view.settings.drain_deadline_s, *limits) if s is not None), default=None
+    )
+
+
 def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
-    """Return the earlier of the setting and the node's annotation, counted from its deletion.
+    """Return the earlier of ``default_s`` and the node's annotation, counted from its deletion.
 
     The annotation is a duration ("10m") or an RFC 3339 time. By default there is no deadline (R6).
     """
@@ -86,7 +96,7 @@ def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
 def get_allowed_duration_s(view: View, node: Node, moment: Moment) -> float | None:
     """Return how long a drain of the node may take if it begins now, or None if unlimited."""
     deleted = with_meta(node, deletion_timestamp=moment.wall)
-    return get_deadline(deleted, view.settings.drain_deadline_s).length_s
+    return get_deadline(deleted, get_default_deadline_s(view, node)).length_s
 
 
 def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None, str]:

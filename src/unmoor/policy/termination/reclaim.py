@@ -15,8 +15,8 @@ import msgspec
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
-from unmoor.model.karpenter.machine import Machine
-from unmoor.model.kinds import MACHINES
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -48,7 +48,7 @@ def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
     """
     owners = {
         owner.uid
-        for machine in view.all(MACHINES).values()
+        for machine in view.all(NODE_CLAIMS).values()
         if machine.is_deleting and machine.reclaim_at is not None
         for node in view.nodes_by_provider_id(machine.provider_id)
         for pod in view.pods_on(node.name)
@@ -81,10 +81,10 @@ def select_evictions(
     return msgspec.structs.replace(plan, to_evict=(*urgent, *movable))
 
 
-def _is_ready_for_pods(view: View, destination: Machine | Node | None) -> bool:
+def _is_ready_for_pods(view: View, destination: NodeClaim | Node | None) -> bool:
     if destination is None or destination.is_deleting:
         return False
-    if isinstance(destination, Machine):
+    if isinstance(destination, NodeClaim):
         return destination.is_initialized
     is_unmanaged = not view.machines_by_provider_id(destination.provider_id)
     return destination.is_ready and (destination.is_initialized or is_unmanaged)

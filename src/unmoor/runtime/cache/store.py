@@ -19,9 +19,9 @@ import msgspec
 
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Key, Object, without_nulls
-from unmoor.model.kinds import KINDS, PODS, Resource
+from unmoor.model.kinds import KINDS, PODS, Resource, stored_kind, to_core
 from unmoor.model.state.observations import Observation, QueryKind
-from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity, View
+from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity, View, by_kind
 from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.ports import ListPage, Undecodable
 
@@ -35,7 +35,10 @@ work.
 """
 
 Listener = Callable[[str, Any | None, Any | None], None]
-"""Called with (kind, old object, new object) after every change."""
+"""Called with (kind, old object, new object) after every change.
+
+The kind and objects are those of the view: a Machine is reported as a NodeClaim.
+"""
 
 
 def resource_version(obj: Object) -> int:
@@ -52,7 +55,7 @@ class Store(View):
         self._listeners: list[Listener] = []
         self._observation_listeners: list[Callable[[QueryKind, str], None]] = []
         self._tombstones: OrderedDict[str, float] = OrderedDict()
-        self._undecodable_at: dict[str, dict[Key, float]] = {kind: {} for kind in KINDS}
+        self._undecodable_at: dict[str, dict[Key, float]] = by_kind(dict)
         self._touched: dict[str, set[Key | str]] = {}
         """For each kind being listed: the keys and UIDs read or written since the list began."""
         self._listed: dict[str, set[Key]] = {}
@@ -143,13 +146,13 @@ class Store(View):
         A restored server reuses versions, so one version may have two different contents.
         """
         old = self._objects[kind].get(key)
-        if old is not None and old == obj:
+        if old is not None and old == to_core(obj):
             self._tombstones.pop(obj.uid, None)
         else:
             self._upsert(kind, key, old, obj, resource_version(obj) or math.inf)
 
     def _upsert(self, kind: str, key: Key, old: Any | None, obj: Any, version: float) -> None:
-        uid = obj.metadata.uid
+        obj, uid = to_core(obj), obj.metadata.uid
         self._tombstones.pop(uid, None)
         if old is not None and old.metadata.uid != uid:
             # The name was reused, so the old object is gone even without a DELETED event.
@@ -335,7 +338,7 @@ class Store(View):
 
     def _notify(self, kind: str, old: Any | None, new: Any | None) -> None:
         for listener in self._listeners:
-            listener(kind, old, new)
+            listener(stored_kind(kind), old, new)
 
 
 def _parse_version(text: str) -> int:

@@ -43,6 +43,7 @@ class WatchSpec(msgspec.Struct, frozen=True):
     """Maps a change of an object of ``kind`` to the keys to enqueue.
 
     ``map_fn`` gets the View, the old object (None if created) and the new one (None if deleted).
+    ``kind`` is the one in the view: "NodeClaim" also matches Machines.
     """
 
     kind: str

@@ -36,12 +36,12 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.machine import Machine
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplate
-from unmoor.model.karpenter.provisioner import Provisioner
-from unmoor.model.kinds import PROVISIONERS
+from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
-from unmoor.model.names import NODE_LEASES, PROVISIONER_HASH
+from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.orchestration import eviction_order
@@ -145,7 +145,7 @@ def map_pod_to_later_nodes(view: View, old: Pod | None, new: Pod | None) -> Iter
 
 
 def map_machine_to_deleting_nodes(
-    view: View, old: Machine | None, new: Machine | None
+    view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
     """Enqueue a Machine's deleting nodes, since whether unmoor manages them may have changed."""
     ids = {obj.provider_id for obj in (old, new) if obj is not None}
@@ -165,7 +165,7 @@ def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
 # Machines.
 
 
-def map_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+def map_machine(view: View, old: NodeClaim | None, new: NodeClaim | None) -> Iterable[str]:
     """Enqueue the Machine itself, and any other Machine with the same instance."""
     machines = [obj for obj in (old, new) if obj is not None]
     ids = {id_ for obj in machines for id_ in obj.provider_ids}
@@ -184,7 +184,7 @@ def map_pod_to_machine(view: View, old: Pod | None, new: Pod | None) -> Iterable
 
 
 def map_provisioner_to_machines(
-    view: View, old: Provisioner | None, new: Provisioner | None
+    view: View, old: NodePool | None, new: NodePool | None
 ) -> Iterable[str]:
     if old is not None and new is not None and _provisioner_state(old) == _provisioner_state(new):
         return ()
@@ -192,13 +192,13 @@ def map_provisioner_to_machines(
     return [obj.name for name in sorted(names) for obj in view.machines_launched_by(name)]
 
 
-def _provisioner_state(provisioner: Provisioner) -> tuple[object, ...]:
+def _provisioner_state(provisioner: NodePool) -> tuple[object, ...]:
     """Return the fields of a Provisioner whose change requeues its Machines.
 
     They include the hash annotation, without which static drift is not detected (T106).
     """
-    stamp = provisioner.metadata.annotations.get(PROVISIONER_HASH)
-    return (provisioner.uid, provisioner.spec, provisioner.is_deleting, stamp)
+    stamp = provisioner.metadata.annotations.get(provisioner.terms.pool_hash)
+    return (provisioner.uid, provisioner.definition, provisioner.is_deleting, stamp)
 
 
 def _machine_names(view: View, provider_ids: set[str]) -> Iterable[str]:
@@ -227,12 +227,14 @@ def map_departing_node(view: View, old: Node | None, new: Node | None) -> Iterab
     return (SINGLETON_KEY,) if is_deleting and (old is None or not old.is_deleting) else ()
 
 
-def map_reclaimed_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+def map_reclaimed_machine(
+    view: View, old: NodeClaim | None, new: NodeClaim | None
+) -> Iterable[str]:
     del view
     return (SINGLETON_KEY,) if _is_reclaimed(new) and not _is_reclaimed(old) else ()
 
 
-def _is_reclaimed(obj: Machine | None) -> bool:
+def _is_reclaimed(obj: NodeClaim | None) -> bool:
     return obj is not None and obj.is_deleting and obj.reclaim_at is not None
 
 
@@ -251,12 +253,14 @@ def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Ite
     return (SINGLETON_KEY,) if any(n is not None and n.has_soft_taint for n in (old, new)) else ()
 
 
-def map_replacement_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+def map_replacement_machine(
+    view: View, old: NodeClaim | None, new: NodeClaim | None
+) -> Iterable[str]:
     del view
     return (SINGLETON_KEY,) if any(m is not None and m.replacement_for for m in (old, new)) else ()
 
 
-def map_provisioner(view: View, old: Provisioner | None, new: Provisioner | None) -> Iterable[str]:
+def map_provisioner(view: View, old: NodePool | None, new: NodePool | None) -> Iterable[str]:
     del view
     return (new_or_old(old, new).name,)
 
@@ -269,10 +273,10 @@ def map_template(
 
 
 def map_provisioner_to_template(
-    view: View, old: Provisioner | None, new: Provisioner | None
+    view: View, old: NodePool | None, new: NodePool | None
 ) -> Iterable[str]:
     del view
-    before, after = (None if obj is None else obj.spec.provider_ref for obj in (old, new))
+    before, after = (None if obj is None else obj.node_class_ref for obj in (old, new))
     return (after.name,) if after is not None and after != before else ()
 
 
@@ -282,14 +286,14 @@ def map_template_to_machines(
     name = new_or_old(old, new).name
     provisioners = [
         obj.name
-        for obj in view.sorted(PROVISIONERS)
-        if obj.spec.provider_ref is not None and obj.spec.provider_ref.name == name
+        for obj in view.sorted(NODE_POOLS)
+        if obj.node_class_ref is not None and obj.node_class_ref.name == name
     ]
     return [obj.name for owner in provisioners for obj in view.machines_launched_by(owner)]
 
 
 def map_machine_to_provisioner(
-    view: View, old: Machine | None, new: Machine | None
+    view: View, old: NodeClaim | None, new: NodeClaim | None
 ) -> Iterable[str]:
     if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
@@ -305,7 +309,7 @@ def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> I
     return _existing_provisioners(view, names | {machine.provisioner_name for machine in machines})
 
 
-def _usage_state(obj: Machine | Node) -> tuple[object, ...]:
+def _usage_state(obj: NodeClaim | Node) -> tuple[object, ...]:
     return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity)
 
 
@@ -347,7 +351,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Node", map_deleting_node),
             WatchSpec("Pod", map_pod_to_deleting_node, at_start=False),
             WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
-            WatchSpec("Machine", map_machine_to_deleting_nodes),
+            WatchSpec("NodeClaim", map_machine_to_deleting_nodes),
             WatchSpec("VolumeAttachment", map_attachment_to_deleting_node),
         ),
     ),
@@ -355,19 +359,19 @@ RECONCILERS: tuple[Reconciler, ...] = (
         name="machine",
         step=machine_controller.reconcile,
         watches=(
-            WatchSpec("Machine", map_machine),
+            WatchSpec("NodeClaim", map_machine),
             WatchSpec("Node", map_node_to_machine),
-            WatchSpec("Provisioner", map_provisioner_to_machines),
+            WatchSpec("NodePool", map_provisioner_to_machines),
         ),
     ),
     Reconciler(
         name="disruption-conditions",
         step=disruption_conditions.reconcile,
         watches=(
-            WatchSpec("Machine", map_machine),
+            WatchSpec("NodeClaim", map_machine),
             WatchSpec("Node", map_node_to_machine),
             WatchSpec("Pod", map_pod_to_machine, at_start=False),
-            WatchSpec("Provisioner", map_provisioner_to_machines),
+            WatchSpec("NodePool", map_provisioner_to_machines),
             WatchSpec("AWSNodeTemplate", map_template_to_machines, at_start=False),
         ),
     ),
@@ -377,7 +381,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         watches=(
             WatchSpec("Disruption", map_disruption),
             WatchSpec("Node", map_disrupted_node),
-            WatchSpec("Machine", map_replacement_machine),
+            WatchSpec("NodeClaim", map_replacement_machine),
         ),
         resync_s=lambda view: view.settings.timing.disruption_interval_s,
         is_singleton=True,
@@ -396,7 +400,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         watches=(
             WatchSpec("Pod", map_unschedulable_pod),
             WatchSpec("Node", map_departing_node),
-            WatchSpec("Machine", map_reclaimed_machine, at_start=False),
+            WatchSpec("NodeClaim", map_reclaimed_machine, at_start=False),
         ),
         is_singleton=True,
         mode=ExecutionMode.URGENT_WORKER,
@@ -425,14 +429,16 @@ RECONCILERS: tuple[Reconciler, ...] = (
         ),
     ),
     Reconciler(
-        name="consistency", step=consistency.reconcile, watches=(WatchSpec("Machine", map_machine),)
+        name="consistency",
+        step=consistency.reconcile,
+        watches=(WatchSpec("NodeClaim", map_machine),),
     ),
     Reconciler(
         name="provisioner",
         step=provisioner.reconcile,
         watches=(
-            WatchSpec("Provisioner", map_provisioner),
-            WatchSpec("Machine", map_machine_to_provisioner, at_start=False),
+            WatchSpec("NodePool", map_provisioner),
+            WatchSpec("NodeClaim", map_machine_to_provisioner, at_start=False),
             WatchSpec("Node", map_node_to_provisioner, at_start=False),
         ),
         resync_s=lambda view: view.settings.timing.provisioner_metrics_interval_s,
@@ -443,7 +449,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
         step=node_template.reconcile,
         watches=(
             WatchSpec("AWSNodeTemplate", map_template),
-            WatchSpec("Provisioner", map_provisioner_to_template),
+            WatchSpec("NodePool", map_provisioner_to_template),
         ),
     ),
     Reconciler(

@@ -27,6 +27,10 @@ class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
     """Enforce the CEL validation rules of CRDs."""
     karpenter_api: str = "v1alpha5"
     """The API version of the pools, claims and node classes that are served by default."""
+    holds_core_objects: bool = False
+    """Store Karpenter's v1 kinds without a schema, so that they keep the fields that only the view
+    has. A replay needs those for node groups and Provisioners.
+    """
     installs_crds: bool = False
     """unmoor's CRDs exist as objects from the start."""
     requires_crds: bool = False

@@ -16,7 +16,8 @@ import msgspec
 
 from unmoor.model.core.meta import JSON, Key, Ref
 from unmoor.model.crds import definitions
-from unmoor.model.kinds import KINDS, Resource
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.kinds import CONVERSIONS, KINDS, Resource, for_api
 from unmoor.runtime.ports import ALL, ApiError, DeleteOptions, PatchType, Query
 from unmoor.sim.apiserver import (
     apply,
@@ -106,6 +107,10 @@ class ApiServer:
                 self.store.drop_table(table.resource.kind)
             elif table is not None:
                 configure_table(table, spec, evaluates_cel=features.evaluates_cel)
+                if features.holds_core_objects and any(
+                    table.resource == c.core for c in CONVERSIONS
+                ):
+                    table.crd_schema = None
         for table in self.store.tables.values() if features.checks_types else ():
             if not table.strategy.is_custom:
                 enable_defaulting(table)
@@ -390,6 +395,8 @@ def _missing_version_error(resource: Resource[Any], name: str) -> ApiError:
 
 def _default_resources(features: ServerFeatures) -> tuple[Resource[Any], ...]:
     """Return the known kinds, with Karpenter's in the chosen API version only."""
+    if features.holds_core_objects:
+        return tuple(for_api(KarpenterApi(features.karpenter_api)).values())
     resources = dict(SERVED_KINDS if features.serves_passive_kinds else KINDS)
     for api in definitions.KARPENTER_APIS:
         for crd in definitions.karpenter_crds(api):

@@ -170,11 +170,11 @@ class StartingNodeController(SimController):
     plan`` assumes.
     """
 
-    kinds: ClassVar[tuple[str, ...]] = ("Node", "Machine")
+    kinds: ClassVar[tuple[str, ...]] = ("Node", "NodeClaim")
 
     def start(self) -> None:
         super().start()
-        for m in self.store.sorted(kinds.MACHINES):
+        for m in self.store.sorted(kinds.NODE_CLAIMS):
             if m.node_name and (at := get_ready_at(m, self.ctx.clock.now())) is not None:
                 self.enqueue_at((m.node_name,), at)
 
@@ -194,7 +194,7 @@ class StartingNodeController(SimController):
 class NodeAgentController(SimController):
     """Simulates CNI and CSI agents: removes startup taints and detaches volumes."""
 
-    kinds: ClassVar[tuple[str, ...]] = ("Node", "Pod", "Machine", "VolumeAttachment")
+    kinds: ClassVar[tuple[str, ...]] = ("Node", "Pod", "NodeClaim", "VolumeAttachment")
 
     def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         """Enqueue a node that is starting or has lost a pod with volumes."""

@@ -18,7 +18,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.core.meta import JSON
-from unmoor.model.kinds import KINDS
+from unmoor.model.kinds import KINDS, to_core
 from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.apiserver.storage import WriteRecord
 
@@ -325,7 +325,7 @@ class GroundTruth(msgspec.Struct, eq=False):
 
 
 def typed(body: JSON) -> Any:
-    return msgspec.convert(body, KINDS[body["kind"]].type, strict=False)
+    return to_core(msgspec.convert(body, KINDS[body["kind"]].type, strict=False))
 
 
 def name_of(obj: JSON) -> str:

@@ -28,7 +28,8 @@ from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.pod_spec import SCHEDULE_ANYWAY
-from unmoor.model.kinds import PODS, PROVISIONERS
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.kinds import NODE_POOLS, PODS, served_as
 from unmoor.model.state.snapshot import View
 from unmoor.sim.invariants import ground_truth, replacements
 from unmoor.sim.invariants.ground_truth import (
@@ -40,7 +41,10 @@ from unmoor.sim.invariants.ground_truth import (
     uid_of,
 )
 
-SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {PROVISIONERS.kind})
+SCHEDULING_KINDS = sorted(
+    served_as(kind, KarpenterApi.V1ALPHA5).kind
+    for kind in {*STATE_KINDS, *VIEW_KINDS} - {NODE_POOLS.kind}
+)
 """Provisioners are omitted, because these checks never launch new capacity."""
 
 

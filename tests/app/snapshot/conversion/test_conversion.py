@@ -29,6 +29,7 @@ from unmoor.model.moment import Moment
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.methods import registry as methods_registry
+from unmoor.policy.termination import drain
 from unmoor.runtime.operator import OperatorOptions as RunOptions
 from unmoor.sim import virtual_time
 from unmoor.sim.environment import ControllerProcess, SimDelays
@@ -158,7 +159,8 @@ def test_node_disrupted_by_karpenter_consumes_budget() -> None:
 
 def test_termination_grace_period_is_the_drain_deadline() -> None:
     snapshot = load_snapshot(pool(), *node_with_claim("a", terminationGracePeriod="5m"))
-    assert snapshot.store.sorted(kinds.NODES)[0].metadata.annotations[names.DRAIN_DEADLINE] == "5m"
+    (only,) = snapshot.store.sorted(kinds.NODES)
+    assert drain.get_allowed_duration_s(snapshot.store, only, snapshot.moment) == 300
 
 
 def test_v1_requirements_narrow_the_replacement() -> None:

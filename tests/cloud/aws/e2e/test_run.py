@@ -9,7 +9,7 @@ from tests.support.aws import events
 from tests.support.aws.account import IMAGE_PARAMETERS
 from tests.support.scenarios import objects
 from unmoor.model import kinds, names
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 
 pytestmark = pytest.mark.timeout(300)
 SPOT_NOTICE_S = 120
@@ -68,7 +68,7 @@ async def test_new_image_replaces_nodes_and_a_discovery_error_does_not(cluster):
 
     async def is_not_drifted():
         return not any(
-            machine.has(MACHINE_DRIFTED) for machine in await cluster.list_objects(kinds.MACHINES)
+            machine.has(CLAIM_DRIFTED) for machine in await cluster.list_objects(kinds.MACHINES)
         )
 
     await cluster.consistently("no Machine drifts while discovery fails", is_not_drifted, for_s=6)

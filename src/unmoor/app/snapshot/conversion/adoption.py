@@ -5,29 +5,36 @@ Never applied to a cluster that unmoor manages.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
 from unmoor.app.snapshot.types import make_uid
+from unmoor.lifecycle.effects import owner_reference
 from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import (
     Condition,
     Object,
     ObjectMeta,
-    OwnerReference,
     with_annotations,
     with_meta,
 )
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.machine import LIFECYCLE_CONDITIONS, READY, Machine, MachineStatus
-from unmoor.model.karpenter.provisioner import Provisioner
+from unmoor.model.karpenter.node_claim import (
+    LIFECYCLE_CONDITIONS,
+    READY,
+    NodeClaim,
+    NodeClaimSpec,
+    NodeClaimStatus,
+)
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.moment import Moment, add_seconds
 from unmoor.policy.disruption import cost, do_not_disrupt
 from unmoor.policy.ownership import get_scheme
 from unmoor.runtime.cache.store import Store
+
+T = TypeVar("T", bound=Object)
 
 DISRUPTION_TAINTS = {
     "karpenter.sh/disrupted": "by-karpenter",
@@ -45,50 +52,36 @@ def overwrite(store: Store, obj: Object) -> None:
     store.put(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]], with_meta(obj, resource_version=""))
 
 
-def with_node_labels(provisioner: Provisioner, labels: Mapping[str, str]) -> Provisioner:
-    """Set the labels of the Provisioner's nodes; those that v1alpha5 forbids go into an
-    annotation.
-    """
-    allowed = {key: value for key, value in labels.items() if not names.check_restricted_label(key)}
-    restricted = ",".join(f"{key}={labels[key]}" for key in sorted(labels.keys() - allowed.keys()))
-    allowed.pop(names.PROVISIONER_NAME, None)
-    provisioner = replace(provisioner, spec=replace(provisioner.spec, labels=allowed))
-    return with_annotations(provisioner, {names.NODE_LABELS: restricted} if restricted else {})
+def with_pool_label(obj: T, pool: str) -> T:
+    """Label a node or claim so that it belongs to the pool, unless it already does."""
+    if names.get_pool_name(obj.metadata.labels) == pool:
+        return obj
+    return with_meta(obj, labels={**obj.metadata.labels, names.PROVISIONER_NAME: pool})
 
 
-def adopt(store: Store, machine: Machine) -> None:
+def adopt(store: Store, machine: NodeClaim) -> None:
     """Store a Machine as managed, and link its node to it and to its Provisioner."""
     provisioner = store.provisioner(machine.provisioner_name)
     machine = with_annotations(machine, {names.MANAGED_BY: store.identity.cluster})
-    ref = machine.spec.machine_template_ref
+    ref = machine.spec.node_class_ref
     if provisioner is not None and not (ref and ref.name):
-        spec = replace(machine.spec, machine_template_ref=provisioner.spec.provider_ref)
+        spec = replace(machine.spec, node_class_ref=provisioner.node_class_ref)
         machine = replace(machine, spec=spec)
     overwrite(store, with_meta(machine, **_ownership_fields(provisioner)))
     for node in store.nodes_by_provider_id(machine.provider_id):
         taint_keys = [taint.key for taint in node.spec.taints if taint.key in DISRUPTION_TAINTS]
         annotations = {names.DISRUPTION: DISRUPTION_TAINTS[taint_keys[0]]} if taint_keys else {}
-        for key in (names.MANAGED_BY, names.DRAIN_DEADLINE):
-            if key in machine.metadata.annotations:
-                annotations[key] = machine.metadata.annotations[key]
-        labels = {**node.metadata.labels, names.PROVISIONER_NAME: machine.provisioner_name}
-        overwrite(
-            store,
-            with_meta(
-                with_annotations(node, annotations), labels=labels, **_ownership_fields(machine)
-            ),
-        )
+        annotations[names.MANAGED_BY] = store.identity.cluster
+        labelled = with_pool_label(with_annotations(node, annotations), machine.provisioner_name)
+        overwrite(store, with_meta(labelled, **_ownership_fields(machine)))
 
 
 def _ownership_fields(owner: Object | None) -> dict[str, Any]:
-    owners = []
-    if owner is not None:
-        kind, version = kinds.KIND_BY_TYPE[type(owner)], kinds.MACHINES.api_version
-        owners.append(OwnerReference(kind, owner.name, owner.uid, version, None, True))
+    owners = [] if owner is None else [owner_reference(owner)]
     return {"owner_references": tuple(owners), "finalizers": (names.TERMINATION_FINALIZER,)}
 
 
-def adopt_node(store: Store, node: Node, provisioner: Provisioner) -> None:
+def adopt_node(store: Store, node: Node, provisioner: NodePool) -> None:
     """Generate a Machine for a node that has none."""
     scheme, meta = store.identity.scheme, node.metadata
     if (
@@ -99,19 +92,18 @@ def adopt_node(store: Store, node: Node, provisioner: Provisioner) -> None:
     overwrite(store, node)
     created_at = meta.creation_timestamp
     types = (*LIFECYCLE_CONDITIONS, READY) if node.is_initialized else LIFECYCLE_CONDITIONS[:-1]
-    inherited = {
-        names.CONVERTED_FROM: provisioner.converted_from,
-        names.DRAIN_DEADLINE: provisioner.spec.annotations.get(names.DRAIN_DEADLINE, ""),
-    }
-    machine = Machine(
+    grace_period = provisioner.spec.template.spec.termination_grace_period
+    machine = NodeClaim(
         metadata=ObjectMeta(
             name=node.name,
             uid=make_uid("Machine", node.uid),
             creation_timestamp=created_at,
-            labels={**meta.labels, names.PROVISIONER_NAME: provisioner.name},
-            annotations={key: value for key, value in inherited.items() if value},
+            labels=meta.labels,
         ),
-        status=MachineStatus(
+        spec=NodeClaimSpec(termination_grace_period=grace_period),
+        api=provisioner.api,
+        origin=provisioner.origin,
+        status=NodeClaimStatus(
             node_name=node.name,
             provider_id=node.provider_id,
             capacity=node.status.capacity,
@@ -121,17 +113,17 @@ def adopt_node(store: Store, node: Node, provisioner: Provisioner) -> None:
             ),
         ),
     )
-    adopt(store, machine)
+    adopt(store, with_pool_label(machine, provisioner.name))
 
 
 def set_conditions(store: Store, moment: Moment) -> None:
     """Set the Expired and Empty conditions, dated as a running unmoor would have dated them."""
-    for machine in store.sorted(kinds.MACHINES):
+    for machine in store.sorted(kinds.NODE_CLAIMS):
         provisioner = store.provisioner(machine.provisioner_name)
         if provisioner is None:
             continue
         created_at = cost.get_creation_time(store, machine) or moment.wall
-        is_recorded = names.LAST_POD_EVENT in machine.metadata.annotations
+        is_recorded = machine.status.last_pod_event_time is not None
         transition_times = {
             disruption_conditions.check_expiration: add_seconds(
                 created_at, cost.get_ttl_s(machine, provisioner) or 0

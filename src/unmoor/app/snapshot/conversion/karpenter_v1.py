@@ -1,24 +1,38 @@
-"""Converts NodePool, NodeClaim and EC2NodeClass to Provisioner, Machine, AWSNodeTemplate.
+"""Prepares the NodePools, NodeClaims and EC2NodeClasses of a cluster for a plan.
 
-docs/input.md has the mapping. Fields that cannot be converted are reported, and a malformed value
-never causes a node to be removed.
+Fields that a plan cannot honor are reported (docs/input.md), and a malformed value never causes a
+node to be removed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from math import ceil
 
-import msgspec
 from msgspec.structs import replace
 
-from unmoor.app.snapshot.conversion.adoption import adopt, adopt_node, overwrite, with_node_labels
+from unmoor.app.snapshot.conversion.adoption import adopt, adopt_node, overwrite, with_pool_label
 from unmoor.app.snapshot.types import Inventory
 from unmoor.engine.snapshot.state_node import effective_capacity
-from unmoor.model import duration, karpenter_v1, kinds, names, requirement, resources
+from unmoor.model import karpenter_v1, kinds, names, requirement, resources
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.core.meta import Object, with_annotations, with_meta
-from unmoor.model.karpenter.machine import READY, Machine, MachineSpec, MachineStatus, TemplateRef
+from unmoor.model.core.meta import Object
+from unmoor.model.core.workload import TemplateMeta
+from unmoor.model.karpenter.node_claim import (
+    NEVER,
+    NodeClaim,
+    NodeClaimRequirement,
+    NodeClaimSpec,
+    NodeClassRef,
+    parse_seconds,
+)
+from unmoor.model.karpenter.node_pool import (
+    CONSOLIDATING_POLICIES,
+    NODES_LIMIT,
+    WHEN_EMPTY,
+    NodeClaimTemplate,
+    NodePool,
+    NodePoolSpec,
+)
 from unmoor.model.karpenter.node_template import (
     AMI_FAMILIES,
     AWSNodeTemplate,
@@ -26,22 +40,13 @@ from unmoor.model.karpenter.node_template import (
     AWSNodeTemplateStatus,
     BlockDeviceMapping,
 )
-from unmoor.model.karpenter.provisioner import Consolidation, Limits, Provisioner, ProvisionerSpec
-from unmoor.model.moment import rfc3339
-from unmoor.model.quantity import QuantityError
+from unmoor.model.quantity import is_quantity
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.pool_limits import get_label_values
 from unmoor.runtime.cache.store import Store
 
-NEVER = "Never"
-WHEN_EMPTY = "WhenEmpty"
-CONSOLIDATING_POLICIES = ("WhenEmptyOrUnderutilized", "WhenUnderutilized", "Balanced")
 _EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
-_CONDITION_TYPES = {READY: READY} | {
-    name: f"Machine{name}"
-    for name in ("Launched", "Registered", "Initialized", "Drifted", "Empty", "Expired")
-}
 
 
 def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> None:
@@ -49,11 +54,11 @@ def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -
     for node_class in inventory.sorted(karpenter_v1.NODE_CLASSES):
         if store.get(kinds.NODE_TEMPLATES, node_class.name) is None:
             overwrite(store, _convert_node_class(node_class))
-    for pool in inventory.sorted(karpenter_v1.NODE_POOLS):
+    for pool in inventory.sorted(kinds.NODE_POOLS):
         overwrite(store, convert_node_pool(inventory, pool, types))
     for machine in inventory.sorted(kinds.MACHINES):
-        adopt(store, machine)
-    for claim in inventory.sorted(karpenter_v1.NODE_CLAIMS):
+        adopt(store, kinds.to_core(machine))
+    for claim in inventory.sorted(kinds.NODE_CLAIMS):
         adopt(store, _convert_node_claim(inventory, claim, store))
     for node in store.sorted(kinds.NODES):
         owner = store.provisioner(
@@ -68,87 +73,75 @@ def _pool_name(obj: Object) -> str:
 
 
 def _provisioner_name(inventory: Inventory, pool: str) -> str:
-    """Return the name of a NodePool's Provisioner, with a suffix if the name is already taken.
+    """Return the name of a NodePool in the view, with a suffix if a Provisioner has that name.
 
     During a migration, a Provisioner and a NodePool are often both called "default".
     """
     return f"{pool}.nodepool" if ("", pool) in inventory.objects["Provisioner"] else pool
 
 
-def _parse_seconds(inventory: Inventory, obj: Object, field: str, text: str) -> int | None:
-    """Return None for "Never", an empty value or a malformed duration."""
-    if text in {"", NEVER}:
-        return None
-    try:
-        seconds = duration.parse(text)
-    except duration.DurationError:
-        seconds = -1
-    if seconds < 0:
-        inventory.report(
-            obj,
-            f"{field} is {truncate_text(text)!r}, treated as Never: expected a duration such as "
-            "1h30m",
-        )
-        return None
-    return ceil(seconds)
+def _check_duration(inventory: Inventory, obj: Object, field: str, text: str) -> str:
+    """Return the value of a duration field, or "Never" after reporting a malformed one."""
+    seconds = parse_seconds(text)
+    if text in {"", NEVER} or (seconds is not None and seconds >= 0):
+        return text
+    inventory.report(
+        obj,
+        f"{field} is {truncate_text(text)!r}, treated as Never: expected a duration such as 1h30m",
+    )
+    return NEVER
 
 
-def _deadline_annotation(
-    inventory: Inventory, obj: Object, spec: karpenter_v1.NodeClaimSpec
-) -> dict[str, str]:
-    text = spec.termination_grace_period
-    is_set = _parse_seconds(inventory, obj, "terminationGracePeriod", text) is not None
-    return {names.DRAIN_DEADLINE: text} if is_set else {}
+def _check_durations(inventory: Inventory, obj: Object, spec: NodeClaimSpec) -> NodeClaimSpec:
+    grace = _check_duration(inventory, obj, "terminationGracePeriod", spec.termination_grace_period)
+    expiry = _check_duration(inventory, obj, "expireAfter", spec.expire_after)
+    return replace(spec, termination_grace_period=grace, expire_after=expiry)
 
 
 def convert_node_pool(
-    inventory: Inventory, pool: karpenter_v1.NodePool, types: Sequence[InstanceType]
-) -> Provisioner:
-    """Convert a NodePool, reporting unsupported fields to ``inventory``."""
-    template, disruption = pool.spec.template, pool.spec.disruption
+    inventory: Inventory, pool: NodePool, types: Sequence[InstanceType]
+) -> NodePool:
+    """Return a NodePool as a plan uses it, reporting unsupported fields to ``inventory``."""
+    template, disruption, ref = pool.spec.template, pool.spec.disruption, pool.node_class_ref
     _report_unsupported(inventory, pool)
-    after_s = _parse_seconds(inventory, pool, "consolidateAfter", disruption.consolidate_after)
-    is_off = after_s is None or pool.spec.replicas is not None
-    policy = NEVER if is_off else disruption.consolidation_policy
-    expire_after = template.spec.expire_after or disruption.expire_after
-    ref = _convert_template_ref(template.spec.node_class_ref)
-    node_class = None if ref.kind else inventory.objects["EC2NodeClass"].get(("", ref.name))
+    after = _check_duration(inventory, pool, "consolidateAfter", disruption.consolidate_after)
+    node_class = None
+    if ref is not None and pool.is_aws:
+        node_class = inventory.objects["EC2NodeClass"].get(("", ref.name))
     requirements, labels = _convert_requirements(inventory, pool, types)
-    spec = ProvisionerSpec(
-        annotations=template.metadata.annotations
-        | _deadline_annotation(inventory, pool, template.spec),
-        taints=template.spec.taints,
-        startup_taints=template.spec.startup_taints,
+    labels |= template.metadata.labels | _class_labels(ref) | {names.NODE_POOL: pool.name}
+    if (name := _provisioner_name(inventory, pool.name)) != pool.name:
+        labels[names.PROVISIONER_NAME] = name
+    claim_spec = replace(
+        template.spec,
         requirements=requirements,
-        kubelet_configuration=template.spec.kubelet or (node_class and node_class.spec.kubelet),
-        provider_ref=ref,
-        ttl_seconds_after_empty=after_s if policy == WHEN_EMPTY else None,
-        ttl_seconds_until_expired=_parse_seconds(inventory, pool, "expireAfter", expire_after),
-        limits=_convert_limits(inventory, pool),
-        weight=pool.spec.weight,
-        consolidation=Consolidation(enabled=policy in CONSOLIDATING_POLICIES),
+        kubelet=template.spec.kubelet or (node_class and node_class.spec.kubelet),
+        expire_after=pool.expire_after,
     )
-    annotations = {
-        names.CONVERTED_FROM: names.FROM_NODE_POOL,
-        names.BUDGETS: msgspec.json.encode(disruption.budgets).decode(),
-        **_limit_annotations(inventory, pool, types),
-    }
-    if after_s:
-        annotations[names.CONSOLIDATE_AFTER] = disruption.consolidate_after
-    meta = replace(pool.metadata, name=_provisioner_name(inventory, pool.name))
-    converted = with_annotations(Provisioner(metadata=meta, spec=spec), annotations)
-    labels |= template.metadata.labels | _class_labels(template.spec.node_class_ref)
-    return with_node_labels(converted, labels | {names.NODE_POOL: pool.name})
+    spec = NodePoolSpec(
+        NodeClaimTemplate(
+            TemplateMeta(labels, template.metadata.annotations),
+            _check_durations(inventory, pool, claim_spec),
+        ),
+        replace(disruption, consolidate_after=after),
+        _convert_limits(inventory, pool),
+        pool.spec.weight,
+        pool.spec.replicas,
+    )
+    status = replace(pool.status, resources={})  # A plan computes the usage itself.
+    return NodePool(metadata=replace(pool.metadata, name=name), spec=spec, status=status)
 
 
-def _class_labels(ref: TemplateRef) -> dict[str, str]:
+def _class_labels(ref: NodeClassRef | None) -> dict[str, str]:
     """The labels that a node gets from its node class."""
+    if ref is None:
+        return {}
     if ref.kind == karpenter_v1.AUTO_MODE_CLASSES.kind:
         return {names.AUTO_MODE_CLASS: ref.name, names.COMPUTE_TYPE: names.AUTO_MODE}
     return {names.EC2_NODE_CLASS: ref.name} if ref.kind == karpenter_v1.NODE_CLASSES.kind else {}
 
 
-def _report_unsupported(inventory: Inventory, pool: karpenter_v1.NodePool) -> None:
+def _report_unsupported(inventory: Inventory, pool: NodePool) -> None:
     policy = pool.spec.disruption.consolidation_policy
     if policy == "Balanced":
         inventory.report(
@@ -160,56 +153,30 @@ def _report_unsupported(inventory: Inventory, pool: karpenter_v1.NodePool) -> No
         )
 
 
-def _limit_annotations(
-    inventory: Inventory, pool: karpenter_v1.NodePool, types: Sequence[InstanceType]
-) -> dict[str, str]:
-    """Express ``minValues`` and ``limits.nodes`` as annotations."""
-    pairs = []
-    for req in (req for req in pool.spec.template.spec.requirements if req.min_values):
-        if get_label_values(types, key := names.normalize_label(req.key)):
-            pairs.append(f"{key}={req.min_values}")
-        else:
-            inventory.report(
-                pool, f"minValues of {truncate_text(key)} is not applied: no known type has it"
-            )
-    annotations = {names.MIN_VALUES: ",".join(pairs)} if pairs else {}
-    if (limit := pool.spec.limits.get("nodes")) is not None:
-        try:
-            max_nodes = resources.parse_resources({"nodes": limit})["nodes"]
-        except QuantityError:
-            max_nodes = 0
-            inventory.report(
-                pool,
-                f"limits.nodes is {truncate_text(str(limit))!r}, treated as 0: expected a number",
-            )
-        annotations[names.MAX_NODES] = str(max_nodes)
-    return annotations
-
-
-def _convert_limits(inventory: Inventory, pool: karpenter_v1.NodePool) -> Limits | None:
-    limits = {name: amount for name, amount in pool.spec.limits.items() if name != "nodes"}
+def _convert_limits(inventory: Inventory, pool: NodePool) -> dict[str, str | int | float]:
+    limits = dict(pool.spec.limits)
+    if (limit := limits.get(NODES_LIMIT)) is not None and not is_quantity(limit):
+        inventory.report(
+            pool, f"limits.nodes is {truncate_text(str(limit))!r}, treated as 0: expected a number"
+        )
     if pool.spec.replicas is not None:
         # A static pool replaces its own nodes, and does not grow for other pods.
         nodes = (node for node in inventory.sorted(kinds.NODES) if _pool_name(node) == pool.name)
         cpu = sum(effective_capacity(node, None).get(resources.CPU, 0) for node in nodes)
         limits[resources.CPU] = resources.render_amount(resources.CPU, cpu)
-    return Limits(resources=limits) if limits else None
+    return limits
 
 
-def _convert_template_ref(ref: TemplateRef) -> TemplateRef:
-    return TemplateRef(name=ref.name) if ref.kind in {"", karpenter_v1.NODE_CLASSES.kind} else ref
-
-
-def _convert_requirement(req: NodeSelectorRequirement) -> NodeSelectorRequirement:
-    """Rewrite Gte and Lte, which v1alpha5 lacks, as Gt, Lt or Exists."""
-    bound = requirement.parse_int(req.values[0]) if len(req.values) == 1 else None
-    if bound is not None and req.operator == requirement.LESS_OR_EQUAL:
-        return NodeSelectorRequirement(req.key, requirement.LESS, (str(bound + 1),))
-    if bound == 0 and req.operator == requirement.GREATER_OR_EQUAL:
-        return NodeSelectorRequirement(req.key, requirement.EXISTS)
-    if bound is not None and req.operator == requirement.GREATER_OR_EQUAL:
-        return NodeSelectorRequirement(req.key, requirement.GREATER, (str(bound - 1),))
-    return NodeSelectorRequirement(req.key, req.operator, req.values)
+def _check_min_values(
+    inventory: Inventory, pool: NodePool, req: NodeClaimRequirement, types: Sequence[InstanceType]
+) -> NodeClaimRequirement:
+    """Remove ``minValues`` from a requirement on a label that no known instance type has."""
+    if not req.min_values or get_label_values(types, key := names.normalize_label(req.key)):
+        return req
+    inventory.report(
+        pool, f"minValues of {truncate_text(key)} is not applied: no known type has it"
+    )
+    return replace(req, min_values=None)
 
 
 def _is_restricted(req: NodeSelectorRequirement) -> bool:
@@ -228,7 +195,7 @@ def _is_unmodelled(key: str, types: Sequence[InstanceType]) -> bool:
 
 def _types_known_to_satisfy(
     inventory: Inventory,
-    pool: karpenter_v1.NodePool,
+    pool: NodePool,
     parsed: Requirement,
     types: Sequence[InstanceType],
 ) -> tuple[str, ...]:
@@ -256,20 +223,21 @@ def _types_known_to_satisfy(
 
 
 def _convert_requirements(
-    inventory: Inventory, pool: karpenter_v1.NodePool, types: Sequence[InstanceType]
-) -> tuple[tuple[NodeSelectorRequirement, ...], dict[str, str]]:
-    """Return a NodePool's requirements in v1alpha5 form, and the labels that they give new nodes.
+    inventory: Inventory, pool: NodePool, types: Sequence[InstanceType]
+) -> tuple[tuple[NodeClaimRequirement, ...], dict[str, str]]:
+    """Return the requirements that a plan can evaluate, and the labels that the others give.
 
-    A requirement on a key that v1alpha5 does not allow becomes a list of instance types, or a
+    A requirement on a label that unmoor does not model becomes a list of instance types, or a
     label.
     """
     kept, labels = [], {}
     implied_labels = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
-    for req in map(_convert_requirement, pool.spec.template.spec.requirements):
+    for written in pool.spec.template.spec.requirements:
+        req = _check_min_values(inventory, pool, written, types)
         try:
             parsed = Requirement.parse(req.key, req.operator, req.values)
         except RequirementError:
-            parsed = None  # validation of the Provisioner reports it
+            parsed = None  # validation of the pool reports it
         if (
             parsed is not None
             and parsed.allows(implied_labels.get(req.key))
@@ -279,7 +247,9 @@ def _convert_requirements(
         elif parsed is not None and _is_unmodelled(req.key, types):
             values = _types_known_to_satisfy(inventory, pool, parsed, types) or ("none",)
             if set(values) != {instance_type.name for instance_type in types}:
-                kept.append(NodeSelectorRequirement(names.INSTANCE_TYPE, requirement.IN, values))
+                kept.append(NodeClaimRequirement(names.INSTANCE_TYPE, requirement.IN, values))
+            if req.min_values:  # NotIn without values allows everything.
+                kept.append(replace(req, operator=requirement.NOT_IN, values=()))
             labels |= {req.key: parsed.only_value} if parsed.only_value is not None else {}
             inventory.report(pool, f"{req}: only instance types known to satisfy it are launched")
         elif parsed is None or not _is_restricted(req):
@@ -291,42 +261,16 @@ def _convert_requirements(
     return tuple(kept), labels
 
 
-def _convert_node_claim(
-    inventory: Inventory, claim: karpenter_v1.NodeClaim, store: Store
-) -> Machine:
-    spec, status = claim.spec, claim.status
+def _convert_node_claim(inventory: Inventory, claim: NodeClaim, store: Store) -> NodeClaim:
     owner = _provisioner_name(inventory, _pool_name(claim))
-    annotations = {names.CONVERTED_FROM: names.FROM_NODE_POOL} | _deadline_annotation(
-        inventory, claim, spec
-    )
-    if (event := status.last_pod_event_time or claim.metadata.creation_timestamp) is not None:
-        annotations[names.LAST_POD_EVENT] = rfc3339(event)
-    ttl_s = _parse_seconds(inventory, claim, "expireAfter", spec.expire_after)
+    allowed = tuple(req for req in claim.spec.requirements if not _is_restricted(req))
+    spec = _check_durations(inventory, claim, replace(claim.spec, requirements=allowed))
     pool = store.provisioner(owner)
-    if spec.expire_after and pool is not None and ttl_s != pool.spec.ttl_seconds_until_expired:
-        annotations[names.EXPIRE_AFTER] = NEVER if ttl_s is None else spec.expire_after
-    conditions = (c for c in status.conditions if c.type in _CONDITION_TYPES)
-    allowed = (req for req in spec.requirements if not _is_restricted(req))
-    converted = Machine(
-        metadata=claim.metadata,
-        spec=MachineSpec(
-            taints=spec.taints,
-            startup_taints=spec.startup_taints,
-            requirements=tuple(map(_convert_requirement, allowed)),
-            resources=spec.resources,
-            kubelet=spec.kubelet,
-            machine_template_ref=_convert_template_ref(spec.node_class_ref),
-        ),
-        status=MachineStatus(
-            node_name=status.node_name,
-            provider_id=status.provider_id,
-            capacity=status.capacity,
-            allocatable=status.allocatable,
-            conditions=tuple(replace(c, type=_CONDITION_TYPES[c.type]) for c in conditions),
-        ),
-    )
-    labels = {**claim.metadata.labels, names.PROVISIONER_NAME: owner}
-    return with_meta(with_annotations(converted, annotations), labels=labels)
+    if pool is not None and parse_seconds(spec.expire_after) == pool.expire_after_s:
+        spec = replace(spec, expire_after="")  # An edit of the pool then applies to the claim too.
+    event = claim.status.last_pod_event_time or claim.metadata.creation_timestamp
+    status = replace(claim.status, last_pod_event_time=event)
+    return with_pool_label(NodeClaim(metadata=claim.metadata, spec=spec, status=status), owner)
 
 
 def _convert_node_class(node_class: karpenter_v1.EC2NodeClass) -> AWSNodeTemplate:

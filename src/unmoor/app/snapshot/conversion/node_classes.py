@@ -22,11 +22,12 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import find_condition, with_annotations
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter import node_class
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.machine import MACHINE_DRIFTED, READY
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
 from unmoor.model.karpenter.node_class import WINDOWS_BUILDS, ImportedNodeClass, NodeClass
+from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplateStatus, Subnet
-from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import truncate_text
@@ -42,8 +43,8 @@ def list_subnets(inventory: Inventory) -> Iterator[Subnet]:
 
 
 def annotate(
-    inventory: Inventory, view: View, provisioner: Provisioner, types: Sequence[InstanceType]
-) -> Provisioner:
+    inventory: Inventory, view: View, provisioner: NodePool, types: Sequence[InstanceType]
+) -> NodePool:
     """Annotate the Provisioner with its node class data. ``view`` has the adopted nodes."""
     machines = view.machines_launched_by(provisioner.name)
     nodes = [node for m in machines for node in view.nodes_by_provider_id(m.provider_id)]
@@ -71,28 +72,28 @@ def annotate(
     )
 
 
-def annotate_unread(inventory: Inventory, provisioner: Provisioner) -> Provisioner:
+def annotate_unread(inventory: Inventory, provisioner: NodePool) -> NodePool:
     """If the input has no node templates at all, assume that the Provisioner's template is usable.
 
     This applies to clusters that unmoor manages.
     """
-    if _was_read(inventory, kinds.NODE_TEMPLATES.kind) or provisioner.spec.provider is not None:
+    if _was_read(inventory, kinds.NODE_TEMPLATES.kind) or provisioner.inline_provider is not None:
         return provisioner
     return _with_imported(provisioner, ImportedNodeClass(is_trusted=True))
 
 
 def describe_unusable_pools(view: View) -> Iterator[str]:
     """Yield a note for each pool whose node class keeps it from launching."""
-    for pool in view.sorted(kinds.PROVISIONERS):
+    for pool in view.sorted(kinds.NODE_POOLS):
         resolved_class = node_classes.for_provisioner(view, pool)
         if resolved_class.problem:
-            pool_name = f"{pool.converted_from or kinds.PROVISIONERS.kind} {pool.name}"
+            pool_name = f"{pool.origin} {pool.name}"
             yield (
                 f"{pool_name} launches no nodes: {resolved_class.problem}; {resolved_class.remedy}"
             )
 
 
-def _with_imported(provisioner: Provisioner, imported: ImportedNodeClass) -> Provisioner:
+def _with_imported(provisioner: NodePool, imported: ImportedNodeClass) -> NodePool:
     text = msgspec.json.encode(imported, order="sorted").decode()
     return with_annotations(provisioner, {names.NODE_CLASS: text})
 
@@ -102,13 +103,13 @@ def _was_read(inventory: Inventory, kind: str) -> bool:
 
 
 def _from_class(
-    inventory: Inventory, view: View, provisioner: Provisioner, nodes: Sequence[Node]
+    inventory: Inventory, view: View, provisioner: NodePool, nodes: Sequence[Node]
 ) -> ImportedNodeClass:
-    ref = provisioner.spec.provider_ref
-    if provisioner.converted_from == names.FROM_NODE_GROUP:
+    ref = provisioner.node_class_ref
+    if provisioner.origin is Origin.NODE_GROUP:
         modes = {node.metadata.labels.get(names.COMPUTE_TYPE) for node in nodes}
         return ImportedNodeClass(is_trusted=True, is_auto_mode=modes == {names.AUTO_MODE})
-    if not provisioner.converted_from or ref is None:
+    if provisioner.origin is Origin.PROVISIONER or ref is None:
         template = node_classes.find_template(view, provisioner)
         if template is None:
             return ImportedNodeClass(is_trusted=not _was_read(inventory, kinds.NODE_TEMPLATES.kind))
@@ -274,4 +275,4 @@ def _configured_resources(converted: NodeClass) -> set[str]:
 
 def _is_drifted(view: View, node: Node) -> bool:
     machine = view.machine_for_node(node)
-    return machine is not None and machine.has(MACHINE_DRIFTED)
+    return machine is not None and machine.has(CLAIM_DRIFTED)

@@ -1,4 +1,4 @@
-"""Generates a Provisioner for each node group of a cluster without Karpenter objects.
+"""Generates a pool for each node group of a cluster without Karpenter objects.
 
 Each group has consolidation enabled and launches only its current instance types, zones and
 capacity types, with the labels that all of its nodes share and the taints that any has.
@@ -10,16 +10,30 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import replace
+
 from unmoor.app.snapshot.conversion import adoption
 from unmoor.app.snapshot.types import AUTOSCALER_STATUS, Inventory, make_uid
 from unmoor.model import kinds, names
-from unmoor.model.core.meta import ObjectMeta, with_annotations, with_meta
+from unmoor.model.core.meta import ObjectMeta, with_meta
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Taint
+from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.formatting import format_names, pluralize
-from unmoor.model.karpenter.machine import TemplateRef
-from unmoor.model.karpenter.provisioner import Consolidation, Provisioner, ProvisionerSpec
-from unmoor.model.requirement import IN, NodeSelectorRequirement
+from unmoor.model.karpenter.api import KarpenterApi, Origin
+from unmoor.model.karpenter.node_claim import (
+    NEVER,
+    NodeClaimRequirement,
+    NodeClaimSpec,
+    NodeClassRef,
+)
+from unmoor.model.karpenter.node_pool import (
+    NodeClaimTemplate,
+    NodePool,
+    NodePoolDisruption,
+    NodePoolSpec,
+)
+from unmoor.model.requirement import IN, parse_int
 from unmoor.runtime.cache.store import Store
 
 GROUP_LABELS = (
@@ -49,6 +63,7 @@ _NOT_INHERITED = {
     *names.LABEL_ALIASES,
     *(names.PROVIDER_LABELS - names.WELL_KNOWN_LABELS),
     names.HOSTNAME,
+    names.PROVISIONER_NAME,
     names.INITIALIZED,
     names.REGISTERED,
 }
@@ -117,7 +132,7 @@ def convert(inventory: Inventory, store: Store) -> str:
         provisioner = _build_provisioner(name, nodes)
         saved = nodes[0].metadata.annotations.get(names.MIN_NODES)
         if minimum := minimums.get(nodes[0].name, saved):
-            provisioner = with_annotations(provisioner, {names.MIN_NODES: minimum})
+            provisioner = replace(provisioner, min_nodes=parse_int(minimum))
         else:
             unknown.append(name)
         adoption.overwrite(store, provisioner)
@@ -140,7 +155,7 @@ def _is_worker(node: Node) -> bool:
     return is_machine and labels.keys().isdisjoint(CONTROL_PLANE_LABELS)
 
 
-def _build_provisioner(name: str, nodes: Sequence[Node]) -> Provisioner:
+def _build_provisioner(name: str, nodes: Sequence[Node]) -> NodePool:
     label_sets = [node.metadata.labels for node in nodes]
     shared = {
         key: value
@@ -157,17 +172,16 @@ def _build_provisioner(name: str, nodes: Sequence[Node]) -> Provisioner:
         key: sorted({labels.get(key, "unknown") for labels in label_sets})
         for key in _REQUIREMENT_KEYS
     }
-    provisioner = Provisioner(
-        metadata=ObjectMeta(
-            name=name,
-            uid=make_uid("Provisioner", name),
-            annotations={names.CONVERTED_FROM: names.FROM_NODE_GROUP},
-        ),
-        spec=ProvisionerSpec(
-            taints=tuple(taints.values()),
-            requirements=tuple(NodeSelectorRequirement(k, IN, tuple(v)) for k, v in values.items()),
-            provider_ref=TemplateRef(name=name, kind=names.FROM_NODE_GROUP),
-            consolidation=Consolidation(enabled=True),
-        ),
+    spec = NodeClaimSpec(
+        taints=tuple(taints.values()),
+        requirements=tuple(NodeClaimRequirement(k, IN, tuple(v)) for k, v in values.items()),
+        node_class_ref=NodeClassRef(name=name, kind=Origin.NODE_GROUP.value),
+        expire_after=NEVER,
     )
-    return adoption.with_node_labels(provisioner, shared)
+    template = NodeClaimTemplate(TemplateMeta(labels=shared), spec)
+    return NodePool(
+        metadata=ObjectMeta(name=name, uid=make_uid("Provisioner", name)),
+        spec=NodePoolSpec(template, NodePoolDisruption(budgets=())),
+        api=KarpenterApi.V1ALPHA5,
+        origin=Origin.NODE_GROUP,
+    )
