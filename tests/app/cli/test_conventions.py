@@ -87,6 +87,9 @@ def test_overview_lists_every_command() -> None:
         ("version", "-o", "xml"),
         ("drain",),
         ("drain", "pod/a"),
+        ("drain", "-l", " "),
+        ("drain", "a", "-l", "x=y"),
+        ("completion", "csh"),
         ("drain", "node/"),
         ("drain", "a", "--timeout", "soon"),
         ("drain", "a", "--deadline", "-5s"),
@@ -114,6 +117,23 @@ def test_usage_error_exits_with_2(args: tuple[str, ...]) -> None:
     assert code == 2
     assert not out
     assert "Error: " in err
+
+
+@pytest.mark.parametrize("command", [*list_commands(), ("demo",), ("nonsense",), ()], ids=" ".join)
+def test_usage_error_is_json_with_output_json(command: tuple[str, ...]) -> None:
+    code, out, err = invoke(*command, "--no-such-flag", "-o", "json")
+
+    error = json.loads(out)["error"]
+    assert (code, error["kind"]) == (2, "usage")
+    assert error["message"].startswith("No such")
+    assert error["message"] in err
+
+
+@pytest.mark.parametrize("flag", ["-ojson", "-o=json", "--output=json", "--output json"])
+def test_usage_error_of_a_running_command_is_json(flag: str) -> None:
+    _, out, _ = invoke("drain", "pod/a", *flag.split())
+
+    assert "'pod/a' is not a node" in json.loads(out)["error"]["message"]
 
 
 @pytest.mark.parametrize(

@@ -306,3 +306,30 @@ async def test_forbidden_cordon_fails_immediately(cluster: LoopbackCluster) -> N
 
     assert code == 1
     assert err == "unmoor: cannot cordon node/a: you may not patch nodes\n"
+
+
+async def test_selector_drains_only_matching_nodes(cluster: LoopbackCluster) -> None:
+    for name in ("c", "b"):
+        await cluster.create_node(name)
+        cluster.server.patch(Ref("Node", name), {"metadata": {"labels": {"old": "yes"}}})
+
+    code, lines, err = await drain(cluster, "-l", "old=yes", "--dry-run", "-o", "json")
+    assert (code, [json.loads(line)["node"] for line in lines]) == (0, ["b", "c"])
+    assert err.startswith("2 nodes selected: b")
+
+    code, lines, _ = await drain(cluster, "-l", "old=yes", "-o", "json")
+    assert (code, json.loads(lines[-1])["drained"]) == (0, ["b", "c"])
+    assert [is_cordoned(cluster, name) for name in "abc"] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("selector", "code", "expected"), [("x=y", 1, "no node matches"), ("x in (", 2, "'x in ('")]
+)
+async def test_unusable_selector_changes_nothing(
+    cluster: LoopbackCluster, selector: str, code: int, expected: str
+) -> None:
+    actual, _, err = await drain(cluster, "-l", selector)
+
+    assert actual == code
+    assert expected in err
+    assert not is_cordoned(cluster, "a")

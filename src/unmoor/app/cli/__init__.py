@@ -7,12 +7,16 @@ from __future__ import annotations
 
 import importlib
 import os
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from unmoor import __version__
+from unmoor.app.cli.arguments import normalize_arguments, report_usage_errors
 from unmoor.app.cli.options import EXIT_CODES, handle_expected_errors
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 __all__ = ["main"]
 
@@ -34,6 +38,7 @@ COMMANDS = {
     "swarm": "Test unmoor in simulated clusters with random faults.",
     "crds": "Print the CustomResourceDefinitions that unmoor needs.",
     "infra": "Print the cloud resources that the controller needs.",
+    "completion": "Print the completion script for bash, zsh or fish.",
     "version": "Print the version.",
 }
 """Summaries for the overview. Each command is defined as ``unmoor.app.cli.<name>.<name>``."""
@@ -72,14 +77,31 @@ class _LazyGroup(click.Group):
         with formatter.section("Commands"):
             formatter.write_dl(list(COMMANDS.items()))
 
-    def make_context(self, *args: Any, **kwargs: Any) -> click.Context:
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        """Complete a command name without importing the commands."""
+        from click.shell_completion import CompletionItem  # noqa: PLC0415  # only needed here
+
+        matches = [name for name in COMMANDS if name.startswith(incomplete)]
+        options = click.Command.shell_complete(self, ctx, incomplete)
+        return [*(CompletionItem(name, help=COMMANDS[name]) for name in matches), *options]
+
+    def make_context(
+        self,
+        info_name: str | None,
+        args: list[str],
+        parent: click.Context | None = None,
+        **extra: Any,
+    ) -> click.Context:
         """Parse the arguments. Help is printed here, which can fail on a full disk."""
-        with handle_expected_errors():
-            return super().make_context(*args, **kwargs)
+        args = normalize_arguments(args)
+        with handle_expected_errors(), report_usage_errors(args):
+            ctx = super().make_context(info_name, list(args), parent, **extra)
+        ctx.meta[__name__] = args
+        return ctx
 
     def invoke(self, ctx: click.Context) -> object:
         """Run a command, reporting expected errors in one line."""
-        with handle_expected_errors():
+        with handle_expected_errors(), report_usage_errors(ctx.meta[__name__]):
             return super().invoke(ctx)
 
 
@@ -92,7 +114,7 @@ class _LazyGroup(click.Group):
 def main() -> None:
     """Remove and replace Kubernetes nodes safely, and only when it is worthwhile.
 
-    Run `unmoor COMMAND --help` for details and examples.
+    Add --help to a command for details and examples.
     """
     # numpy would start a busy-waiting thread per core, and unmoor multiplies no matrices.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from contextlib import suppress
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -19,7 +20,7 @@ from unmoor.app.cli.options import (
 )
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
-from unmoor.model.formatting import pluralize
+from unmoor.model.formatting import format_names, pluralize
 
 if TYPE_CHECKING:
     from unmoor.app.drain.dry_run import NodeDryRun
@@ -39,6 +40,7 @@ class DrainCliOptions(msgspec.Struct, frozen=True, kw_only=True):
     kubeconfig: str
     context: str
     nodes: tuple[str, ...]
+    selector: str | None = None
     deadline_s: float | None
     timeout_s: float | None
     output: str
@@ -69,10 +71,20 @@ def _validate_timeout(
         "unmoor drain node/ip-10-0-1-7",
         "unmoor drain worker-1 worker-2 --timeout 15m",
         "unmoor drain worker-1 --dry-run",
+        "unmoor drain -l topology.kubernetes.io/zone=us-east-1a --dry-run",
         "unmoor drain worker-1 --deadline 10m -o json",
     ),
 )
-@click.argument("nodes", nargs=-1, required=True, metavar="NODE...")
+@click.argument("nodes", nargs=-1, metavar="[NODE]...")
+@click.option(
+    "-l",
+    "--selector",
+    metavar="SELECTOR",
+    help=(
+        "Drain the nodes that match this label selector, in the order of their names. Each is "
+        "cordoned in its turn; run `kubectl cordon -l` first to keep pods off the later ones."
+    ),
+)
 @click.option(
     "--deadline",
     "deadline_s",
@@ -123,6 +135,10 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
     options = DrainCliOptions(
         nodes=tuple(dict.fromkeys(parse_node_name(node) for node in nodes)), **kwargs
     )
+    if bool(nodes) == (options.selector is not None):
+        raise click.UsageError("specify either NODE... or --selector")
+    if options.selector is not None and not options.selector.strip():
+        raise click.UsageError("--selector is empty, which would drain every node: name a label")
     from unmoor.app import signals  # noqa: PLC0415 - heavy
     from unmoor.app.observability.logging import configure_logging  # noqa: PLC0415 - heavy
 
@@ -166,6 +182,7 @@ class _DrainSession:
 
         clock, options = SystemClock(), self._options
         async with connect(options.kubeconfig, options.context, clock) as api:
+            options = self._options = await _resolve_selector(api, options)
             await self._check_nodes_exist(api)
             with _make_printer(options.output) as printer:
                 for name in options.nodes:
@@ -261,6 +278,30 @@ class _DrainSession:
         )
 
 
+async def _resolve_selector(api: KubeApi, options: DrainCliOptions) -> DrainCliOptions:
+    """Return the options with the nodes that match now. Nodes that join later are not drained."""
+    from unmoor.model.kinds import NODES  # noqa: PLC0415
+    from unmoor.runtime.ports import ApiError, Query  # noqa: PLC0415
+
+    if options.selector is None:
+        return options
+    try:
+        page = await api.list(NODES.raw(), Query(labels=options.selector))
+    except ApiError as error:
+        if error.code != HTTPStatus.BAD_REQUEST:
+            raise
+        problem = f"{options.selector!r}: {error.message}; use a form such as key=value,key2!=value"
+        raise click.BadParameter(problem, param_hint="--selector") from None
+    nodes = tuple(sorted(node["metadata"]["name"] for node in page.items))
+    if not nodes:
+        raise Failure(
+            f"no node matches --selector {options.selector!r}; see `kubectl get nodes "
+            "--show-labels`"
+        )
+    click.echo(f"{pluralize(len(nodes), 'node')} selected: {format_names(nodes)}", err=True)
+    return msgspec.structs.replace(options, nodes=nodes)
+
+
 def _make_printer(output: str) -> DrainPrinter:
     from unmoor.app.drain.progress import JsonLinePrinter, LinePrinter, LiveTablePrinter  # noqa: PLC0415
 
@@ -276,6 +317,7 @@ async def _dry_run(options: DrainCliOptions) -> bool:
 
     clock = SystemClock()
     async with connect(options.kubeconfig, options.context, clock) as api:
+        options = await _resolve_selector(api, options)
         results = [await dry_run_drain(api, name, clock.now()) for name in options.nodes]
     for result in results:
         if options.output == "json":

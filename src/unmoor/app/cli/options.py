@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 
 EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error."
 
+PLUGIN_NAME = "kubectl unmoor"
+"""The program name in help and usage errors when kubectl runs unmoor as a plug-in."""
+
 DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 """Errors from writing the output to a full or broken disk."""
 
@@ -48,10 +51,11 @@ class CliCommand(click.Command):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Print the examples without wrapping, then the exit codes."""
-        del ctx
+        prefix = "kubectl " if ctx.find_root().info_name == PLUGIN_NAME else ""
         with formatter.section("Examples"):
             for example in self.examples:
-                formatter.write(f"{'':{formatter.current_indent}}{example}\n")
+                line = example.replace("unmoor ", f"{prefix}unmoor ", 1)
+                formatter.write(f"{'':{formatter.current_indent}}{line}\n")
         formatter.write_paragraph()
         formatter.write_text(EXIT_CODES)
 
