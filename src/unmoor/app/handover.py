@@ -9,18 +9,14 @@ from typing import Literal
 import msgspec
 
 from unmoor.app.errors import Failure
-from unmoor.kube.client import KubeApi
-from unmoor.kube.request import PATCH_TYPES, ApiRequest, write_params
 from unmoor.model import handover
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import format_names
 from unmoor.model.kinds import NODE_POOLS
-from unmoor.runtime.ports import ApiError
+from unmoor.runtime.ports import Api, ApiError
 
 MAX_ATTEMPTS = 5
 """Karpenter updates a pool's status often, and each update makes a patch conflict."""
-
-MAX_POOL_BYTES = 2**23
 
 Action = Literal["adopt", "release"]
 
@@ -37,7 +33,7 @@ class PoolChange(msgspec.Struct, frozen=True, kw_only=True):
 
 
 async def change_pools(
-    api: KubeApi,
+    api: Api,
     action: Action,
     pool_names: Sequence[str],
     *,
@@ -61,7 +57,7 @@ async def change_pools(
             yield await _patch(api, action, pool, dry_run=send == "dry-run")
 
 
-async def _list_pools(api: KubeApi) -> dict[str, JSON]:
+async def _list_pools(api: Api) -> dict[str, JSON]:
     try:
         page = await api.list(NODE_POOLS.raw())
     except ApiError as error:
@@ -74,10 +70,10 @@ async def _list_pools(api: KubeApi) -> dict[str, JSON]:
     return {pool["metadata"]["name"]: pool for pool in page.items}
 
 
-async def _patch(api: KubeApi, action: Action, pool: JSON, *, dry_run: bool) -> PoolChange:
+async def _patch(api: Api, action: Action, pool: JSON, *, dry_run: bool) -> PoolChange:
     """Patch the pool as it was read. If it has changed since, read it and decide again."""
     name = pool["metadata"]["name"]
-    path, query = NODE_POOLS.path(name=name), write_params(dry_run=dry_run)
+    ref = NODE_POOLS.ref(name)
     try:
         for _ in range(MAX_ATTEMPTS):
             change = _plan_change(action, pool, is_named=True)
@@ -86,20 +82,11 @@ async def _patch(api: KubeApi, action: Action, pool: JSON, *, dry_run: bool) -> 
             version = {"resourceVersion": pool["metadata"]["resourceVersion"]}
             body = change.patch | {"metadata": change.patch["metadata"] | version}
             try:
-                await api.send(
-                    ApiRequest(
-                        method="PATCH",
-                        path=path,
-                        query=query,
-                        body=msgspec.json.encode(body),
-                        content_type=PATCH_TYPES["merge"],
-                    ),
-                    MAX_POOL_BYTES,
-                )
+                await api.patch(ref, body, dry_run=dry_run)
             except ApiError as error:
                 if error.code != HTTPStatus.CONFLICT:
                     raise
-                pool = (await _list_pools(api)).get(name, pool)
+                pool = await api.get(ref)
             else:
                 return change
     except ApiError as error:
@@ -110,7 +97,7 @@ async def _patch(api: KubeApi, action: Action, pool: JSON, *, dry_run: bool) -> 
 def _to_failure(problem: str, error: ApiError) -> Failure:
     remedies: dict[int, str] = {
         HTTPStatus.UNAUTHORIZED: ": check the user in the kubeconfig",
-        HTTPStatus.FORBIDDEN: ": you need list and patch on nodepools.karpenter.sh",
+        HTTPStatus.FORBIDDEN: ": you need get, list and patch on nodepools.karpenter.sh",
     }
     return Failure(f"{problem} ({error.message}){remedies.get(error.code, '')}")
 

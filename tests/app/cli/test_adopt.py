@@ -137,7 +137,7 @@ async def test_a_refused_patch_names_the_permission_and_reports_earlier_changes(
     result = await cluster.run("adopt", "web", "batch", "-o", "json")
 
     assert result.exit_code == 1
-    assert "cannot patch nodepool/batch (no): you need list and patch" in result.stderr
+    assert "cannot patch nodepool/batch (no): you need get, list and patch" in result.stderr
     assert [pool["name"] for pool in json.loads(result.stdout)["nodepools"]] == ["web"]
 
 

@@ -20,6 +20,7 @@ from cronsim import CronSim, CronSimError
 
 from unmoor.model import duration, names
 from unmoor.model.formatting import pluralize
+from unmoor.model.handover import user_budgets
 from unmoor.model.karpenter.node_pool import Budget, NodePool
 from unmoor.model.moment import add_seconds
 from unmoor.model.validation import FieldError, truncate_text
@@ -59,6 +60,7 @@ class AllowedDisruptions(msgspec.Struct, frozen=True):
 
 
 def parse_budgets(provisioner: NodePool) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
+    """Return the budgets that apply to unmoor, without that of a handover, and their errors."""
     parsed = provisioner.spec.disruption.budgets
     if error := provisioner.budgets_error:
         text = provisioner.metadata.annotations.get(names.BUDGETS, "")
@@ -72,11 +74,12 @@ def parse_budgets(provisioner: NodePool) -> tuple[tuple[Budget, ...], tuple[Fiel
         for index, budget in enumerate(parsed)
         for field, value, problem, remedy in _validate_budget(budget)
     ]
-    return parsed, tuple(errors)
+    return user_budgets(provisioner.metadata.annotations, parsed), tuple(errors)
 
 
 def has_budgets(provisioner: NodePool) -> bool:
-    return bool(provisioner.spec.disruption.budgets or provisioner.budgets_error)
+    own = user_budgets(provisioner.metadata.annotations, provisioner.spec.disruption.budgets)
+    return bool(own or provisioner.budgets_error)
 
 
 def get_allowed(
