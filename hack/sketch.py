@@ -168,7 +168,7 @@ def _template(*, is_v1: bool) -> JSON:
         "subnets": [{"id": _id("subnet", zone), "zone": REGION + zone} for zone in "abc"],
         "securityGroups": [{"id": _id("sg", CLUSTER), "name": f"{CLUSTER}-node"}],
     }
-    resource = karpenter_v1.NODE_CLASSES if is_v1 else kinds.NODE_TEMPLATES
+    resource = kinds.NODE_CLASSES if is_v1 else kinds.NODE_TEMPLATES
     return make_object(resource, "default", spec) | {"status": status}
 
 

@@ -23,7 +23,7 @@ from unmoor.kube.config import loader as config_loader
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds.definitions import all_crds
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.model.kinds import INSTANCES
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud
@@ -45,7 +45,7 @@ class SimulatedCloudEnv:
             {offering.zone for instance_type in ec2_types() for offering in instance_type.offerings}
         )
     )
-    node_class = NodeClass()
+    node_class = LaunchConfig()
 
     def __init__(self, api: Api, clock: Clock, cluster: str) -> None:
         self.cloud: Cloud = SimulatedCloud(api)

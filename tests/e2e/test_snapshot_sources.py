@@ -17,7 +17,7 @@ pytestmark = pytest.mark.e2e
 
 def install_v1beta1(plane: ControlPlane) -> None:
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-    for kind in (karpenter_v1.NODE_POOLS, karpenter_v1.NODE_CLAIMS, karpenter_v1.NODE_CLASSES):
+    for kind in (karpenter_v1.NODE_POOLS, karpenter_v1.NODE_CLAIMS, kinds.NODE_CLASSES):
         spec = {
             "group": kind.group,
             "scope": "Cluster",

@@ -14,7 +14,7 @@ from tests.support.policy.rolling_replacement import due_node
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
-from unmoor.model.kinds import NODE_TEMPLATES
+from unmoor.model.kinds import NODE_TEMPLATES, to_wire
 from unmoor.policy.verdict import Method
 
 
@@ -43,7 +43,9 @@ def test_t421_only_old_unclaimed_instances_of_this_cluster_are_collected():
 
 def edit_template(env, **spec):
     env.settle(NODE_TEMPLATE)
-    env.put(replace_fields(env.view.get(NODE_TEMPLATES, "default"), spec=template(**spec).spec))
+    env.put(
+        replace_fields(to_wire(env.view.get(NODE_TEMPLATES, "default")), spec=template(**spec).spec)
+    )
 
 
 @pytest.mark.parametrize(

@@ -15,8 +15,9 @@ from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.config.settings import CONFIG_MAP_NAME
-from unmoor.model.karpenter.hash import provisioner_hash, template_hash
+from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, CLAIM_EMPTY, CLAIM_EXPIRED
+from unmoor.model.kinds import to_core
 from unmoor.sim.environment import SimDelays
 from unmoor.sim.node.kubelet import KubeletDelays
 
@@ -271,7 +272,9 @@ async def test_t450_hash_annotations_match_the_objects():
         assert provisioner.metadata.annotations[names.PROVISIONER_HASH] == provisioner_hash(
             provisioner
         )
-        assert template.metadata.annotations[names.NODE_TEMPLATE_HASH] == template_hash(template)
+        assert template.metadata.annotations[names.NODE_TEMPLATE_HASH] == node_class_hash(
+            to_core(template)
+        )
 
 
 @in_virtual_time

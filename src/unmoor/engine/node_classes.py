@@ -11,22 +11,24 @@ from unmoor.model.cloudprovider import node_model
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config.settings import AWSSettings
+from unmoor.model.core.meta import find_condition
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter import node_class, user_data
-from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter import launch_config, user_data
+from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.karpenter.discovery import (
     Selection,
     find_empty_selectors,
+    get_selectors,
     selection_from_status,
-    template_selectors,
 )
-from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
+from unmoor.model.karpenter.node_claim import READY, NodeClaim
+from unmoor.model.karpenter.node_class import NodeClass, find_unsupported_fields, validate
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
-from unmoor.model.kinds import CSI_NODES, NODE_TEMPLATES
+from unmoor.model.kinds import CSI_NODES, NODE_CLASSES, served_as
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
 
 
 class ResolvedNodeClass(msgspec.Struct, frozen=True):
@@ -35,7 +37,7 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     If ``problem`` is set, the provisioner launches nothing.
     """
 
-    node_class: NodeClass
+    node_class: LaunchConfig
     settings: AWSSettings
     selection: Selection | None = None
     problem: str = ""
@@ -96,7 +98,9 @@ class VolumeLimits(msgspec.Struct, frozen=True):
         return all(count <= limits.get(driver, count) for driver, count in counts.items())
 
 
-def volume_limits(built_from: NodeClass, reported: Mapping[str, Mapping[str, int]]) -> VolumeLimits:
+def volume_limits(
+    built_from: LaunchConfig, reported: Mapping[str, Mapping[str, int]]
+) -> VolumeLimits:
     if built_from.imported.is_auto_mode:
         return VolumeLimits(names.AUTO_MODE_EBS_DRIVER, 1, reported)
     return VolumeLimits(names.EBS_DRIVER, node_model.count_extra_volumes(built_from), reported)
@@ -123,26 +127,26 @@ def reported_volume_limits(view: View, nodes: Iterable[Node]) -> dict[str, dict[
     )
 
 
-def find_template(view: View, provisioner: NodePool) -> AWSNodeTemplate | None:
+def find_template(view: View, provisioner: NodePool) -> NodeClass | None:
     """Return the referenced or inline node template, None when there is neither."""
     name = _referenced_name(provisioner)
-    return view.get(NODE_TEMPLATES, name) if name else node_class.inline_template(provisioner)
+    return view.get(NODE_CLASSES, name) if name else launch_config.inline_node_class(provisioner)
 
 
 def for_provisioner(view: View, provisioner: NodePool) -> ResolvedNodeClass:
     """Return the node class that the provisioner's next node would use."""
     template = find_template(view, provisioner)
-    converted = node_class.from_provisioner(provisioner, template)
+    converted = launch_config.from_provisioner(provisioner, template)
     selection = None if template is None else _last_selection(view, template)
     if converted.imported.problem:
         problem, remedy = converted.imported.problem, "fix the node class, or refer to another"
     elif converted.imported.is_trusted:
         problem, remedy = "", ""
     elif template is None:
-        problem, remedy = _explain_missing(view, _referenced_name(provisioner))
+        problem, remedy = _explain_missing(view, provisioner)
     else:
         is_inline = not _referenced_name(provisioner)
-        subject = "spec.provider" if is_inline else f"awsnodetemplate/{template.name}"
+        subject = "spec.provider" if is_inline else template.subject
         problem, remedy = _check_template(view, template, selection)
         problem = problem and f"{subject}: {problem}"
     return ResolvedNodeClass(converted, view.settings.aws, selection, problem, remedy)
@@ -157,9 +161,9 @@ def for_machine(
     """
     if pool is None:
         provisioner = view.provisioner(machine.provisioner_name)
-        bare = ResolvedNodeClass(NodeClass(), view.settings.aws)
+        bare = ResolvedNodeClass(LaunchConfig(), view.settings.aws)
         pool = bare if provisioner is None else for_provisioner(view, provisioner)
-    inherited = pool.node_class if machine.origin is not Origin.PROVISIONER else NodeClass()
+    inherited = pool.node_class if machine.origin is not Origin.PROVISIONER else LaunchConfig()
     kubelet = machine.spec.kubelet or inherited.kubelet
     if kubelet == pool.node_class.kubelet:
         return pool
@@ -181,54 +185,70 @@ def _referenced_name(provisioner: NodePool) -> str:
     return ref.name if ref is not None and provisioner.is_aws else ""
 
 
-def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
+def _last_selection(view: View, template: NodeClass) -> Selection | None:
     """Return the resources that the template's selectors last matched.
 
     After a restart they are read from the template's status.
     """
     observed: Observation[Selection] | None = view.observation(
-        QueryKind.SELECTION, template_selectors(template).subject
+        QueryKind.SELECTION, get_selectors(template).subject
     )
     if observed is not None and (selection := observed.result or observed.previous) is not None:
         return selection
     return selection_from_status(template)
 
 
-def _explain_missing(view: View, name: str) -> tuple[str, str]:
+def _explain_missing(view: View, pool: NodePool) -> tuple[str, str]:
     """Return the problem and remedy for a missing node template, or empty strings.
 
     Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``.
     """
+    name = _referenced_name(pool)
     if not name or view.identity.scheme != AWS_SCHEME:
         return "", ""
-    if error := view.decode_errors(NODE_TEMPLATES).get(("", name)):
-        return f"awsnodetemplate/{name} cannot be decoded: {error}", "correct that field"
-    return f"awsnodetemplate/{name} does not exist", "create it, or correct spec.providerRef"
+    subject = f"{served_as(NODE_CLASSES.kind, pool.api).kind.lower()}/{name}"
+    if error := view.decode_errors(NODE_CLASSES).get(("", name)):
+        return f"{subject} cannot be decoded: {error}", "correct that field"
+    return f"{subject} does not exist", f"create it, or correct {pool.terms.class_ref}"
+
+
+def find_launch_problem(view: View, node_class: NodeClass) -> tuple[str, str] | None:
+    """Return why unmoor cannot launch what a valid spec describes, and the remedy."""
+    if fields := ", ".join(find_unsupported_fields(node_class)):
+        return f"unmoor does not support {fields}", "remove that, or let Karpenter launch the nodes"
+    if view.identity.scheme != AWS_SCHEME:
+        return None
+    return user_data.find_problem(node_class.ami_family, node_class.spec.user_data or "")
 
 
 def _check_template(
-    view: View, template: AWSNodeTemplate, selection: Selection | None
+    view: View, template: NodeClass, selection: Selection | None
 ) -> tuple[str, str]:
+    if template.is_deleting and template.api is KarpenterApi.V1:
+        return "it is being deleted", "refer to another"
     if errors := validate(template):
         return f"{errors[0].field}: {errors[0].problem}", errors[0].remedy
-    is_ec2 = view.identity.scheme == AWS_SCHEME
-    if is_ec2 and (
-        problem := user_data.find_problem(template.ami_family, template.spec.user_data or "")
+    if problem := find_launch_problem(view, template) or _check_selection(
+        view, template, selection
     ):
         return problem
-    selectors, status = template_selectors(template), template.status
+    ready = find_condition(template.status.conditions, READY)
+    if ready is not None and ready.status == "False":
+        return f"it is not ready ({truncate_text(ready.reason)})", "see its conditions"
+    return "", ""
+
+
+def _check_selection(
+    view: View, template: NodeClass, selection: Selection | None
+) -> tuple[str, str] | None:
+    selectors, status = get_selectors(template), template.status
     observed = view.observation(QueryKind.SELECTION, selectors.subject)
     if selection is None:
         if observed is None or observed.problem is None:
-            return "", ""
+            return None
         return f"discovery failed: {observed.problem.message}", "it will be retried"
-    empty = find_empty_selectors(selectors, selection)
+    empty = find_empty_selectors(selectors, selection, template.kind)
     if observed is None:  # A status may leave a list out, which does not mean that it is empty.
-        listed = {"spec.subnetSelector": (), "spec.securityGroupSelector": status.security_groups}
-        empty = [path for path in empty if listed.get(path, status.amis) is not None]
-    if empty:
-        remedy = "correct it, or tag the resources"
-        if empty[0] == "spec.amiFamily":
-            remedy = "use a family with images for this Kubernetes version, or set spec.amiSelector"
-        return f"{empty[0]} matches nothing", remedy
-    return "", ""
+        listed = {"Subnets": (), "SecurityGroups": status.security_groups, "AMIs": status.amis}
+        empty = [selector for selector in empty if listed.get(selector.resource) is not None]
+    return (f"{empty[0].path} matches nothing", empty[0].remedy) if empty else None

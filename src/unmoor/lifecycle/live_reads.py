@@ -20,9 +20,9 @@ from unmoor.lifecycle.effects import Observe
 from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.core.meta import Object, Ref
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter.discovery import template_selectors
+from unmoor.model.karpenter.discovery import get_selectors
 from unmoor.model.karpenter.node_claim import NodeClaim
-from unmoor.model.karpenter.node_template import validate
+from unmoor.model.karpenter.node_class import validate
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import API_SERVER_QUERIES, Problem, QueryKind
@@ -74,7 +74,7 @@ def _selector_keys(view: View) -> dict[str, bool]:
     for provisioner in view.sorted(NODE_POOLS) if view.identity.scheme else ():
         template = node_classes.find_template(view, provisioner)
         if template is not None and not validate(template):
-            subject = template_selectors(template).subject
+            subject = get_selectors(template).subject
             keys[subject] = keys.get(subject) or provisioner.inline_provider is not None
     return keys
 

@@ -16,9 +16,10 @@ import msgspec
 from unmoor.model import cluster, disruption
 from unmoor.model.core import node, pdb, pod, storage, workload
 from unmoor.model.core.meta import JSON, Object, Ref
-from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha5
+from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha1, v1alpha5
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP, SIM_GROUP, UNMOOR_GROUP
 
@@ -100,6 +101,7 @@ PROVISIONERS = Resource(
 MACHINES = Resource("Machine", "machines", KARPENTER_GROUP, "v1alpha5", False, machine.Machine)
 NODE_POOLS = Resource("NodePool", "nodepools", KARPENTER_GROUP, "v1", False, NodePool)
 NODE_CLAIMS = Resource("NodeClaim", "nodeclaims", KARPENTER_GROUP, "v1", False, NodeClaim)
+NODE_CLASSES = Resource("EC2NodeClass", "ec2nodeclasses", AWS_GROUP, "v1", False, NodeClass)
 NODE_TEMPLATES = Resource(
     "AWSNodeTemplate",
     "awsnodetemplates",
@@ -136,6 +138,7 @@ class Conversion(NamedTuple):
 CONVERSIONS = (
     Conversion(PROVISIONERS, NODE_POOLS, v1alpha5.read_pool, v1alpha5.write_pool),
     Conversion(MACHINES, NODE_CLAIMS, v1alpha5.read_claim, v1alpha5.write_claim),
+    Conversion(NODE_TEMPLATES, NODE_CLASSES, v1alpha1.read_node_class, v1alpha1.write_node_class),
 )
 _BY_OLD_TYPE = {entry.old.type: entry for entry in CONVERSIONS}
 _BY_CORE_TYPE = {entry.core.type: entry for entry in CONVERSIONS}

@@ -106,6 +106,8 @@ TERMINATION_FINALIZER = "karpenter.sh/termination"
 
 Karpenter uses it too, so never act on the node of a Machine that unmoor does not manage.
 """
+NODE_CLASS_FINALIZER = "karpenter.k8s.aws/termination"
+"""Keeps an EC2NodeClass while a NodeClaim names it."""
 
 # cluster-autoscaler annotations.
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"

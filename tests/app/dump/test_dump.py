@@ -34,7 +34,7 @@ from unmoor.app.snapshot.types import INPUT_KINDS, ClusterSnapshot, NodeAutoscal
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import NAMESPACE
-from unmoor.model.karpenter.hash import template_hash
+from unmoor.model.karpenter.hash import node_class_hash
 from unmoor.policy.drift.static import diff_template
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.operator import WATCHED_KINDS, OperatorOptions
@@ -69,7 +69,7 @@ def test_dump_round_trips_and_can_be_replayed(seed: int) -> None:
 def test_secrets_are_dropped_without_causing_drift() -> None:
     container = {"name": "c", "env": [{"name": "A", "value": "hunter2"}], "args": ["hunter2"]}
     template = obj("AWSNodeTemplate", "t", spec={"userData": "hunter2"})
-    current_hash = template_hash(load_snapshot(template).store.sorted(kinds.NODE_TEMPLATES)[0])
+    current_hash = node_class_hash(load_snapshot(template).store.sorted(kinds.NODE_TEMPLATES)[0])
     machines = [
         obj(
             "Machine",

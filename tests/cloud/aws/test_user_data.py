@@ -13,7 +13,7 @@ from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.user_data import render
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.runtime.ports import CloudError
 
 FAMILIES = ("AL2023", "AL2", "Bottlerocket", "Windows2019", "Windows2022")
@@ -91,7 +91,7 @@ IyEvYmluL3NoCnRydWUK
 
 
 def user_data(family, text="", *, cluster=CLUSTER, labels=LABELS, taints=TAINTS, **fields):
-    node_class = NodeClass(name="web", ami_family=family, user_data=text, **fields)
+    node_class = LaunchConfig(name="web", ami_family=family, user_data=text, **fields)
     return render(node_class, cluster, labels=labels, taints=taints, max_pods=29)
 
 

@@ -18,8 +18,9 @@ from unmoor.engine import node_classes
 from unmoor.lifecycle.effects import Create, Launch, Observe, Publish
 from unmoor.lifecycle.status import provisioner as status_provisioner
 from unmoor.model import names
-from unmoor.model.karpenter.discovery import Selection, template_selectors
+from unmoor.model.karpenter.discovery import Selection, get_selectors
 from unmoor.model.karpenter.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
+from unmoor.model.kinds import to_core
 from unmoor.model.state.observations import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.state.snapshot import View
 
@@ -54,7 +55,7 @@ def provisioned(*objects, selection=SELECTION):
 def make_view(*objects, observation=None, scheme="aws"):
     observations = {(QueryKind.INSTANCE_TYPES, scheme): Observation(MOMENT, TYPES)}
     if observation is not None:
-        observations[QueryKind.SELECTION, template_selectors(template()).subject] = observation
+        observations[QueryKind.SELECTION, get_selectors(to_core(template())).subject] = observation
     return View.from_objects(
         *objects, identity=replace(builders.IDENTITY, scheme=scheme), observations=observations
     )

@@ -14,8 +14,9 @@ from tests.support.lifecycle.reconcilers import NODE_TEMPLATE
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.model import names
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.hash import template_hash
+from unmoor.model.karpenter.hash import node_class_hash
 from unmoor.model.karpenter.node_template import AMI, Subnet
+from unmoor.model.kinds import to_core
 
 PROVISIONER = provisioner("default", providerRef={"name": "default"})
 
@@ -35,7 +36,7 @@ def test_status_and_hash_are_written() -> None:
     assert status.security_groups == SELECTION.security_groups
     assert status.amis == SELECTION.images
     assert get_template(env).metadata.annotations == {
-        names.NODE_TEMPLATE_HASH: template_hash(template())
+        names.NODE_TEMPLATE_HASH: node_class_hash(to_core(template()))
     }
     assert env.events() == []
 

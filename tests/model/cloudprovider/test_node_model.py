@@ -9,9 +9,9 @@ from unmoor.model.cloudprovider.ec2_capacity import GIB
 from unmoor.model.cloudprovider.node_model import resolve_types
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.ec2_node_class import RAID0
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_class import ImportedNodeClass, NodeClass
+from unmoor.model.karpenter.launch_config import ImportedNodeClass, LaunchConfig
+from unmoor.model.karpenter.node_class import RAID0
 from unmoor.model.karpenter.node_template import AMI, BlockDevice, BlockDeviceMapping, Subnet
 from unmoor.model.requirement import NodeSelectorRequirement
 
@@ -20,7 +20,7 @@ TYPES = tuple(kind for kind in all_ec2_types() if kind.name in NAMES)
 
 
 def resolve(selection=None, settings=AWSSettings(), types=TYPES, **fields):
-    resolved = resolve_types(types, NodeClass(**fields), selection, settings)
+    resolved = resolve_types(types, LaunchConfig(**fields), selection, settings)
     return {kind.name: kind for kind in resolved}
 
 
@@ -74,9 +74,7 @@ def test_ephemeral_storage_is_the_familys_data_volume(family, mappings, gib):
 
 def test_root_volume_overrides_the_familys_device():
     mappings = (volume("/dev/xvda", "30Gi"), volume("/dev/xvdz", "300Gi"))
-    types = resolve(
-        block_device_mappings=mappings, imported=ImportedNodeClass(root_device="/dev/xvdz")
-    )
+    types = resolve(block_device_mappings=mappings, root_device="/dev/xvdz")
     assert types["m5.large"].capacity["ephemeral-storage"] == 300 * GIB
 
 

@@ -17,16 +17,17 @@ from unmoor.model.karpenter.hash import (
     MAX_SHOWN_CHARS,
     REDACTED_FIELDS,
     VERSION,
+    node_class_fields,
+    node_class_hash,
     provisioner_fields,
     provisioner_hash,
     serialize_fields,
-    template_fields,
-    template_hash,
 )
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplateSpec
 from unmoor.model.karpenter.provisioner import Provisioner, ProvisionerSpec
 from unmoor.model.karpenter.v1alpha5 import read_pool
+from unmoor.model.kinds import to_core
 
 
 def field_names(kind, drift_class):
@@ -49,7 +50,7 @@ def test_provisioner_hash_covers_exactly_the_static_fields() -> None:
 
 
 def test_template_hash_covers_exactly_the_static_fields() -> None:
-    assert sorted(template_fields(template())) == sorted(
+    assert sorted(node_class_fields(to_core(template()))) == sorted(
         field_names(NODE_TEMPLATE, DriftClass.STATIC)
     )
 
@@ -57,7 +58,9 @@ def test_template_hash_covers_exactly_the_static_fields() -> None:
 # T427
 @pytest.mark.parametrize("field", sorted(OTHER))
 def test_template_hash_changes_only_with_static_fields(field: str) -> None:
-    changed = template_hash(template(**{field: OTHER[field]})) != template_hash(template())
+    changed = node_class_hash(to_core(template(**{field: OTHER[field]}))) != node_class_hash(
+        to_core(template())
+    )
 
     assert changed == (field in field_names(NODE_TEMPLATE, DriftClass.STATIC))
 
@@ -93,25 +96,27 @@ SAME: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
 def test_equivalent_templates_have_the_same_hash(
     first: dict[str, Any], second: dict[str, Any]
 ) -> None:
-    assert template_hash(template(**first)) == template_hash(template(**second))
+    assert node_class_hash(to_core(template(**first))) == node_class_hash(
+        to_core(template(**second))
+    )
 
 
 def test_encrypted_false_differs_from_unset() -> None:
     def hash_with(**ebs: Any) -> str:
         mappings = [{"deviceName": "a", "ebs": {"volumeSize": "1Gi", **ebs}}]
-        return template_hash(template(blockDeviceMappings=mappings))
+        return node_class_hash(to_core(template(blockDeviceMappings=mappings)))
 
     assert hash_with(encrypted=False) != hash_with()
 
 
 def test_hashes_have_the_version_prefix() -> None:
-    assert template_hash(template()).startswith(VERSION)
+    assert node_class_hash(to_core(template())).startswith(VERSION)
     assert provisioner_hash(NodePool()).startswith(VERSION)
 
 
 def test_serialized_fields_hide_secrets_and_long_values() -> None:
     record = serialize_fields(
-        template_fields(template(tags={f"tag-{i}": "x" * 20 for i in range(20)}))
+        node_class_fields(to_core(template(tags={f"tag-{i}": "x" * 20 for i in range(20)})))
     )
 
     assert "secret" not in str(record)

@@ -12,9 +12,10 @@ from tests.support.lifecycle.pending_pods import provisioner
 from tests.support.model.drift_fields import template
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
-from unmoor.model.karpenter.hash import VERSION, provisioner_hash, template_hash
+from unmoor.model.karpenter.hash import VERSION, node_class_hash, provisioner_hash
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
 from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import to_core
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.static import (
     build_hash_annotations,
@@ -49,7 +50,7 @@ def test_machine_has_both_hashes_and_field_record() -> None:
     annotations = annotated_machine(hashed_provisioner()).metadata.annotations
 
     assert annotations[names.PROVISIONER_HASH] == provisioner_hash(hashed_provisioner())
-    assert annotations[names.NODE_TEMPLATE_HASH] == template_hash(TEMPLATE)
+    assert annotations[names.NODE_TEMPLATE_HASH] == node_class_hash(to_core(TEMPLATE))
     assert "echo secret" not in annotations[names.STATIC_FIELDS]
 
 
@@ -74,8 +75,8 @@ def test_provisioner_changes_are_reported_per_field() -> None:
 def test_template_changes_are_reported_per_field() -> None:
     subject = annotated_machine(hashed_provisioner())
 
-    assert diff_template(subject, TEMPLATE) == ()
-    assert diff_template(subject, template(context="d")) == ('context: "c" -> "d"',)
+    assert diff_template(subject, to_core(TEMPLATE)) == ()
+    assert diff_template(subject, to_core(template(context="d"))) == ('context: "c" -> "d"',)
 
 
 DEEP = f'{{"more": {"[" * 100_000}'
@@ -134,7 +135,7 @@ def test_r45_drift_by_older_hash_version_is_preserved(
     backfilled = machine(annotations=get_missing_annotations(make_view(pool, TEMPLATE), old, pool))
 
     assert bool(diff_provisioner(backfilled, pool)) is is_changed
-    assert bool(diff_template(backfilled, TEMPLATE)) is is_template_changed
+    assert bool(diff_template(backfilled, to_core(TEMPLATE))) is is_template_changed
     assert get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
 
 

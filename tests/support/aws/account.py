@@ -12,8 +12,8 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import LaunchRequest
 from unmoor.model.config.settings import AWSSettings, Settings
 from unmoor.model.karpenter.discovery import SelectorTerms
-from unmoor.model.karpenter.ec2_node_class import NodeClass as CoreClass
-from unmoor.model.karpenter.node_class import NodeClass, from_node_class
+from unmoor.model.karpenter.launch_config import LaunchConfig, from_node_class
+from unmoor.model.karpenter.node_class import NodeClass
 
 CLUSTER = "shop"
 VERSION = "1.32"
@@ -95,7 +95,9 @@ class Account:
 
 def node_class(family="AL2023", **fields):
     selectors = SelectorTerms(family=family, subnets=SELECTOR, security_groups=SELECTOR)
-    return NodeClass(**{"name": "default", "ami_family": family, "selectors": selectors, **fields})
+    return LaunchConfig(
+        **{"name": "default", "ami_family": family, "selectors": selectors, **fields}
+    )
 
 
 def ec2_node_class(status=None, **spec):
@@ -104,7 +106,7 @@ def ec2_node_class(status=None, **spec):
     identity = {} if "role" in spec else {"role": None, "instanceProfile": "nodes"}
     spec = {"subnetSelectorTerms": terms, "securityGroupSelectorTerms": terms} | identity | spec
     manifest = v1_manifests.ec2_node_class(**spec) | {"status": status or {}}
-    return from_node_class(msgspec.convert(manifest, CoreClass))
+    return from_node_class(msgspec.convert(manifest, NodeClass))
 
 
 def launch_request(attempt="uid-1", *, types=(), capacity_types=(names.ON_DEMAND,), **fields):

@@ -15,7 +15,7 @@ import pytest
 
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceState, LaunchRequest
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.runtime.ports import Clock, Cloud, CloudError
 
 TIMEOUT_S = 60.0
@@ -33,7 +33,7 @@ class CloudEnv(Protocol):
     clock: Clock
     cluster: str
     zones: tuple[str, ...]
-    node_class: NodeClass
+    node_class: LaunchConfig
 
     async def make_unavailable(self, instance_type: str, zone: str, capacity_type: str) -> None:
         """Make matching offerings unavailable; ``*`` matches any value."""

@@ -10,7 +10,7 @@ from tests.support.lifecycle.environment import FakeEnvironment
 from tests.support.model.drift_fields import template as described
 from unmoor.model.karpenter.discovery import Selection
 from unmoor.model.karpenter.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
-from unmoor.model.kinds import NODE_TEMPLATES
+from unmoor.model.kinds import NODE_TEMPLATES, to_wire
 
 SELECTION = Selection(
     subnets=(Subnet(id="subnet-a", zone="z1"),),
@@ -28,4 +28,4 @@ def template(**spec: Any) -> AWSNodeTemplate:
 def get_template(env: FakeEnvironment) -> AWSNodeTemplate:
     current = env.view.get(NODE_TEMPLATES, "default")
     assert current is not None
-    return current
+    return to_wire(current)

@@ -12,7 +12,7 @@ from unmoor.lifecycle.machine import (
 )
 from unmoor.lifecycle.machine import controller as machine_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
-from unmoor.lifecycle.status import node_template, provisioner
+from unmoor.lifecycle.status import node_class, provisioner
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model.kinds import LEASES, MACHINES, NODE_TEMPLATES, NODES, PROVISIONERS
 from unmoor.model.state.snapshot import View
@@ -38,7 +38,7 @@ PROVISIONER = FakeReconciler(
     "provisioner", provisioner.reconcile, lambda view: [name for _, name in view.all(PROVISIONERS)]
 )
 NODE_TEMPLATE = FakeReconciler(
-    "node-template", node_template.reconcile, lambda view: [n for _, n in view.all(NODE_TEMPLATES)]
+    "node-template", node_class.reconcile, lambda view: [n for _, n in view.all(NODE_TEMPLATES)]
 )
 ALL = (
     TERMINATION,

@@ -15,7 +15,7 @@ from unmoor.cloud.simulated.account import discover_resources
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance
 from unmoor.model.core.meta import ObjectMeta
-from unmoor.model.karpenter.discovery import Selection, template_selectors
+from unmoor.model.karpenter.discovery import Selection, get_selectors
 from unmoor.model.karpenter.drift_fields import NODE_TEMPLATE, PROVISIONER
 from unmoor.model.karpenter.hash import provisioner_hash
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
@@ -24,6 +24,7 @@ from unmoor.model.karpenter.node_pool import validate as validate_provisioner
 from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
 from unmoor.model.karpenter.provisioner import Provisioner
 from unmoor.model.karpenter.v1alpha5 import read_pool
+from unmoor.model.kinds import to_core
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.drift.detection import DriftResult, detect_drift
@@ -74,7 +75,7 @@ def build_objects(values: FieldValues) -> PoolObjects:
 
 def resolve_selectors(template: AWSNodeTemplate, image: str = "") -> Selection:
     account = ACCOUNT | {"images": f"{ACCOUNT['images']}\n{image}"}
-    return discover_resources(account, template_selectors(template), ZONES)
+    return discover_resources(account, get_selectors(to_core(template)), ZONES)
 
 
 def launch_machine(objects: PoolObjects) -> tuple[NodeClaim, CloudInstance]:
@@ -106,7 +107,7 @@ def detect(
     }
     for template in current.templates:
         observation = Observation(moment(), resolve_selectors(template, image))
-        observations[QueryKind.SELECTION, template_selectors(template).subject] = observation
+        observations[QueryKind.SELECTION, get_selectors(to_core(template)).subject] = observation
     node = builders.node(labels={**LABELS, **on_node})
     objects = (current.provisioner, *current.templates, machine, node)
     view = View.from_objects(*objects, identity=IDENTITY, observations=observations)

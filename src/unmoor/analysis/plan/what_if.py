@@ -26,7 +26,7 @@ from unmoor.model.config import aliases, settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.pdb import PodDisruptionBudget, compute_pdb_counts
 from unmoor.model.formatting import join_limited, pluralize
-from unmoor.model.karpenter import node_pool, node_template, v1alpha5
+from unmoor.model.karpenter import node_class, node_pool, v1alpha5
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
@@ -38,8 +38,8 @@ from unmoor.policy.termination import drain
 KINDS: dict[str, Resource[Any]] = {
     "provisioner": kinds.NODE_POOLS,
     "nodepool": kinds.NODE_POOLS,
-    "awsnodetemplate": kinds.NODE_TEMPLATES,
-    "ec2nodeclass": kinds.NODE_TEMPLATES,
+    "awsnodetemplate": kinds.NODE_CLASSES,
+    "ec2nodeclass": kinds.NODE_CLASSES,
     "node": kinds.NODES,
     "pod": kinds.PODS,
     "pdb": kinds.PDBS,
@@ -114,7 +114,7 @@ def set_fields(projection: Projection, texts: Collection[str]) -> None:
                 "(or annotations), or settings.KEY=VALUE"
             )
         old = _find_object(projection, match["object"], KINDS)
-        edit = _with_provisioner_field if isinstance(old, NodePool) else with_field
+        edit = _with_provisioner_field if isinstance(old, NodePool) else _with_wire_field
         edited[kinds.object_ref(old)] = new = edit(
             old, match["path"], match["value"], match["object"]
         )
@@ -172,9 +172,13 @@ def _set_settings(view: Projection, data: dict[str, str]) -> None:
 
 
 def _validate(obj: Any) -> None:
-    for kind, module in ((kinds.NODE_POOLS, node_pool), (kinds.NODE_TEMPLATES, node_template)):
+    for kind, module in ((kinds.NODE_POOLS, node_pool), (kinds.NODE_CLASSES, node_class)):
         if isinstance(obj, kind.type) and (errors := module.validate(obj)):
             raise WhatIfError(str(errors[0]))
+
+
+def _with_wire_field(old: Any, path: str, text: str, subject: str) -> Any:
+    return kinds.to_core(with_field(kinds.to_wire(old), path, text, subject))
 
 
 def _with_provisioner_field(pool: NodePool, path: str, text: str, subject: str) -> Any:

@@ -133,7 +133,7 @@ _VERBATIM_FIELD = re.compile(
     r"eviction\w+|budgets|(consolidate|expire)After|terminationGracePeriod|m(in|axUn)[aA]vailable|"
     r"maxSurge|resourceVersion|\w+(Time|Timestamp|At|Since|PerHour)|timeAdded|zone|capacityType|"
     r"instanceTypes?|volumeSize|metadataOptions|alias|driver|attacher|"
-    r"deviceName|zoneID|size"
+    r"deviceName|zoneID|size|maxPods"
 )
 _ENUM_FIELD = re.compile(
     r"kind|type|status|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
@@ -198,6 +198,7 @@ _VERBATIM_ANNOTATIONS = {
     names.DRAIN_DEADLINE,
     names.PROVISIONER_HASH,
     names.NODE_TEMPLATE_HASH,
+    names.NODE_CLASS_HASH,
     names.REPLACED_TYPES,
     names.LAST_POD_EVENT,
     names.OBSERVE,

@@ -21,13 +21,14 @@ from unmoor.app.snapshot.types import INPUT_KINDS, PROGRESS_OBJECTS, Inventory, 
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
-from unmoor.model.karpenter.hash import provisioner_hash, template_hash
+from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
 from unmoor.runtime.ports import Undecodable
 
 WITHHELD = "not used when the dump was taken; the details are withheld"
 _HASH_FUNCTIONS: dict[str, Callable[[Any], str]] = {
     kinds.PROVISIONERS.kind: lambda provisioner: provisioner_hash(kinds.to_core(provisioner)),
-    kinds.NODE_TEMPLATES.kind: template_hash,
+    kinds.NODE_TEMPLATES.kind: lambda template: node_class_hash(kinds.to_core(template)),
+    kinds.NODE_CLASSES.kind: node_class_hash,
 }
 
 
@@ -48,7 +49,7 @@ def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> b
     for pruned in _pruned_objects(inventory, "writing"):
         body = anonymizer.anonymize_object(pruned) if anonymizer else pruned
         annotations = body["metadata"].get("annotations", {})
-        for key in (names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH):
+        for key in (names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH, names.NODE_CLASS_HASH):
             if annotations.get(key) in hashes:
                 annotations[key] = hashes[annotations[key]]
         if hashes:

@@ -42,10 +42,12 @@ class _PermissiveCloud(SimulatedCloud):
     """A simulated cloud that also accepts selectors by ID, since a dump lacks the real account."""
 
     def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
-        by_tags = {
-            field: {"id" if k in ID_FILTERS else k: v for k, v in getattr(terms, field).items()}
-            for field in ("images", "subnets", "security_groups")
-        }
+        def as_tags(selector: dict[str, str]) -> dict[str, str]:
+            return {"id" if key in ID_FILTERS else key: value for key, value in selector.items()}
+
+        # The first selector is enough: the default resources match any tag.
+        fields = ("images", "subnets", "security_groups")
+        by_tags = {field: as_tags(getattr(terms, field)) for field in fields}
         return super()._discover(replace(terms, **by_tags), settings)
 
 

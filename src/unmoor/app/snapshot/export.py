@@ -12,7 +12,6 @@ from unmoor.app.snapshot.types import ClusterSnapshot
 from unmoor.model import kinds
 from unmoor.model.core.meta import JSON, Object, without_nulls
 from unmoor.model.karpenter.api import KarpenterApi, Origin
-from unmoor.model.karpenter.node_template import ID_FORMATS
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
 
@@ -37,6 +36,8 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
     uids = {obj.uid for _, obj in stored}
     objects: ManifestList = []
     for resource, obj in stored:
+        if resource is kinds.NODE_TEMPLATES and obj.api is KarpenterApi.V1:
+            continue  # No Provisioner uses an EC2NodeClass.
         body = _export_object(snapshot, resource, obj)
         meta = body["metadata"]
         meta.setdefault("creationTimestamp", rfc3339(snapshot.moment.wall))
@@ -53,7 +54,7 @@ def export_objects(snapshot: ClusterSnapshot) -> ManifestList:
 
 def _export_object(snapshot: ClusterSnapshot, resource: Resource[Any], obj: Object) -> JSON:
     body = _to_json(kinds.to_wire(obj))
-    if resource in (kinds.NODE_POOLS, kinds.NODE_CLAIMS):
+    if resource in (kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODE_CLASSES):
         # The simulated server prunes no field of these kinds, so those that v1 lacks are kept.
         body = _to_json(obj)
         body.pop("api", None)
@@ -61,11 +62,6 @@ def _export_object(snapshot: ClusterSnapshot, resource: Resource[Any], obj: Obje
         full = without_nulls(msgspec.json.decode(raw))
         before = kinds.to_wire(kinds.to_core(msgspec.convert(full, resource.type)))
         body = _apply_diff(full, _to_json(before), body)
-    elif resource is kinds.NODE_TEMPLATES:
-        # This template was converted from an EC2NodeClass. The simulated account does not have its
-        # IDs but matches any tag, so select by tag instead.
-        spec = body.get("spec", {})
-        spec.update({key: {"Name": "*"} for key in ID_FORMATS if "aws-ids" in spec.get(key, ())})
     return {**body, "apiVersion": resource.api_version, "kind": resource.kind}
 
 

@@ -16,8 +16,8 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names, quantity
 from unmoor.model.cloudprovider.ec2_capacity import GIB, get_family
 from unmoor.model.core.meta import JSON, without_nulls
-from unmoor.model.karpenter.ec2_node_class import Volume
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
+from unmoor.model.karpenter.node_class import Volume
 from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
 from unmoor.model.moment import MINUTE
 from unmoor.runtime.ports import Clock
@@ -43,7 +43,7 @@ class LaunchTemplate(msgspec.Struct, frozen=True):
 class SharedSettings(msgspec.Struct, frozen=True, kw_only=True):
     """What all launch templates of one launch have in common."""
 
-    node_class: NodeClass
+    node_class: LaunchConfig
     instance_profile: str
     security_groups: Sequence[str]
     tags: dict[str, str]
@@ -80,7 +80,7 @@ def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str
     return LaunchTemplate(without_nulls(data), shared.tags)
 
 
-def _mappings(node_class: NodeClass) -> Sequence[BlockDeviceMapping]:
+def _mappings(node_class: LaunchConfig) -> Sequence[BlockDeviceMapping]:
     if node_class.block_device_mappings or node_class.ami_family == CUSTOM_AMI_FAMILY:
         return node_class.block_device_mappings
     family = get_family(node_class.ami_family)

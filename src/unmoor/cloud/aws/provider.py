@@ -136,14 +136,15 @@ class AwsCloud:
             raise CloudError(
                 "invalid",
                 f"machine/{request.machine} has no node template; set spec.providerRef of its "
-                "Provisioner to an existing AWSNodeTemplate",
+                "Provisioner, or nodeClassRef of its NodePool, to one that exists",
             )
+        if fields := ", ".join(node_class.unsupported_fields):
+            raise CloudError("invalid", f"{node_class.subject}: unmoor does not support {fields}")
         selection = await self._discovery.resolve_for_launch(selectors)
-        if fields := find_empty_selectors(selectors, selection):
+        if empty := find_empty_selectors(selectors, selection, node_class.kind):
+            fields = ", ".join(selector.path for selector in empty)
             raise CloudError(
-                "invalid",
-                f"{node_class.subject}: {', '.join(fields)} matches nothing; "
-                "correct the selector, or tag the resources",
+                "invalid", f"{node_class.subject}: {fields} matches nothing; {empty[0].remedy}"
             )
         profile = node_class.instance_profile
         if selectors.role:

@@ -22,8 +22,8 @@ from unmoor.model.kinds import (
     CSI_NODES,
     DAEMON_SETS,
     NODE_CLAIMS,
+    NODE_CLASSES,
     NODE_POOLS,
-    NODE_TEMPLATES,
     NODES,
     PODS,
 )
@@ -37,7 +37,7 @@ STATE_KINDS = (
     CSI_NODES.kind,
     DAEMON_SETS.kind,
     NODE_POOLS.kind,
-    NODE_TEMPLATES.kind,
+    NODE_CLASSES.kind,
 )
 """The kinds that a state is built from."""
 

@@ -15,10 +15,10 @@ from unmoor.model.cloudprovider.ec2_capacity import GIB, MIB, CapacityModel, Dat
 from unmoor.model.cloudprovider.types import InstanceType, Offering
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.karpenter.discovery import Selection
-from unmoor.model.karpenter.ec2_node_class import RAID0
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
 from unmoor.model.karpenter.kubelet_expressions import ExpressionError, apply_expressions
-from unmoor.model.karpenter.node_class import WINDOWS_BUILDS, NodeClass
+from unmoor.model.karpenter.launch_config import WINDOWS_BUILDS, LaunchConfig
+from unmoor.model.karpenter.node_class import RAID0
 from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY, BlockDeviceMapping
 from unmoor.model.requirement import NodeSelectorRequirement, RequirementError, Requirements
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
@@ -49,7 +49,7 @@ class _Inputs(msgspec.Struct, frozen=True, kw_only=True):
 
 def resolve_types(
     types: tuple[InstanceType, ...],
-    node_class: NodeClass,
+    node_class: LaunchConfig,
     selection: Selection | None,
     settings: AWSSettings,
 ) -> tuple[InstanceType, ...]:
@@ -73,7 +73,7 @@ def resolve_types(
 
 
 def resolve_kubelet(
-    instance_type: InstanceType, node_class: NodeClass, settings: AWSSettings
+    instance_type: InstanceType, node_class: LaunchConfig, settings: AWSSettings
 ) -> KubeletConfiguration:
     """Return the kubelet configuration of one type. Raises ExpressionError."""
     if not node_class.kubelet_expressions:
@@ -99,18 +99,18 @@ def _evaluate_kubelet(inputs: _Inputs, base: InstanceType) -> KubeletConfigurati
     return apply_expressions(inputs.kubelet, inputs.kubelet_expressions, variables)
 
 
-def configured_disk_bytes(node_class: NodeClass) -> int | None:
+def configured_disk_bytes(node_class: LaunchConfig) -> int | None:
     """Return the size of the volume behind ephemeral storage, None if no mapping gives one."""
     mappings = node_class.block_device_mappings
     sizes = {mapping.device_name: _volume_bytes(mapping) for mapping in mappings}
-    if size := sizes.get(node_class.root_device or node_class.imported.root_device):
+    if size := sizes.get(node_class.root_device):
         return size
     if node_class.ami_family == CUSTOM_AMI_FAMILY:
         return _volume_bytes(mappings[-1]) if mappings else None
     return sizes.get(ec2_capacity.get_family(node_class.ami_family).ephemeral_device)
 
 
-def count_extra_volumes(node_class: NodeClass) -> int:
+def count_extra_volumes(node_class: LaunchConfig) -> int:
     family = ec2_capacity.get_family(node_class.ami_family)
     return max(len(node_class.block_device_mappings) - 1, len(family.other_volumes))
 
@@ -124,7 +124,7 @@ def _volume_bytes(mapping: BlockDeviceMapping) -> int | None:
     return ceil(size_bytes / GIB) * GIB if size_bytes > 0 else None
 
 
-def _build_inputs(node_class: NodeClass, selection: Selection, aws: AWSSettings) -> _Inputs:
+def _build_inputs(node_class: LaunchConfig, selection: Selection, aws: AWSSettings) -> _Inputs:
     imported, family, kubelet = node_class.imported, node_class.ami_family, node_class.kubelet
     if imported.is_auto_mode:
         family = "Bottlerocket"

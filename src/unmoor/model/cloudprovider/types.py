@@ -15,7 +15,7 @@ from unmoor.model import resources
 from unmoor.model.cloudprovider.ec2_capacity import DataSheet
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, get_capacity_type
 from unmoor.model.resources import Resources
 
@@ -182,7 +182,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     tags: dict[str, str] = {}
     avoid: tuple[OfferingName, ...] = ()
     """Offerings to use only as a last resort."""
-    node_class: NodeClass = NodeClass()
+    node_class: LaunchConfig = LaunchConfig()
     settings: AWSSettings = AWSSettings()
     """The settings that the node was planned with."""
     taints: tuple[Taint, ...] = ()

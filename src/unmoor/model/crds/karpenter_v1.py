@@ -12,7 +12,7 @@ from unmoor.model.core.meta import JSON
 from unmoor.model.crds import schema
 from unmoor.model.crds import validation_rules as rules
 from unmoor.model.crds.validation_rules import cel_list, cel_rule, cel_string, set_rules
-from unmoor.model.karpenter import ec2_node_class, node_template
+from unmoor.model.karpenter import node_class, node_template
 
 MAX_BUDGETS = 50
 MAX_MIN_VALUES = 50
@@ -328,7 +328,7 @@ def _selector_terms(what: str, id_prefix: str, *others: str) -> JSON:
     set_rules(tags, cel_rule("!('' in self)", "a key is empty", "specify a key"))
     term = schema.object_type(
         id=schema.string() | {"pattern": f"^{id_prefix}-[0-9a-z]+$"},
-        tags=tags | {"maxProperties": ec2_node_class.MAX_TERM_TAGS},
+        tags=tags | {"maxProperties": node_class.MAX_TERM_TAGS},
     )
     term["properties"] |= {name: schema.string() for name in others}
     selecting = [name for name in term["properties"] if name != "owner"]
@@ -347,14 +347,14 @@ def _selector_terms(what: str, id_prefix: str, *others: str) -> JSON:
         ),
     )
     terms = schema.array_type(term, f"Selects the {what} that match any of the terms.")
-    return terms | {"minItems": 1, "maxItems": ec2_node_class.MAX_TERMS}
+    return terms | {"minItems": 1, "maxItems": node_class.MAX_TERMS}
 
 
 def _ami_selector_terms() -> JSON:
     terms = _selector_terms("images", "ami", "alias", "name", "owner", "ssmParameter")
     terms["items"]["properties"]["alias"] |= {
         "description": "An EKS optimized image as family@version, e.g. al2023@latest.",
-        "pattern": ec2_node_class.ALIAS_PATTERN,
+        "pattern": node_class.ALIAS_PATTERN,
         "maxLength": 30,
     }
     alone = " && ".join(f"!has(t.{name})" for name in ("tags", "name", "owner", "ssmParameter"))
@@ -383,9 +383,9 @@ def _kubelet() -> JSON:
 def _metadata_options() -> JSON:
     options = schema.metadata_options()
     rules.add_metadata_rules(options)
-    for name, value in ec2_node_class.METADATA_DEFAULTS.items():
+    for name, value in node_class.METADATA_DEFAULTS.items():
         options["properties"][name]["default"] = value
-    return options | {"default": dict(ec2_node_class.METADATA_DEFAULTS)}
+    return options | {"default": dict(node_class.METADATA_DEFAULTS)}
 
 
 def _block_device_mappings() -> JSON:
@@ -406,7 +406,7 @@ def _block_device_mappings() -> JSON:
         )
     )
     return set_rules(
-        mappings | {"maxItems": ec2_node_class.MAX_BLOCK_DEVICES},
+        mappings | {"maxItems": node_class.MAX_BLOCK_DEVICES},
         cel_rule(
             "self.filter(m, has(m.rootVolume) && m.rootVolume).size() <= 1",
             "more than one mapping has rootVolume",
@@ -432,7 +432,7 @@ def _instance_tags() -> JSON:
 
 _ALIAS_MATCHES_FAMILY = " || ".join(
     f"self.amiFamily == '{family}' && t.alias.startsWith('{prefix}@')"
-    for prefix, family in ec2_node_class.ALIAS_FAMILIES.items()
+    for prefix, family in node_class.ALIAS_FAMILIES.items()
 )
 _CLASS_RULES = (
     cel_rule(
@@ -459,7 +459,7 @@ _CLASS_RULES = (
 
 def _node_class_spec() -> JSON:
     unsupported = "Only Karpenter supports this field."
-    families = [*ec2_node_class.ALIAS_FAMILIES.values(), node_template.CUSTOM_AMI_FAMILY]
+    families = [*node_class.ALIAS_FAMILIES.values(), node_template.CUSTOM_AMI_FAMILY]
     spec = schema.object_type(
         required=("subnetSelectorTerms", "securityGroupSelectorTerms", "amiSelectorTerms"),
         subnetSelectorTerms=_selector_terms("subnets", "subnet"),

@@ -1,4 +1,4 @@
-"""Request and result types for resolving a node template's selectors in the cloud account."""
+"""Request and result types for resolving a node class's selectors in the cloud account."""
 
 from __future__ import annotations
 
@@ -6,11 +6,10 @@ from collections.abc import Sequence
 
 import msgspec
 
-from unmoor.model.karpenter.ec2_node_class import NodeClass, SelectorTerm
+from unmoor.model.karpenter.node_class import EC2_NODE_CLASS, NodeClass, SelectorTerm
 from unmoor.model.karpenter.node_template import (
     AMI,
     ID_FILTERS,
-    AWSNodeTemplate,
     SecurityGroup,
     Subnet,
 )
@@ -111,27 +110,17 @@ def _to_selectors(terms: Sequence[SelectorTerm]) -> list[dict[str, str]]:
     return [selector for selector in selectors if selector] or [{}]
 
 
-def template_selectors(template: AWSNodeTemplate) -> SelectorTerms:
-    spec = template.spec
-    is_launch_template = spec.launch_template is not None
-    return SelectorTerms(
-        family="" if is_launch_template else template.ami_family,
-        images=spec.ami_selector,
-        subnets=spec.subnet_selector,
-        security_groups=spec.security_group_selector,
-        is_launch_template=is_launch_template,
-    )
-
-
-def selection_from_status(template: AWSNodeTemplate) -> Selection | None:
-    """Return the discovery result stored in a template's status, or None if there is none yet."""
-    status = template.status
+def selection_from_status(node_class: NodeClass) -> Selection | None:
+    """Return the discovery result stored in a class's status, or None if there is none yet."""
+    status = node_class.status
     if status.subnets is None:
         return None
     return Selection(
         subnets=status.subnets,
         security_groups=status.security_groups or (),
         images=status.amis or (),
+        role_profiles=(status.instance_profile,) if status.instance_profile else (),
+        default_profile=status.instance_profile,
     )
 
 
@@ -139,15 +128,38 @@ def decode_selectors(subject: str) -> SelectorTerms:
     return msgspec.json.decode(subject, type=SelectorTerms)
 
 
-def find_empty_selectors(selectors: SelectorTerms, selection: Selection) -> list[str]:
-    """Return the field paths of the required selectors that match nothing."""
+class EmptySelector(msgspec.Struct, frozen=True):
+    """A field that matches nothing. ``resource`` is what it selects, as conditions name it."""
+
+    resource: str
+    path: str
+    remedy: str
+
+
+def find_empty_selectors(
+    selectors: SelectorTerms, selection: Selection, kind: str
+) -> list[EmptySelector]:
+    """Return the required selectors that match nothing, with the field names of this kind."""
+    is_v1 = kind == EC2_NODE_CLASS
+    suffix, owner = ("SelectorTerms", "owner") if is_v1 else ("Selector", OWNERS_KEY)
     empty = []
     if not selection.subnets:
-        empty.append("spec.subnetSelector")
+        remedy = "tag the subnets, or correct the selector"
+        empty.append(EmptySelector("Subnets", f"spec.subnet{suffix}", remedy))
     if not selection.security_groups and selectors.security_groups:
-        empty.append("spec.securityGroupSelector")
+        remedy = "tag the security groups, or correct the selector"
+        empty.append(EmptySelector("SecurityGroups", f"spec.securityGroup{suffix}", remedy))
     if not selection.images and not selectors.is_launch_template:
-        empty.append("spec.amiSelector" if selectors.images else "spec.amiFamily")
+        path = f"spec.ami{suffix}"
+        if selectors.images:
+            remedy = f"correct the selector; the name of another account's image needs {owner}"
+        elif is_v1:
+            remedy = "use an alias with images for this Kubernetes version"
+        else:
+            remedy = f"use a family with images for this Kubernetes version, or set {path}"
+            path = "spec.amiFamily"
+        empty.append(EmptySelector("AMIs", path, remedy))
     if selectors.role and not selection.default_profile:
-        empty.append("spec.role")
+        remedy = "create the IAM role, or correct its name"
+        empty.append(EmptySelector("InstanceProfile", "spec.role", remedy))
     return empty

@@ -18,9 +18,9 @@ import msgspec
 from unmoor.model import duration, names, quantity
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.kubelet import KubeletConfiguration, is_percentage
+from unmoor.model.karpenter.node_class import NodeClass, parse_kubelet
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import (
-    AWSNodeTemplate,
     BlockDeviceMapping,
     MetadataOptions,
 )
@@ -48,8 +48,8 @@ def provisioner_hash(provisioner: NodePool) -> str:
     return hash_fields(provisioner_fields(provisioner))
 
 
-def template_hash(template: AWSNodeTemplate) -> str:
-    return hash_fields(template_fields(template))
+def node_class_hash(node_class: NodeClass) -> str:
+    return hash_fields(node_class_fields(node_class))
 
 
 def hash_fields(fields: StaticFields) -> str:
@@ -73,15 +73,20 @@ def provisioner_fields(provisioner: NodePool) -> StaticFields:
     return _without_empty(static)
 
 
-def template_fields(template: AWSNodeTemplate) -> StaticFields:
-    spec = template.spec
+def node_class_fields(node_class: NodeClass) -> StaticFields:
+    """The fields that an AWSNodeTemplate lacks are empty for it, and so do not affect its hash."""
+    spec, kubelet = node_class.spec, parse_kubelet(node_class.spec)
     static = {
+        "role": spec.role,
+        "kubelet": _normalize_kubelet(kubelet.config) | kubelet.expressions | kubelet.extras,
+        "instanceStorePolicy": spec.instance_store_policy,
+        "associatePublicIPAddress": spec.associate_public_ip_address,
         "instanceProfile": spec.instance_profile,
-        "amiFamily": template.ami_family,
+        "amiFamily": node_class.ami_family,
         "userData": spec.user_data,
         "context": spec.context,
         "tags": spec.tags,
-        "metadataOptions": _normalize_metadata_options(spec.metadata_options),
+        "metadataOptions": _normalize_metadata_options(node_class.metadata_options),
         "blockDeviceMappings": _normalize_mappings(spec.block_device_mappings),
         "detailedMonitoring": spec.detailed_monitoring or None,
     }

@@ -6,8 +6,9 @@ from collections.abc import Mapping
 
 from msgspec.structs import asdict
 
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.discovery import NAME_KEY, OWNERS_KEY
-from unmoor.model.karpenter.ec2_node_class import (
+from unmoor.model.karpenter.node_class import (
     NodeClass,
     NodeClassSpec,
     NodeClassStatus,
@@ -37,7 +38,13 @@ def read_node_class(template: AWSNodeTemplate) -> NodeClass:
         detailed_monitoring=old.detailed_monitoring,
     )
     status = NodeClassStatus(**asdict(template.status))
-    return NodeClass(metadata=template.metadata, spec=spec, status=status, template_spec=old)
+    return NodeClass(
+        metadata=template.metadata,
+        spec=spec,
+        status=status,
+        api=KarpenterApi.V1ALPHA5,
+        template_spec=old,
+    )
 
 
 def write_node_class(node_class: NodeClass) -> AWSNodeTemplate:

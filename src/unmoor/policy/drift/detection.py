@@ -24,13 +24,13 @@ from unmoor.model.core.node import Node
 from unmoor.model.karpenter.discovery import (
     Selection,
     SelectorTerms,
+    get_selectors,
     selection_from_status,
-    template_selectors,
 )
 from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
+from unmoor.model.karpenter.node_class import NodeClass, validate
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AWSNodeTemplate, validate
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
@@ -106,7 +106,7 @@ def is_selection_pending(view: View, provisioner: NodePool) -> bool:
     template = get_node_template(view, provisioner)
     if template is None:
         return False
-    return view.observation(QueryKind.SELECTION, template_selectors(template).subject) is None
+    return view.observation(QueryKind.SELECTION, get_selectors(template).subject) is None
 
 
 def _compare_requirements(
@@ -143,9 +143,9 @@ def _get_label(labels: dict[str, str], key: str) -> str | None:
 
 
 def _detect_cloud_drift(
-    view: View, machine: NodeClaim, template: AWSNodeTemplate
+    view: View, machine: NodeClaim, template: NodeClass
 ) -> tuple[list[DriftDifference], dict[DriftReason, str]]:
-    selectors = template_selectors(template)
+    selectors = get_selectors(template)
     resolved = view.observation(QueryKind.SELECTION, selectors.subject)
     observation = view.instance(machine.provider_id)
     instance = None if observation is None else observation.result

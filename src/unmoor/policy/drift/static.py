@@ -19,14 +19,14 @@ from unmoor.model.karpenter.hash import (
     StaticFields,
     hash_fields,
     is_current,
+    node_class_fields,
     provisioner_fields,
     serialize_fields,
-    template_fields,
 )
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, NodeClaim
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import AWS_CLASS_KINDS, NodePool
-from unmoor.model.karpenter.node_template import AWSNodeTemplate
-from unmoor.model.kinds import NODE_TEMPLATES
+from unmoor.model.kinds import NODE_CLASSES
 from unmoor.model.state.snapshot import View
 
 UNSET_VALUE = "unset"
@@ -58,10 +58,10 @@ def get_template_name(provisioner: NodePool) -> str:
     return "" if ref is None or ref.kind not in AWS_CLASS_KINDS else ref.name
 
 
-def get_node_template(view: View, provisioner: NodePool) -> AWSNodeTemplate | None:
+def get_node_template(view: View, provisioner: NodePool) -> NodeClass | None:
     """Return the provisioner's node template, or None if it is not in the view."""
     name = get_template_name(provisioner)
-    return view.get(NODE_TEMPLATES, name) if name else None
+    return view.get(NODE_CLASSES, name) if name else None
 
 
 def build_hash_annotations(view: View, provisioner: NodePool) -> dict[str, str]:
@@ -70,7 +70,7 @@ def build_hash_annotations(view: View, provisioner: NodePool) -> dict[str, str]:
     annotations = {provisioner.terms.pool_hash: hash_fields(pool_fields)}
     record = StaticFieldRecord(provisioner=serialize_fields(pool_fields))
     if template is not None:
-        fields = template_fields(template)
+        fields = node_class_fields(template)
         annotations[provisioner.terms.class_hash] = hash_fields(fields)
         record = msgspec.structs.replace(record, template=serialize_fields(fields))
     annotations[names.STATIC_FIELDS] = msgspec.json.encode(record, order="sorted").decode()
@@ -126,9 +126,12 @@ def diff_provisioner(machine: NodeClaim, provisioner: NodePool) -> tuple[str, ..
     )
 
 
-def diff_template(machine: NodeClaim, template: AWSNodeTemplate) -> tuple[str, ...]:
+def diff_template(machine: NodeClaim, template: NodeClass) -> tuple[str, ...]:
     return _diff_fields(
-        machine, machine.terms.class_hash, _read_record(machine).template, template_fields(template)
+        machine,
+        machine.terms.class_hash,
+        _read_record(machine).template,
+        node_class_fields(template),
     )
 
 

@@ -16,7 +16,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.disruption import Disruption
-from unmoor.model.karpenter.discovery import find_empty_selectors, template_selectors
+from unmoor.model.karpenter.discovery import find_empty_selectors, get_selectors
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS
@@ -113,13 +113,15 @@ def _block_empty_selectors(ctx: DisruptionContext, scan: CandidateScan) -> Candi
         template = get_node_template(ctx.view, provisioner)
         if template is None:
             continue
-        selectors = template_selectors(template)
+        selectors = get_selectors(template)
         observation = ctx.view.observation(QueryKind.SELECTION, selectors.subject)
         selection = None if observation is None else observation.result
-        if selection is not None and (empty := find_empty_selectors(selectors, selection)):
+        if selection is None:
+            continue
+        if empty := [s.path for s in find_empty_selectors(selectors, selection, template.kind)]:
             blocked[name] = RemovalRejection(
                 Reason.SELECTOR_UNRESOLVED,
-                f"awsnodetemplate/{template.name} matches nothing with "
+                f"{template.subject} matches nothing with "
                 f"{' and '.join(empty)}, so no replacement can be launched; fix the selector or "
                 "the cloud resources",
             )

@@ -27,7 +27,7 @@ from unmoor.lifecycle.machine import (
 from unmoor.lifecycle.machine import controller as machine_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service, pod_cleanup
-from unmoor.lifecycle.status import node_template, provisioner, settings, undecodable
+from unmoor.lifecycle.status import node_class, provisioner, settings, undecodable
 from unmoor.lifecycle.step import Step
 from unmoor.lifecycle.termination import controller as termination_controller
 from unmoor.model.cluster import ConfigMap, Lease
@@ -36,9 +36,10 @@ from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import VolumeAttachment
 from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_class import NodeClass
 from unmoor.model.karpenter.node_pool import NodePool
-from unmoor.model.karpenter.node_template import AWSNodeTemplate
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
@@ -265,9 +266,7 @@ def map_provisioner(view: View, old: NodePool | None, new: NodePool | None) -> I
     return (new_or_old(old, new).name,)
 
 
-def map_template(
-    view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
-) -> Iterable[str]:
+def map_template(view: View, old: NodeClass | None, new: NodeClass | None) -> Iterable[str]:
     del view
     return (new_or_old(old, new).name,)
 
@@ -280,8 +279,18 @@ def map_provisioner_to_template(
     return (after.name,) if after is not None and after != before else ()
 
 
+def map_claim_to_node_class(
+    view: View, old: NodeClaim | None, new: NodeClaim | None
+) -> Iterable[str]:
+    """An EC2NodeClass waits for its claims to become managed, and to be removed."""
+    del view
+    if old is None or old.api is not KarpenterApi.V1 or (ref := old.spec.node_class_ref) is None:
+        return ()
+    return (ref.name,) if new is None or new.managed_by != old.managed_by else ()
+
+
 def map_template_to_machines(
-    view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
+    view: View, old: NodeClass | None, new: NodeClass | None
 ) -> Iterable[str]:
     name = new_or_old(old, new).name
     provisioners = [
@@ -372,7 +381,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Node", map_node_to_machine),
             WatchSpec("Pod", map_pod_to_machine, at_start=False),
             WatchSpec("NodePool", map_provisioner_to_machines),
-            WatchSpec("AWSNodeTemplate", map_template_to_machines, at_start=False),
+            WatchSpec("EC2NodeClass", map_template_to_machines, at_start=False),
         ),
     ),
     Reconciler(
@@ -446,10 +455,11 @@ RECONCILERS: tuple[Reconciler, ...] = (
     ),
     Reconciler(
         name="node-template",
-        step=node_template.reconcile,
+        step=node_class.reconcile,
         watches=(
-            WatchSpec("AWSNodeTemplate", map_template),
+            WatchSpec("EC2NodeClass", map_template),
             WatchSpec("NodePool", map_provisioner_to_template),
+            WatchSpec("NodeClaim", map_claim_to_node_class, at_start=False),
         ),
     ),
     Reconciler(

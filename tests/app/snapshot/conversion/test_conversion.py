@@ -20,11 +20,11 @@ from tests.support.app.kubectl_dumps import (
 from unmoor.app.errors import Failure
 from unmoor.app.snapshot.loader import SnapshotOptions, from_files
 from unmoor.app.snapshot.types import ClusterSnapshot, NodeAutoscaler
+from unmoor.engine import node_classes
 from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import NAMESPACE
 from unmoor.model.core.meta import JSON
-from unmoor.model.karpenter import node_template
 from unmoor.model.moment import Moment
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
@@ -184,11 +184,33 @@ def test_v1_requirements_narrow_the_replacement() -> None:
     assert "catalog prices are for us-east-1, not for eu-west-1" in snapshot.notes
 
 
-def test_a_node_class_becomes_a_valid_template() -> None:
-    (template,) = load_snapshot(pool(), NODE_CLASS).store.sorted(kinds.NODE_TEMPLATES)
-    assert node_template.validate(template) == ()
-    assert template.ami_family == "AL2023"
-    assert template.spec.subnet_selector == {"aws-ids": "subnet-1,subnet-2"}
+def test_a_node_class_is_kept_beside_a_node_template_of_the_same_name() -> None:
+    template = obj("AWSNodeTemplate", "class", spec={"amiFamily": "Bottlerocket"})
+    for others in ((), (template,)):
+        store = load_snapshot(pool(), NODE_CLASS, *others).store
+        (stored,) = store.sorted(kinds.NODE_POOLS)
+
+        config = node_classes.for_provisioner(store, stored).node_class
+        assert (config.ami_family, config.kubelet.max_pods) == ("AL2023", 20)
+        assert config.selectors.subnet_terms == ({"aws-ids": "subnet-2"}, {"a": "b"})
+        assert stored.node_labels[names.EC2_NODE_CLASS] == "class"
+
+
+@pytest.mark.parametrize(
+    "memory", ["11 * max_pods + 255", "(11 * max_pods + 255) * 1048576"], ids=["MiB", "bytes"]
+)
+def test_expressions_size_new_nodes_and_unsupported_fields_warn(memory: str) -> None:
+    def load(**spec):
+        snapshot = load_snapshot(pool(), NODE_CLASS | {"spec": NODE_CLASS["spec"] | spec})
+        (stored,) = snapshot.store.sorted(kinds.NODE_POOLS)
+        return snapshot, node_classes.resolve_for_pool(snapshot.store, stored.name)["m5.large"]
+
+    kubelet = {"maxPods": "min(110, vcpus * 8)", "kubeReserved": {"memory": memory}}
+    snapshot, computed = load(kubelet=kubelet, cpuOptions={"coreCount": 1})
+    _, literal = load(kubelet={"maxPods": 16, "kubeReserved": {"memory": "432Mi"}})
+
+    assert computed.allocatable == literal.allocatable
+    assert "spec.cpuOptions is not applied" in str((snapshot.left_out, snapshot.notes))
 
 
 def test_controller_executes_planned_command_in_simulation() -> None:

@@ -6,7 +6,7 @@ node to be removed.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from unmoor.app.snapshot.types import Inventory
 from unmoor.engine.snapshot.state_node import effective_capacity
 from unmoor.model import karpenter_v1, kinds, names, requirement, resources
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.core.meta import Object
+from unmoor.model.core.meta import Object, with_meta
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter.node_claim import (
     NEVER,
@@ -25,6 +25,7 @@ from unmoor.model.karpenter.node_claim import (
     NodeClassRef,
     parse_seconds,
 )
+from unmoor.model.karpenter.node_class import find_unsupported_fields
 from unmoor.model.karpenter.node_pool import (
     CONSOLIDATING_POLICIES,
     NODES_LIMIT,
@@ -33,27 +34,22 @@ from unmoor.model.karpenter.node_pool import (
     NodePool,
     NodePoolSpec,
 )
-from unmoor.model.karpenter.node_template import (
-    AMI_FAMILIES,
-    AWSNodeTemplate,
-    AWSNodeTemplateSpec,
-    AWSNodeTemplateStatus,
-    BlockDeviceMapping,
-)
 from unmoor.model.quantity import is_quantity
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
 from unmoor.model.validation import truncate_text
 from unmoor.policy.disruption.pool_limits import get_label_values
 from unmoor.runtime.cache.store import Store
 
+CLASS_SUFFIX = ".ec2nodeclass"
 _EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
 
 
 def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> None:
     """Add the converted objects to the store, and adopt every node that Karpenter manages."""
-    for node_class in inventory.sorted(karpenter_v1.NODE_CLASSES):
-        if store.get(kinds.NODE_TEMPLATES, node_class.name) is None:
-            overwrite(store, _convert_node_class(node_class))
+    for node_class in inventory.sorted(kinds.NODE_CLASSES):
+        for path in find_unsupported_fields(node_class):
+            inventory.report(node_class, f"{path} is not applied: new nodes are planned without it")
+        overwrite(store, with_meta(node_class, name=_class_name(inventory, node_class.name)))
     for pool in inventory.sorted(kinds.NODE_POOLS):
         overwrite(store, convert_node_pool(inventory, pool, types))
     for machine in inventory.sorted(kinds.MACHINES):
@@ -78,6 +74,12 @@ def _provisioner_name(inventory: Inventory, pool: str) -> str:
     During a migration, a Provisioner and a NodePool are often both called "default".
     """
     return f"{pool}.nodepool" if ("", pool) in inventory.objects["Provisioner"] else pool
+
+
+def _class_name(inventory: Inventory, name: str) -> str:
+    """Return the name of an EC2NodeClass in the view, with a suffix if a node template has it."""
+    is_taken = ("", name) in inventory.objects[kinds.NODE_TEMPLATES.kind]
+    return f"{name}{CLASS_SUFFIX}" if is_taken else name
 
 
 def _check_duration(inventory: Inventory, obj: Object, field: str, text: str) -> str:
@@ -105,17 +107,20 @@ def convert_node_pool(
     template, disruption, ref = pool.spec.template, pool.spec.disruption, pool.node_class_ref
     _report_unsupported(inventory, pool)
     after = _check_duration(inventory, pool, "consolidateAfter", disruption.consolidate_after)
-    node_class = None
-    if ref is not None and pool.is_aws:
-        node_class = inventory.objects["EC2NodeClass"].get(("", ref.name))
     requirements, labels = _convert_requirements(inventory, pool, types)
     labels |= template.metadata.labels | _class_labels(ref) | {names.NODE_POOL: pool.name}
     if (name := _provisioner_name(inventory, pool.name)) != pool.name:
         labels[names.PROVISIONER_NAME] = name
+    if (
+        ref is not None
+        and pool.is_aws
+        and (class_name := _class_name(inventory, ref.name)) != ref.name
+    ):
+        ref = NodeClassRef(name=class_name, kind=ref.kind)  # Without a group, it gives no label.
     claim_spec = replace(
         template.spec,
         requirements=requirements,
-        kubelet=template.spec.kubelet or (node_class and node_class.spec.kubelet),
+        node_class_ref=ref,
         expire_after=pool.expire_after,
     )
     spec = NodePoolSpec(
@@ -138,7 +143,7 @@ def _class_labels(ref: NodeClassRef | None) -> dict[str, str]:
         return {}
     if ref.kind == karpenter_v1.AUTO_MODE_CLASSES.kind:
         return {names.AUTO_MODE_CLASS: ref.name, names.COMPUTE_TYPE: names.AUTO_MODE}
-    return {names.EC2_NODE_CLASS: ref.name} if ref.kind == karpenter_v1.NODE_CLASSES.kind else {}
+    return {names.EC2_NODE_CLASS: ref.name} if ref.kind == kinds.NODE_CLASSES.kind else {}
 
 
 def _report_unsupported(inventory: Inventory, pool: NodePool) -> None:
@@ -271,40 +276,3 @@ def _convert_node_claim(inventory: Inventory, claim: NodeClaim, store: Store) ->
     event = claim.status.last_pod_event_time or claim.metadata.creation_timestamp
     status = replace(claim.status, last_pod_event_time=event)
     return with_pool_label(NodeClaim(metadata=claim.metadata, spec=spec, status=status), owner)
-
-
-def _convert_node_class(node_class: karpenter_v1.EC2NodeClass) -> AWSNodeTemplate:
-    spec, status = node_class.spec, node_class.status
-    # Windows2025 differs from Windows2022 only in its build label, which is imported separately.
-    alias, family = spec.alias, spec.family.replace("windows2025", "windows2022")
-    fields = {name: getattr(spec, name) for name in AWSNodeTemplateSpec.__struct_fields__}
-    fields["ami_family"] = next((f for f in AMI_FAMILIES if f.lower() == family), None)
-    for name, terms, resolved in (
-        ("subnet_selector", spec.subnet_selector_terms, status.subnets),
-        ("security_group_selector", spec.security_group_selector_terms, status.security_groups),
-        ("ami_selector", () if alias else spec.ami_selector_terms, status.amis),
-    ):
-        fields[name] = _convert_selector(terms, (item.id for item in resolved or ()))
-    fields["block_device_mappings"] = tuple(
-        BlockDeviceMapping(m.device_name, m.ebs) for m in spec.block_device_mappings
-    )
-    return AWSNodeTemplate(
-        metadata=replace(node_class.metadata, finalizers=()),
-        spec=AWSNodeTemplateSpec(**fields),
-        status=AWSNodeTemplateStatus(status.subnets, status.security_groups, status.amis),
-    )
-
-
-def _convert_selector(
-    terms: Sequence[karpenter_v1.SelectorTerm], resolved: Iterable[str]
-) -> dict[str, str]:
-    """Convert selector terms to a v1alpha1 selector.
-
-    That selector has no OR, so several terms become the list of IDs that they resolved to.
-    """
-    if not terms:
-        return {}
-    ids = sorted({*resolved, *(term.id for term in terms)} - {""})
-    if ids and (len(terms) > 1 or not terms[0].tags):
-        return {"aws-ids": ",".join(ids)}
-    return terms[0].tags or {"Name": terms[0].name or "*"}

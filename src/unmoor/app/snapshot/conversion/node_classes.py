@@ -1,7 +1,6 @@
 """Derives the properties of each pool's new nodes from a plan's input.
 
-The sources are the EC2NodeClass and EKS Auto Mode NodeClass fields that an AWSNodeTemplate lacks,
-the status of the class, and the pool's own nodes.
+The sources are the status of its node class, the NodeClass of EKS Auto Mode, and its own nodes.
 """
 
 from __future__ import annotations
@@ -12,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.snapshot import instance_types
+from unmoor.app.snapshot.conversion.karpenter_v1 import CLASS_SUFFIX
 from unmoor.app.snapshot.types import Inventory
 from unmoor.engine import node_classes
 from unmoor.engine.snapshot.state_node import effective_capacity
@@ -21,23 +21,24 @@ from unmoor.model.cloudprovider.ec2_capacity import GIB
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import find_condition, with_annotations
 from unmoor.model.core.node import Node
-from unmoor.model.karpenter import node_class
+from unmoor.model.karpenter import launch_config
 from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.discovery import Selection
+from unmoor.model.karpenter.launch_config import WINDOWS_BUILDS, ImportedNodeClass, LaunchConfig
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, READY
-from unmoor.model.karpenter.node_class import WINDOWS_BUILDS, ImportedNodeClass, NodeClass
+from unmoor.model.karpenter.node_class import NodeClass, check_kubelet
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.karpenter.node_template import AWSNodeTemplateStatus, Subnet
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.state.snapshot import View
-from unmoor.model.validation import truncate_text
+from unmoor.model.validation import ErrorList, truncate_text
 
 AUTO_MODE_DISK_BYTES = 80 * GIB
 
 
 def list_subnets(inventory: Inventory) -> Iterator[Subnet]:
     """Yield the subnets in the status of every node class."""
-    for kind in (kinds.NODE_TEMPLATES.kind, karpenter_v1.NODE_CLASSES.kind):
+    for kind in (kinds.NODE_TEMPLATES.kind, kinds.NODE_CLASSES.kind):
         for template in inventory.objects[kind].values():
             yield from template.status.subnets or ()
 
@@ -50,7 +51,7 @@ def annotate(
     nodes = [node for m in machines for node in view.nodes_by_provider_id(m.provider_id)]
     imported = _from_class(inventory, view, provisioner, nodes)
     template = node_classes.find_template(view, provisioner)
-    converted = node_class.from_provisioner(_with_imported(provisioner, imported), template)
+    converted = launch_config.from_provisioner(_with_imported(provisioner, imported), template)
     if not any(subnet.zone for subnet in (imported.selection or Selection()).subnets):
         imported = _restrict_to_node_zones(inventory, view, imported)
     by_name = {instance_type.name: instance_type for instance_type in types}
@@ -122,13 +123,16 @@ def _from_class(
 
 
 def _from_ec2(inventory: Inventory, name: str) -> ImportedNodeClass:
-    kind = karpenter_v1.NODE_CLASSES.kind
-    ec2_class: karpenter_v1.EC2NodeClass | None = inventory.objects[kind].get(("", name))
+    kind, name = kinds.NODE_CLASSES.kind, name.removesuffix(CLASS_SUFFIX)
+    ec2_class: NodeClass | None = inventory.objects[kind].get(("", name))
     if ec2_class is None:
         return ImportedNodeClass(is_trusted=True, problem=_missing_problem(inventory, kind, name))
     spec, status = ec2_class.spec, ec2_class.status
+    kubelet_errors = ErrorList(ec2_class.subject)
+    check_kubelet(kubelet_errors, spec)
     problems = [
         _readiness_problem(ec2_class),
+        *(error.cause for error in kubelet_errors.errors),
         *(
             f"status.{field} is empty"
             for field, listed in (
@@ -145,14 +149,10 @@ def _from_ec2(inventory: Inventory, name: str) -> ImportedNodeClass:
         ),
     ]
     problem = next(filter(None, problems), "")
-    roots = (m.device_name for m in spec.block_device_mappings if m.root_volume)
     return ImportedNodeClass(
         is_trusted=True,
         problem=problem and f"ec2nodeclass/{name}: {problem}",
         selection=_selection_from_status(status),
-        instance_store_policy=spec.instance_store_policy,
-        root_device=next(roots, "") or "",
-        windows_build=WINDOWS_BUILDS.get(spec.family.capitalize(), ""),
     )
 
 
@@ -183,7 +183,7 @@ def _missing_problem(inventory: Inventory, kind: str, name: str) -> str:
     return f"{kind.lower()}/{name} does not exist" if is_missing else ""
 
 
-def _readiness_problem(obj: karpenter_v1.EC2NodeClass | karpenter_v1.AutoModeClass) -> str:
+def _readiness_problem(obj: NodeClass | karpenter_v1.AutoModeClass) -> str:
     if obj.is_deleting:
         return "it is being deleted"
     ready = find_condition(obj.status.conditions, READY)
@@ -219,7 +219,7 @@ def _restrict_to_node_zones(
     return replace(imported, selection=replace(imported.selection or Selection(), subnets=subnets))
 
 
-def _has_snapshot(converted: NodeClass) -> bool:
+def _has_snapshot(converted: LaunchConfig) -> bool:
     volumes = (mapping.ebs for mapping in converted.block_device_mappings)
     return any(ebs is not None and ebs.volume_size is None for ebs in volumes)
 
@@ -238,7 +238,7 @@ def _smallest_disk(nodes: Sequence[Node], types: Mapping[str, InstanceType]) -> 
 
 
 def _measure_allocatable(
-    view: View, converted: NodeClass, nodes: Sequence[Node], types: Mapping[str, InstanceType]
+    view: View, converted: LaunchConfig, nodes: Sequence[Node], types: Mapping[str, InstanceType]
 ) -> dict[str, dict[str, int]]:
     """Return the allocatable resources that the pool's nodes report, by instance type.
 
@@ -261,11 +261,13 @@ def _measure_allocatable(
     return measured
 
 
-def _configured_resources(converted: NodeClass) -> set[str]:
+def _configured_resources(converted: LaunchConfig) -> set[str]:
     kubelet = converted.kubelet
     configured = {*kubelet.kube_reserved, *kubelet.system_reserved} & {CPU, MEMORY}
     if kubelet.max_pods is not None or kubelet.pods_per_core:
         configured.add(PODS)
+    for path in converted.kubelet_expressions:
+        configured.add(path.partition(".")[2] or PODS)
     if "memory.available" in kubelet.eviction_hard | kubelet.eviction_soft:
         configured.add(MEMORY)
     if node_model.configured_disk_bytes(converted) or converted.instance_store_policy:

@@ -12,7 +12,7 @@ from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.user_data import al2, al2023, bottlerocket, windows
 from unmoor.cloud.aws.user_data.config import JoinConfig, UserDataError, build_config
 from unmoor.model.core.taint import Taint
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.model.karpenter.node_template import CUSTOM_AMI_FAMILY
 from unmoor.model.karpenter.user_data import MAX_BYTES, SIZE_REMEDY
 from unmoor.runtime.ports import CloudError
@@ -29,7 +29,7 @@ _RENDERERS: Mapping[str, Callable[[JoinConfig, str], str]] = {
 
 
 def render(
-    node_class: NodeClass,
+    node_class: LaunchConfig,
     cluster: ClusterInfo,
     *,
     labels: Mapping[str, str],

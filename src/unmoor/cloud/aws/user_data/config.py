@@ -9,9 +9,9 @@ import msgspec
 
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.model.core.taint import Taint, merge
-from unmoor.model.karpenter.ec2_node_class import RAID0
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.launch_config import LaunchConfig
+from unmoor.model.karpenter.node_class import RAID0
 
 _RESERVED_DOMAINS = (".kubernetes.io", ".k8s.io")
 _DNS_ADDRESS_OFFSET = 10
@@ -52,7 +52,7 @@ class JoinConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def build_config(
-    node_class: NodeClass,
+    node_class: LaunchConfig,
     cluster: ClusterInfo,
     labels: Mapping[str, str],
     taints: Sequence[Taint],
