@@ -13,7 +13,7 @@ import msgspec
 
 from unmoor.app.snapshot.types import INPUT_KINDS
 from unmoor.cloud.catalog import instance_types
-from unmoor.model import karpenter_v1, kinds, names, resources
+from unmoor.model import kinds, names, resources
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON
 from unmoor.model.kinds import Resource

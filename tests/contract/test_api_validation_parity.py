@@ -11,7 +11,7 @@ from tests.support.contract.api_backends import ApiEnv
 from tests.support.contract.validation_cases import Case
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import definitions
-from unmoor.model.karpenter import node_pool, node_template
+from unmoor.model.karpenter import node_class, node_pool
 from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, Resource, to_core
 from unmoor.model.validation import FieldError
 from unmoor.runtime.ports import ApiError
@@ -51,7 +51,7 @@ VALIDATED_KINDS = [
         validation_cases.TEMPLATE,
         validation_cases.VALID_TEMPLATES,
         validation_cases.INVALID_TEMPLATES,
-        node_template.validate,
+        node_class.validate,
         definitions.node_template_crd(),
     ),
 ]
