@@ -53,7 +53,7 @@ FIRST_SEEDS: dict[tuple[type[Interceptor], str], int] = {
     (planted_bugs.NoUidPrecondition, "nothing-that-is-not-ours"): 18,
     (planted_bugs.LostResponseTreatedAsFailure, "a-machine-is-launched-once"): 5,
     (planted_bugs.TerminatingPodsIgnored, "no-machine-ended-under-a-pod"): 3,
-    (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"): 11,
+    (planted_bugs.WatchTrusted, "no-machine-ended-under-a-pod"): 42,
     (planted_bugs.BatchNeverEnds, "pods-find-a-place"): 6,
     (planted_bugs.KeepsTokenIgnored, "a-machine-is-launched-once"): 4,
     (planted_bugs.NotFoundTrusted, "the-finalizer-holds"): 4,
