@@ -230,6 +230,12 @@ def test_controller_executes_planned_command_in_simulation() -> None:
                 }
             await process.stop()
             assert not env.server.has(kinds.NODES.ref("a"))
+            (claim,) = (await env.api.list(kinds.NODE_CLAIMS)).items
+            assert claim.is_initialized
+            assert [owner.kind for owner in claim.metadata.owner_references] == ["NodePool"]
+            assert names.NODE_POOL_HASH in claim.metadata.annotations
+            assert names.PROVISIONER_HASH not in claim.metadata.annotations
+            assert names.PROVISIONER_NAME not in claim.metadata.labels
             return [labels for name, labels in seen.items() if name != "a"]
 
     (labels,) = virtual_time.run(scenario())
