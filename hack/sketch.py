@@ -193,7 +193,9 @@ def _provisioner(name: str, pool: Pool, template: JSON) -> tuple[JSON, dict[str,
     body = make_object(kinds.PROVISIONERS, name, spec | pool.spec)
     store = Store(settings.DEFAULTS, OperatorIdentity(CLUSTER, "aws"))
     store.put(kinds.NODE_TEMPLATES, msgspec.convert(template, kinds.NODE_TEMPLATES.type))
-    drift_hashes = build_hash_annotations(store, msgspec.convert(body, kinds.PROVISIONERS.type))
+    drift_hashes = build_hash_annotations(
+        store, kinds.to_core(msgspec.convert(body, kinds.PROVISIONERS.type))
+    )
     hashed = {names.PROVISIONER_HASH: drift_hashes[names.PROVISIONER_HASH]}
     body["metadata"]["annotations"] = pool.annotations | hashed
     return body, drift_hashes | {names.MANAGED_BY: CLUSTER, names.LAUNCH_ATTEMPT: "1"}
