@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.builders import at, disruption, pdb, replace_fields
 from tests.support.policy.priced_cluster import (
@@ -21,6 +22,8 @@ from tests.support.policy.rolling_replacement import EACH_METHOD, PROPOSE, due_n
 from unmoor.model import names
 from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptionPhase, MovedOwner, ReplacementSpec, Stall, StallReason
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.kinds import to_core
 from unmoor.policy.disruption import concurrency
 from unmoor.policy.methods import drift, registry
 from unmoor.policy.verdict import Method, Reason
@@ -54,6 +57,16 @@ def running(name: str = "first", phase: DisruptionPhase = LAUNCHING, **fields: A
 def test_start_blockers(commands: list[Any], settings: Settings, blockers: list[str]) -> None:
     view = make_context(*commands, settings=settings).view
     assert list(concurrency.find_start_blockers(view)) == blockers
+
+
+def test_by_default_only_node_pools_start_beside_a_running_command() -> None:
+    pool = replace(to_core(consolidating_pool("v1")), origin=Origin.NODE_POOL)
+    due = (due_node("c", Method.DRIFT), due_node("d", Method.DRIFT, provisioner="v1"))
+    ctx = make_context(consolidating_pool(), pool, *due, running())
+
+    assert concurrency.find_start_blockers(ctx.view) == {}
+    assert disrupted_nodes(proposal := drift.propose(ctx)) == ["d"]
+    assert "one command at a time" in get_verdict(proposal, "c").message
 
 
 def test_capacity_for_a_pod_of_a_running_command_is_not_used_again() -> None:
