@@ -1,0 +1,54 @@
+"""The controller takes an EC2NodeClass from creation to deletion, on the simulated cloud."""
+
+from tests.support.model import v1_manifests
+from tests.support.scenarios import objects
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds, names
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.runtime.ports import DeleteOptions
+from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.environment import ControllerProcess, Environment
+
+CLASS, CLAIM = kinds.NODE_CLASSES.ref("default"), kinds.NODE_CLAIMS.ref("claim")
+
+
+@in_virtual_time
+async def test_a_class_becomes_ready_sizes_a_node_and_outlives_its_claim():
+    features = ServerFeatures(karpenter_api="v1", evaluates_cel=True)
+    env = Environment(
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+    )
+    node_class = v1_manifests.ec2_node_class(
+        amiSelectorTerms=[{"alias": "al2023@v7"}], kubelet={"maxPods": "vcpus * 8"}
+    )
+    only_type = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
+    claim = v1_manifests.node_claim("claim", requirements=[only_type])
+    claim["metadata"] |= {
+        "labels": {names.NODE_POOL: "default"},
+        "annotations": {names.MANAGED_BY: "demo"},
+    }
+    pool = v1_manifests.node_pool(disruption={"consolidateAfter": "Never"})
+    async with env:
+        process = ControllerProcess(env, OperatorOptions(cluster="demo"))
+        await env.api.create(*objects.namespace("karpenter"))
+        await process.start()
+        await env.api.create(CLASS, node_class)
+        await env.api.create(kinds.NODE_POOLS.ref("default"), pool)
+        await env.api.create(CLAIM, claim)
+        await env.clock.sleep(30)
+
+        status = env.server.get(CLASS)["status"]
+        assert {condition["status"] for condition in status["conditions"]} == {"True"}
+        assert (status["amis"][0]["id"], status["instanceProfile"]) == ("ami-al2023-v7", "node")
+        assert env.server.get(CLAIM)["status"]["allocatable"]["pods"] == "16"
+
+        await env.api.delete(CLASS, DeleteOptions())
+        await env.clock.sleep(30)
+        assert env.server.has(CLASS)
+        await env.api.delete(CLAIM, DeleteOptions())
+        await env.clock.sleep(120)
+        assert not env.server.has(CLAIM)
+        assert not env.server.has(CLASS)
+        await process.stop()
