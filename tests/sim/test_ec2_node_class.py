@@ -3,19 +3,23 @@
 from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS
-from tests.support.sim.cluster import TYPES_BY_NAME, in_virtual_time
+from tests.support.sim.cluster import TYPES_BY_NAME
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.virtual_time import run
 
 CLASS, CLAIM = kinds.NODE_CLASSES.ref("default"), kinds.NODE_CLAIMS.ref("claim")
 
 
-@in_virtual_time
-async def test_a_class_becomes_ready_sizes_a_node_and_outlives_its_claim():
+def test_a_class_becomes_ready_sizes_a_node_and_outlives_its_claim():
+    run(scenario())
+
+
+async def scenario():
     features = ServerFeatures(karpenter_api="v1", evaluates_cel=True)
     env = Environment(
         0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
