@@ -132,6 +132,14 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     show_default=True,
     help="Port for /healthz and /readyz. 0 picks a free port and prints it.",
 )
+@click.option(
+    "--ui-port",
+    type=PORT,
+    help=(
+        "Serve a read-only page with the plan and the commands on this port of 127.0.0.1, for "
+        "`kubectl port-forward`. 0 picks a free port and prints it. Off by default."
+    ),
+)
 @log_options
 @click.option(
     "--no-leader-election",
@@ -176,9 +184,11 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
 
 def print_ports(output: str, bound: BoundPorts) -> None:
     if output == "json":
-        print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port})
+        ui = {} if bound.ui_port is None else {"ui_port": bound.ui_port}
+        print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port, **ui})
     else:
-        click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}")
+        page = "" if bound.ui_port is None else f", page on http://127.0.0.1:{bound.ui_port}/"
+        click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}{page}")
 
 
 def _load_provider(cloud: str) -> CloudFactory | None:

@@ -28,6 +28,7 @@ class BoundPorts(msgspec.Struct, frozen=True):
 
     metrics_port: int
     health_port: int
+    ui_port: int | None = None
 
 
 class ListenError(Exception):
@@ -44,22 +45,23 @@ async def serve_probes(
     async with AsyncExitStack() as stack:
         if metrics_port == health_port != 0:
             shared_port = await stack.enter_async_context(
-                _listen([*metrics, *health], address, metrics_port, "--metrics-port")
+                listen([*metrics, *health], address, metrics_port, "--metrics-port")
             )
             yield BoundPorts(shared_port, shared_port)
             return
         yield BoundPorts(
             await stack.enter_async_context(
-                _listen(metrics, address, metrics_port, "--metrics-port")
+                listen(metrics, address, metrics_port, "--metrics-port")
             ),
-            await stack.enter_async_context(_listen(health, address, health_port, "--health-port")),
+            await stack.enter_async_context(listen(health, address, health_port, "--health-port")),
         )
 
 
 @asynccontextmanager
-async def _listen(
+async def listen(
     routes: list[web.RouteDef], address: str, port: int, option: str
 ) -> AsyncIterator[int]:
+    """Serve the routes and yield the bound port. ``option`` is named in a ListenError."""
     application = web.Application()
     application.add_routes(routes)
     runner = web.AppRunner(application, access_log=None, shutdown_timeout=0.2)

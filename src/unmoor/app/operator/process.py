@@ -19,6 +19,7 @@ from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
+from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.host.systemd import SystemdNotifier
 from unmoor.model import kinds
@@ -70,6 +71,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     address: str = "0.0.0.0"  # noqa: S104  # probes and scrapes come from outside the pod
     metrics_port: int = 8000
     health_port: int = 8081
+    ui_port: int | None = None
     price_book: PriceBook | None = None
     price_warning: str = ""
 
@@ -149,9 +151,20 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             metrics_port=options.metrics_port,
             health_port=options.health_port,
         ) as bound:
-            on_bound(bound)
+            on_bound(await _start_ui(stack, options, controller, bound))
             reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
             await _run_controller(controller, recorder, notifier, reconcilers)
+
+
+async def _start_ui(
+    stack: AsyncExitStack, options: RunOptions, controller: Operator, bound: BoundPorts
+) -> BoundPorts:
+    """Serve the page if ``--ui-port`` is set, and return the ports including its own."""
+    if options.ui_port is None:
+        return bound
+    prices = options.price_book.full_name if options.price_book else options.cloud
+    port = await stack.enter_async_context(serve_ui(controller, options.ui_port, prices))
+    return msgspec.structs.replace(bound, ui_port=port)
 
 
 async def _run_controller(

@@ -1,0 +1,66 @@
+// Polls the controller's status. Its strings are inserted only as text nodes, never as markup.
+"use strict";
+
+const POLL_MS = 2000;
+const byId = (id) => document.getElementById(id);
+const usd = (amount) => (amount === null ? "-" : amount.toFixed(3));
+const COLUMNS = {
+  Started: (command) => command.startedAt ?? "-",
+  Command: (command) => command.name,
+  Phase: (command) => command.phase,
+  Nodes: (command) => command.nodes.join(", "),
+  "Predicted USD/h": (command) => usd(command.predictedSavingPerHour),
+  "Actual USD/h": (command) => usd(command.realSavingPerHour),
+  Message: (command) => (command.stalled ? `stalled: ${command.stalled.message}` : command.message),
+};
+const drawn = {};
+
+function element(tag, ...children) {
+  const created = document.createElement(tag);
+  created.append(...children);
+  return created;
+}
+
+// Redrawing unchanged content would lose the reader's selection and position.
+function hasChanged(id, value) {
+  const before = drawn[id];
+  drawn[id] = JSON.stringify(value);
+  return drawn[id] !== before;
+}
+
+function drawCommands(id, label, commands) {
+  byId(id).firstElementChild.textContent = label;
+  if (!hasChanged(id, commands)) return;
+  const row = (tag, cells) => element("tr", ...cells.map((cell) => element(tag, cell)));
+  const rows = commands.map((command) => row("td", Object.values(COLUMNS).map((cell) => cell(command))));
+  byId(id).lastElementChild.replaceChildren(rows.length ? element("table", row("th", Object.keys(COLUMNS)), ...rows) : "");
+}
+
+function showError(text) {
+  byId("error").textContent = text;
+  byId("error").hidden = !text;
+}
+
+function draw(status) {
+  const seconds = status.ageSeconds;
+  const age = seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`;
+  const plan = status.plannedAt ? `The plan is ${age} old.` : "There is no plan yet.";
+  const next = status.progress ? `Planning: ${status.progress}.` : "Reload for a new one, at most once a minute.";
+  byId("status").textContent = `Read-only, from the ${status.role}. ${plan} ${next}`;
+  showError(status.error && `Planning failed: ${status.error}`);
+  drawCommands("running", `Running commands: ${status.running.length}`, status.running);
+  const older = status.omitted ? ` (${status.omitted} more in unmoor history)` : "";
+  drawCommands("past", `Past and observed commands: ${status.past.length}${older}`, status.past);
+  if (status.plannedAt && hasChanged("plan", status.plannedAt)) Object.assign(byId("plan"), { src: "plan", hidden: false });
+}
+
+async function poll() {
+  try {
+    draw(await (await fetch("status")).json());
+  } catch (error) {
+    showError(`This page is out of date (${error.message}). Check that kubectl port-forward still runs.`);
+  }
+  setTimeout(poll, POLL_MS);
+}
+
+poll();

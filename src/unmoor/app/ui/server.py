@@ -1,0 +1,91 @@
+"""Serves the live page on loopback: the plan in a frame, below its age and the latest commands.
+
+There is no authentication; whoever may use ``kubectl port-forward`` on the pod can read it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from heapq import nlargest
+from importlib.resources import files
+
+import msgspec
+from aiohttp import web
+
+from unmoor.analysis.history import build_entry
+from unmoor.app.operator.probes import listen
+from unmoor.app.ui.plan_cache import PlanCache
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.runtime.operator import Operator
+
+ADDRESS = "127.0.0.1"
+LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.IGNORECASE)
+"""Any other Host is refused, since a web site could point its own name at the forwarded port."""
+MAX_COMMANDS = 100
+FILES = {
+    "/": ("unmoor.app.ui", "live.html", "text/html"),
+    "/live.js": ("unmoor.app.ui", "live.js", "text/javascript"),
+    "/live.css": ("unmoor.app.ui", "live.css", "text/css"),
+    "/page.css": ("unmoor.app.render", "page.css", "text/css"),
+}
+HEADERS = {
+    "Cache-Control": "no-store",
+    "X-Content-Type-Options": "nosniff",
+    "X-Frame-Options": "SAMEORIGIN",
+}
+
+
+@asynccontextmanager
+async def serve_ui(controller: Operator, port: int, prices: str) -> AsyncIterator[int]:
+    """Serve until the block exits, and yield the bound port. Raises ListenError."""
+    plans = PlanCache(controller, prices)
+    static = {
+        path: (files(package).joinpath(name).read_bytes(), content_type)
+        for path, (package, name, content_type) in FILES.items()
+    }
+
+    async def handle(request: web.Request) -> web.Response:
+        if not LOCAL_HOST.fullmatch(request.headers.get("Host", "")):
+            raise web.HTTPForbidden(text="open this page as localhost or 127.0.0.1\n")
+        if request.path == "/":
+            plans.request()
+        if request.path == "/status":
+            body, content_type = _encode_status(controller, plans), "application/json"
+        elif request.path == "/plan":
+            if not plans.page:
+                raise web.HTTPServiceUnavailable(text="there is no plan yet: open / to start one\n")
+            body, content_type = plans.page, "text/html"
+        else:
+            body, content_type = static[request.path]
+        return web.Response(body=body, content_type=content_type, headers=HEADERS)
+
+    routes = [web.get(path, handle, allow_head=False) for path in (*FILES, "/status", "/plan")]
+    async with listen(routes, ADDRESS, port, "--ui-port") as bound:
+        task = asyncio.create_task(plans.run())
+        try:
+            yield bound
+        finally:
+            task.cancel()
+            await asyncio.wait({task})
+
+
+def _encode_status(controller: Operator, plans: PlanCache) -> bytes:
+    view, leader, planned_at = controller.store, controller.leader, plans.planned_at
+    role = "leader" if leader is None or leader.may_act() else "standby"
+    stored = view.all(DISRUPTIONS).values()
+    latest = nlargest(MAX_COMMANDS, stored, key=lambda c: (c.is_running, c.sort_key))
+    return msgspec.json.encode(
+        {
+            "role": f"{role}, observe mode" if view.identity.is_observing else role,
+            "plannedAt": planned_at and planned_at.wall,
+            "ageSeconds": planned_at and round(controller.ports.clock.now().mono - planned_at.mono),
+            "progress": plans.progress,
+            "error": plans.error,
+            "running": [build_entry(c) for c in latest if c.is_running],
+            "past": [build_entry(c) for c in latest if not c.is_running],
+            "omitted": len(stored) - len(latest),
+        }
+    )

@@ -1,0 +1,88 @@
+"""The child process that computes a plan, so that planning never holds the controller's GIL.
+
+It reads a pickled view from stdin, and writes progress lines to stderr and the page to stdout.
+"""
+
+from __future__ import annotations
+
+import pickle
+import sys
+from collections.abc import Iterator
+from itertools import islice
+from typing import IO, Any
+
+from msgspec.structs import replace
+
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.kinds import KINDS, PODS, for_api
+from unmoor.model.moment import Moment
+from unmoor.model.state.observations import Observation, QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.ports import Undecodable
+
+BATCH_SIZE = 50
+"""The controller pickles this many objects at a time, and runs its other tasks in between."""
+
+Observed = tuple[QueryKind, str, Observation[Any]]
+
+
+def encode_input(view: View, moment: Moment, prices: str, extra: list[Observed]) -> Iterator[bytes]:
+    """Yield the worker's input in small pieces. ``extra`` replaces observations of the view."""
+    yield pickle.dumps((view.settings, view.identity, moment, prices))
+    entries = _list_entries(view, extra)
+    while batch := list(islice(entries, BATCH_SIZE)):
+        yield pickle.dumps(batch)
+    yield pickle.dumps([])
+
+
+def _list_entries(view: View, extra: list[Observed]) -> Iterator[tuple[Any, ...]]:
+    pod_nodes = {
+        key: node
+        for node in view.nodes_with_unreadable_pods()
+        for key, _ in view.unreadable_pods_on(node)
+    }
+    for kind, resource in for_api(KarpenterApi.V1).items():  # the kinds as a view holds them
+        yield from ((kind, obj) for obj in view.all(resource).values())
+        for key, problem in view.decode_errors(resource).items():
+            node = pod_nodes.get(key, "") if resource is PODS else ""
+            yield kind, Undecodable(resource.ref(key[1], key[0]), "", problem, node=node)
+    for query in QueryKind:
+        yield from ((query, *entry) for entry in view.observations(query))
+    yield from extra
+
+
+def decode_input(stream: IO[bytes]) -> tuple[View, Moment, str]:
+    """Return the view, the moment and the name of the prices that ``encode_input`` was given."""
+    settings, identity, moment, prices = pickle.load(stream)  # noqa: S301 - from the parent
+    store = Store(settings, identity)
+    while batch := pickle.load(stream):  # noqa: S301 - from the parent
+        for kind, *values in batch:
+            if isinstance(kind, QueryKind):
+                store.record(kind, *values)
+            elif isinstance(values[0], Undecodable):
+                store.mark_undecodable(KINDS[kind], values[0])
+            else:
+                store.put(KINDS[kind], values[0])
+    return store, moment, prices
+
+
+def main() -> None:
+    """Plan the view on stdin."""
+    # The controller imports this module too, and does not need the planner.
+    from unmoor.analysis.plan.build import build_plan  # noqa: PLC0415
+    from unmoor.app.render.page import render_page  # noqa: PLC0415
+    from unmoor.app.snapshot.loader import with_rare_gc  # noqa: PLC0415
+
+    def report(text: str) -> None:
+        sys.stderr.write(f"{text}\n")
+
+    with with_rare_gc():
+        view, moment, prices = decode_input(sys.stdin.buffer)
+        plan = build_plan(view, moment, progress=report)
+    source = f"cluster {view.identity.cluster}" if view.identity.cluster else "the live cluster"
+    sys.stdout.write(render_page(replace(plan, source=source, prices=prices)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,104 @@
+"""``unmoor run --ui-port``."""
+
+import asyncio
+import io
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import aiohttp
+import pytest
+from msgspec.structs import replace
+
+from tests.support.app import loopback_cluster
+from tests.support.app.loopback_cluster import LoopbackCluster
+from tests.support.app.run import TIMEOUT_S, ControllerProcess, run_controller
+from unmoor.analysis.plan.build import build_plan
+from unmoor.analysis.plan.planner import PlanScope
+from unmoor.app.bundled import find_example
+from unmoor.app.cli.source_options import SAMPLE_DUMP
+from unmoor.app.snapshot.loader import from_files
+from unmoor.app.ui import worker
+from unmoor.model import names
+from unmoor.model.core.meta import Ref
+from unmoor.model.kinds import PODS
+from unmoor.runtime.ports import Undecodable
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback_cluster.serve_cluster(tmp_path) as served:
+        await served.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+        yield served
+
+
+async def get_status(unmoor: ControllerProcess) -> dict:
+    return json.loads((await unmoor.get("ui_port", "/status"))[1])
+
+
+def test_worker_plans_the_view_that_it_was_sent() -> None:
+    snapshot = from_files([find_example(SAMPLE_DUMP)])
+    store, scope = snapshot.store, PlanScope(steps=2)
+    node = next(iter(store.pods_by_node()))
+    store.mark_undecodable(PODS, Undecodable(PODS.ref("odd", "shop"), "", "bad field", node=node))
+    sent = b"".join(worker.encode_input(store.freeze(), snapshot.moment, "catalog", []))
+
+    view, moment, _ = worker.decode_input(io.BytesIO(sent))
+
+    assert view.unreadable_pods_on(node) == ((("shop", "odd"), "bad field"),)
+    plan = build_plan(view, moment, scope)
+    assert plan.commands
+    assert replace(plan, bound=None) == replace(build_plan(store, moment, scope), bound=None)
+
+
+@pytest.mark.parametrize(
+    ("flags", "role"), [((), "standby"), (("--observe",), "leader, observe mode")]
+)
+async def test_page_shows_why_a_node_is_blocked(
+    cluster: LoopbackCluster, flags: tuple[str, ...], role: str
+) -> None:
+    await cluster.create_machine("m", cluster_name="shop")
+    pause = {"metadata": {"annotations": {names.PAUSED: "<b>audit</b>"}}}
+    consolidate = {"spec": {"consolidation": {"enabled": True}}}
+    cluster.server.patch(Ref("Provisioner", "default"), pause | consolidate)
+    async with run_controller(cluster, "--identity=one") as leader:
+        assert "ui_port" not in leader.ports
+        nodes = cluster.server.store.tables["Node"].objects
+        await cluster.wait_until(
+            "the node is initialized",
+            lambda: any(names.INITIALIZED in n["metadata"]["labels"] for n in nodes.values()),
+        )
+        async with run_controller(cluster, "--identity=two", "--ui-port=0", *flags) as unmoor:
+            assert (await unmoor.get("ui_port", "/plan"))[0] == 503
+            assert not (await get_status(unmoor))["progress"]  # only a visit starts a plan
+            assert (await unmoor.get("ui_port", "/"))[0] == 200
+            async with asyncio.timeout(TIMEOUT_S):
+                while (status := await get_status(unmoor))["progress"]:  # noqa: ASYNC110
+                    await asyncio.sleep(0.1)
+            _, page = await unmoor.get("ui_port", "/plan")
+            await unmoor.get("ui_port", "/")
+
+            assert (status["role"], status["error"]) == (role, "")
+            assert not (await get_status(unmoor))["progress"]  # the plan is cached
+    data = json.loads(page.split('type="application/json">')[1].split("</script>")[0])
+    assert data["nodes"][0]["price"] > 0
+    assert "<b>audit</b>" in data["nodes"][0]["keepReason"]
+    assert "<b>audit" not in page
+
+
+async def test_refuses_other_hosts_and_methods_and_stops_while_planning(
+    cluster: LoopbackCluster,
+) -> None:
+    async with run_controller(cluster, "--ui-port=0") as unmoor, aiohttp.ClientSession() as session:
+        for method, host, expected in (
+            ("GET", "localhost.example.com", 403),
+            ("POST", "localhost", 405),
+            ("GET", "localhost:9000", 200),
+        ):
+            url = f"http://127.0.0.1:{unmoor.ports['ui_port']}/"
+            async with session.request(method, url, headers={"Host": host}) as response:
+                assert response.status == expected
+
+        assert (await unmoor.stop())[0] == 0
