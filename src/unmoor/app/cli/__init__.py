@@ -38,6 +38,7 @@ COMMANDS = {
     "swarm": "Test unmoor in simulated clusters with random faults.",
     "crds": "Print the CustomResourceDefinitions that unmoor needs.",
     "infra": "Print the cloud resources that the controller needs.",
+    "uninstall": "Clean up after the controller, leaving every node running.",
     "completion": "Print the completion script for bash, zsh or fish.",
     "version": "Print the version.",
 }

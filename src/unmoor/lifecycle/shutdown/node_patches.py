@@ -63,7 +63,7 @@ def withdraw(node: Node, managers: Sequence[JSON] = ()) -> Patch | None:
     if node.has_shutdown_claim or taint.has(node.spec.taints, TAINT):
         remaining = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
         body: JSON = {"spec": {"taints": remaining or None}}
-        if node.has_shutdown_claim and _is_cordoned_by_another(managers):
+        if node.has_shutdown_claim and is_cordoned_by_another(managers):
             body["metadata"] = {"annotations": {names.CORDONED: None}}
         elif node.has_shutdown_claim:
             new_claim = node.disruption or ("termination" if node.is_deleting else None)
@@ -101,7 +101,7 @@ def has_stale_cordon_annotation(node: Node) -> bool:
     return node.has_shutdown_claim and not node.is_cordoned
 
 
-def _is_cordoned_by_another(managers: Sequence[JSON]) -> bool:
+def is_cordoned_by_another(managers: Sequence[JSON]) -> bool:
     """Check for a field manager that set the cordon without our owner annotation, as we set both at
     once.
     """

@@ -1,0 +1,1 @@
+"""``unmoor uninstall``: removes what a stopped controller would leave stranded."""

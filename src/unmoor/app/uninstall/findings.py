@@ -1,0 +1,210 @@
+"""Decides, object by object, what an uninstall removes and what it leaves to the user.
+
+No decision deletes anything, or lets a deletion that has begun go on. Objects are plain JSON, so
+that a field which unmoor cannot decode does not strand its object.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from unmoor.lifecycle.effects import uncordon
+from unmoor.lifecycle.shutdown.node_patches import is_cordoned_by_another
+from unmoor.model import handover, names
+from unmoor.model.core.meta import JSON, without_nulls
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.kinds import MACHINES, NODE_CLAIMS
+from unmoor.model.moment import rfc3339
+
+T = TypeVar("T")
+
+OWN_TAINTS = (names.SOFT_TAINT, "unmoor.dev/disrupted")
+FINISH_DELETION = (
+    "is being deleted, so it is not changed: run the controller until it is gone, or drain the "
+    "node, terminate its instance and remove the finalizer yourself"
+)
+
+
+class Finding(NamedTuple):
+    """What the merge ``patch`` changes on one object, and what stays for the user to handle."""
+
+    patch: JSON | None = None
+    changes: tuple[str, ...] = ()
+    stays: tuple[str, ...] = ()
+
+
+class Leftovers:
+    """The objects of a cluster that an uninstall looks at.
+
+    The termination finalizer is Karpenter's too. It counts as unmoor's only on objects annotated
+    ``unmoor.dev/managed-by``, and is never removed with ``keeps_finalizers``.
+    """
+
+    def __init__(self, objects: dict[str, list[JSON]], *, keeps_finalizers: bool) -> None:
+        """``objects`` are lists by kind. An object that is read again is updated in place."""
+        self.objects = objects
+        self.used_nodes: set[str] = set()
+        """The nodes of replacements that run pods other than DaemonSet and static pods."""
+        self._keeps_finalizers = keeps_finalizers
+        self.claims = [*objects[MACHINES.kind], *objects[NODE_CLAIMS.kind]]
+        self._claims_by_id = _index(self.claims, "status")
+        self._nodes_by_id = _index(objects["Node"], "spec")
+        self._commands = {body["metadata"]["name"]: body for body in objects["Disruption"]}
+        self._nodes = {body["metadata"]["name"]: body for body in objects["Node"]}
+
+    def examine(self, kind: str, body: JSON, now: datetime) -> Finding:
+        """Return what to do with one object."""
+        match kind:
+            case "Node":
+                return self._examine_node(body)
+            case "Disruption":
+                return self._examine_command(body, now)
+            case "NodePool":
+                patch = handover.release_patch(body)
+                return Finding(patch, ("hand disruption back to Karpenter",) if patch else ())
+            case _:
+                return self._examine_claim(body)
+
+    def get_nodes(self, claim: JSON) -> list[JSON]:
+        return self._nodes_by_id.get(_get_provider_id(claim, "status"), [])
+
+    def _get_claims(self, node: JSON) -> list[JSON]:
+        return self._claims_by_id.get(_get_provider_id(node, "spec"), [])
+
+    def _is_going(self, node: JSON) -> bool:
+        return any(map(_is_deleting, (node, *self._get_claims(node))))
+
+    def _examine_node(self, body: JSON) -> Finding:
+        is_managed = all(map(_is_managed, self._get_claims(body) or [body]))
+        if self._is_going(body):
+            return Finding(stays=(FINISH_DELETION,) if is_managed else ())
+        if (node := _decode(body, Node)) is None:
+            return Finding(stays=("cannot be decoded, so it is not changed: see `unmoor check`",))
+        patch, changes = self._undo_command(body, node)
+        meta, taints = patch["metadata"], body["spec"].get("taints") or []
+        if own := [taint["key"] for taint in taints if taint["key"] in OWN_TAINTS]:
+            patch["spec"]["taints"] = [taint for taint in taints if taint["key"] not in own]
+            changes += [f"remove taint {key}" for key in own]
+        if is_managed and not self._keeps_finalizers:
+            changes += _remove_finalizer(body, meta)
+            # Without the finalizer, deleting the owner or its CRD would delete the node undrained.
+            owners = body["metadata"].get("ownerReferences") or []
+            kept = [owner for owner in owners if not _is_karpenter_object(owner)]
+            if kept != owners:
+                meta["ownerReferences"] = kept
+                changes += [
+                    f"remove owner {o['kind']} {o['name']}" for o in owners if o not in kept
+                ]
+        is_uncordoned = "unschedulable" in patch["spec"]
+        stays = tuple(_list_kept_marks(node, is_cordoned=node.is_cordoned and not is_uncordoned))
+        return Finding(patch if changes else None, tuple(changes), stays)
+
+    def _undo_command(self, body: JSON, node: Node) -> tuple[JSON, list[str]]:
+        """Undo the cordon and annotations of the node's command, but keep a user's cordon (R27)."""
+        patch: JSON = {"metadata": {}, "spec": {}}
+        if not node.disruption:
+            return patch, []
+        stored = self._commands.get(node.disruption)
+        command = stored and _decode(stored, Disruption)
+        was_uncordoned = is_cordoned_by_another(body["metadata"].get("managedFields") or ()) or (
+            isinstance(command, Disruption) and node.uid in command.uncordoned_uids
+        )
+        undo = uncordon(node, was_uncordoned=was_uncordoned).body
+        annotations = patch["metadata"]["annotations"] = undo["metadata"]["annotations"]
+        patch["spec"] |= undo.get("spec", {})
+        changes = ["uncordon"] if patch["spec"] else []
+        changes += [f"remove annotation {key}" for key, new in annotations.items() if new is None]
+        label = names.EXCLUDE_FROM_LOAD_BALANCERS
+        if node.metadata.labels.get(label) == names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE:
+            patch["metadata"]["labels"] = {label: None}
+            changes.append(f"remove label {label}")
+        return patch, changes
+
+    def _examine_claim(self, body: JSON) -> Finding:
+        nodes = self.get_nodes(body)
+        if _is_deleting(body) or any(map(self._is_going, nodes)):
+            is_reported = _is_managed(body) and _is_deleting(body)
+            return Finding(stays=(FINISH_DELETION,) if is_reported else ())
+        meta: JSON = {}
+        changes, stays = [], []
+        is_readable = all(_decode(node, Node) for node in nodes)
+        if _is_managed(body) and is_readable and not self._keeps_finalizers:
+            changes += _remove_finalizer(body, meta)
+        command = handover.get_annotations(body).get(names.REPLACEMENT_FOR)
+        if command and any(node["metadata"]["name"] in self.used_nodes for node in nodes):
+            meta["annotations"] = {names.REPLACEMENT_FOR: None}
+            changes.append(f"remove annotation {names.REPLACEMENT_FOR}")
+        elif command:
+            instance = _get_provider_id(body, "status") or "any instance launched for it"
+            remedy = "terminate it yourself" if _is_managed(body) else "delete this NodeClaim"
+            stays.append(f"is an unused replacement for {command}; {instance} is billed: {remedy}")
+        return Finding({"metadata": meta} if changes else None, tuple(changes), tuple(stays))
+
+    def _examine_command(self, body: JSON, now: datetime) -> Finding:
+        command = _decode(body, Disruption)
+        if command is None or not command.is_running:
+            return Finding()
+        nodes = (self._nodes.get(node.name) for node in command.spec.nodes)
+        status = {
+            "phase": DisruptionPhase.CANCELLED.value,
+            "message": "cancelled by unmoor uninstall",
+            "finishedAt": rfc3339(now),
+        }
+        going = [node["metadata"]["name"] for node in nodes if node and self._is_going(node)]
+        stays = tuple(f"has already requested the deletion of node {name}" for name in going)
+        return Finding({"status": status}, (f"cancel in phase {command.phase}",), stays)
+
+
+def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:
+    annotations = node.metadata.annotations
+    if node.has_shutdown_claim or node.has_shutdown_taint or names.SHUTDOWN_CONFIG in annotations:
+        yield "has marks of the shutdown agent: run `unmoor agent --uninstall` on the node"
+    elif is_cordoned and (node.disruption or names.CORDONED in annotations):
+        yield f"has a cordon that may be a user's: `kubectl uncordon {node.name}` removes it"
+    if names.OUT_OF_SERVICE_RECORD in annotations:
+        yield f"is out of service: `unmoor rescue node/{node.name} --remove-taint` ends that"
+
+
+def _remove_finalizer(body: JSON, meta_patch: JSON) -> list[str]:
+    finalizers = body["metadata"].get("finalizers") or []
+    if names.TERMINATION_FINALIZER not in finalizers:
+        return []
+    meta_patch["finalizers"] = [name for name in finalizers if name != names.TERMINATION_FINALIZER]
+    return [f"remove finalizer {names.TERMINATION_FINALIZER}"]
+
+
+def _index(objects: Iterable[JSON], section: str) -> dict[str, list[JSON]]:
+    by_id = defaultdict(list)
+    for body in objects:
+        if provider_id := _get_provider_id(body, section):
+            by_id[provider_id].append(body)
+    return by_id
+
+
+def _get_provider_id(body: JSON, section: str) -> str:
+    return str((body.get(section) or {}).get("providerID") or "")
+
+
+def _is_karpenter_object(owner: JSON) -> bool:
+    return str(owner.get("apiVersion", "")).startswith(f"{names.KARPENTER_GROUP}/")
+
+
+def _is_managed(body: JSON) -> bool:
+    return bool(handover.get_annotations(body).get(names.MANAGED_BY))
+
+
+def _is_deleting(body: JSON) -> bool:
+    return bool(body["metadata"].get("deletionTimestamp"))
+
+
+def _decode(body: Any, struct_type: type[T]) -> T | None:
+    try:
+        return msgspec.convert(without_nulls(body), struct_type, strict=False)
+    except msgspec.ValidationError:
+        return None

@@ -1,0 +1,151 @@
+"""Reads the cluster and sends the patches of an uninstall. It never sends a deletion."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from http import HTTPStatus
+from typing import Any
+
+import msgspec
+
+from unmoor.app import karpenter
+from unmoor.app.errors import Failure
+from unmoor.app.uninstall.findings import Finding, Leftovers
+from unmoor.model import handover, kinds, names
+from unmoor.model.cluster import Lease
+from unmoor.model.core.meta import JSON
+from unmoor.model.kinds import Resource
+from unmoor.policy.karpenter_lease import judge_leases
+from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
+from unmoor.runtime.ports import Api, ApiError, Clock, Query
+
+ORDER: tuple[Resource[Any], ...] = (
+    kinds.NODES,
+    kinds.MACHINES,
+    kinds.NODE_CLAIMS,
+    kinds.DISRUPTIONS,
+    kinds.NODE_POOLS,
+)
+"""Nodes lose their owners before those lose their finalizers, and Karpenter resumes last."""
+MAX_ATTEMPTS = 5
+PAGE_SIZE = 500
+LEASE_WATCH_S = 2 * LeaseTimes().retry_s
+"""Within this time a leader renews its Lease, and a standby takes a released one."""
+
+
+class UninstallEntry(msgspec.Struct, frozen=True):
+    """The changes to one object, and what stays for the user to handle."""
+
+    object: str
+    changes: tuple[str, ...]
+    stays: tuple[str, ...]
+
+
+class Uninstaller:
+    """Previews or performs an uninstall. Its methods raise Failure and the API port's errors."""
+
+    def __init__(self, api: Api, clock: Clock, progress: Callable[[str], None]) -> None:
+        self.notes: list[str] = []
+        self._api, self._clock, self._progress = api, clock, progress
+
+    async def find_controller(self, *, watches: bool) -> str:
+        """Describe the controller that holds a Lease in any namespace, or return "".
+
+        ``watches`` also waits for a change of the Leases, which does not depend on our clock.
+        """
+        leases, now = await self._list_leases(), self._clock.now().wall
+        held = [lease for lease in leases if judge_leases([lease], now).state == "alive"]
+        if leases and watches and not held:
+            self._progress("checking that no controller renews its Lease")
+            await self._clock.sleep(LEASE_WATCH_S)
+            changed = (lease for lease in await self._list_leases() if lease not in leases)
+            held = [lease for lease in changed if lease.spec.holder_identity]
+        if not held:
+            return ""
+        return (
+            f"Lease {held[0].namespace}/{held[0].name} is held by {held[0].spec.holder_identity}: "
+            "stop the controller first, with `helm uninstall` or by deleting its Deployment"
+        )
+
+    async def run(self, *, dry_run: bool, keeps_finalizers: bool) -> AsyncIterator[UninstallEntry]:
+        """Yield an entry for each object that has leftovers, once it is changed."""
+        status = await karpenter.read_status(self._api, self._clock)
+        if status.state == "alive":
+            self.notes.append(f"{status.message}, so all finalizers and owner references stay")
+        leftovers = await self._read(keeps_finalizers=keeps_finalizers or status.state == "alive")
+        for resource in ORDER:
+            bodies = leftovers.objects[resource.kind]
+            for count, body in enumerate(bodies, start=1):
+                self._progress(f"{resource.plural}: {count:,} of {len(bodies):,}")
+                subject = f"{resource.kind.lower()}/{body['metadata']['name']}"
+                if dry_run:
+                    finding = leftovers.examine(resource.kind, body, self._clock.now().wall)
+                else:
+                    finding = await self._clean(leftovers, resource, body)
+                if finding.changes or finding.stays:
+                    yield UninstallEntry(subject, finding.changes, finding.stays)
+
+    async def _clean(self, leftovers: Leftovers, resource: Resource[Any], body: JSON) -> Finding:
+        """Patch the object as it was read. If it has changed since, read it and decide again."""
+        ref = resource.ref(body["metadata"]["name"])
+        subresource = "status" if resource is kinds.DISRUPTIONS else ""
+        subject = f"{resource.kind.lower()}/{ref.name}"
+        try:
+            for _ in range(MAX_ATTEMPTS):
+                finding = leftovers.examine(resource.kind, body, self._clock.now().wall)
+                if finding.patch is None:
+                    return finding
+                version = {"resourceVersion": body["metadata"]["resourceVersion"]}
+                patch = finding.patch | {"metadata": finding.patch.get("metadata", {}) | version}
+                try:
+                    await self._api.patch(ref, patch, subresource=subresource)
+                except ApiError as error:
+                    if error.code != HTTPStatus.CONFLICT:
+                        raise
+                    current = await self._api.get(ref)
+                    body.clear()
+                    body.update(current)
+                else:
+                    return finding
+        except ApiError as error:
+            if error.is_not_found(ref):
+                return Finding()
+            raise Failure(
+                f"cannot patch {subject} ({error.message}): fix that, then run this command again"
+            ) from None
+        raise Failure(f"{subject} changed during each of {MAX_ATTEMPTS} attempts: try again")
+
+    async def _read(self, *, keeps_finalizers: bool) -> Leftovers:
+        objects = {resource.kind: await self._list(resource) for resource in ORDER}
+        leftovers = Leftovers(objects, keeps_finalizers=keeps_finalizers)
+        for claim in leftovers.claims:
+            is_replacement = names.REPLACEMENT_FOR in handover.get_annotations(claim)
+            for node in leftovers.get_nodes(claim) if is_replacement else ():
+                name = node["metadata"]["name"]
+                page = await self._api.list(kinds.PODS, Query(fields=f"spec.nodeName={name}"))
+                idle = (pod.is_daemon_or_static or pod.is_terminal for pod in page.items)
+                if page.undecodable or not all(idle):
+                    leftovers.used_nodes.add(name)
+        return leftovers
+
+    async def _list(self, resource: Resource[Any]) -> list[JSON]:
+        items: list[JSON] = []
+        token = ""
+        while True:
+            self._progress(f"reading {resource.plural}: {len(items):,}")
+            try:
+                page = await self._api.list(resource.raw(), limit=PAGE_SIZE, continue_token=token)
+            except ApiError as error:
+                if error.code == HTTPStatus.NOT_FOUND and resource.group:
+                    return []  # the CRD is not installed
+                raise
+            items += page.items
+            if not (token := page.next):
+                return sorted(items, key=lambda body: body["metadata"]["name"])
+
+    async def _list_leases(self) -> list[Lease]:
+        leases: list[Lease] = []
+        for name in (LEASE_NAME, OBSERVER_LEASE_NAME):
+            page = await self._api.list(kinds.LEASES, Query(fields=f"metadata.name={name}"))
+            leases += page.items
+        return leases
