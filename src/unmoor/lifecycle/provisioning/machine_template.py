@@ -75,6 +75,7 @@ def create(
     claim = NodeClaim(
         spec=_spec(provisioner, planned), api=provisioner.api, origin=provisioner.origin
     )
+    written = msgspec.to_builtins(to_wire(claim))
     body: JSON = {
         "apiVersion": resource.api_version,
         "kind": resource.kind,
@@ -85,7 +86,7 @@ def create(
             "finalizers": [names.TERMINATION_FINALIZER],
             "ownerReferences": [msgspec.to_builtins(owner_reference(provisioner))],
         },
-        **msgspec.to_builtins(to_wire(claim)),
+        **{key: value for key, value in written.items() if key not in {"metadata", "status"}},
     }
     metric = MetricSample(
         "machines_created", {"reason": purpose.reason, "provisioner": provisioner.name}
