@@ -79,7 +79,7 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(tmp_path):
+async def cluster(tmp_path):
     return Cluster(tmp_path)
 
 
