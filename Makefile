@@ -20,7 +20,7 @@ SHUTDOWN_SEEDS ?= 1-4
 SHUTDOWN_WIDE ?= 1-60
 SEED ?= 1
 # A stage with a + runs in the background, on the CPU time that the later ones leave unused.
-SOAK ?= install system-packages controlplane +swarm-wide soak-e2e tutorial soak-slow thorough
+SOAK ?= install system-packages controlplane chart-tools +swarm-wide soak-e2e tutorial soak-slow thorough
 
 # Write bytecode files; otherwise every worker and subprocess compiles its modules again.
 PYTEST := PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
@@ -134,6 +134,14 @@ bench: $(STAMP) ## Run all benchmarks, or some (BENCH="sync watch")
 .PHONY: performance
 performance: $(STAMP) ## Write docs/performance.md from the latest benchmark results
 	@$(PY) -m tests.bench.page
+
+.PHONY: manifests
+manifests: $(STAMP) chart-tools ## Render deploy/ from the Helm chart
+	@$(PY) -m hack.manifests
+
+.PHONY: chart-tools
+chart-tools: ## Install helm and promtool into a cache (needs micromamba and Debian 12)
+	@hack/chart-tools.sh
 
 ##@ Real control plane
 

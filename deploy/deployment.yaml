@@ -1,4 +1,15 @@
-# Two replicas with leader election.
+# Rendered from charts/unmoor by `make manifests`. See docs/install.md.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: unmoor
+  namespace: karpenter
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: unmoor
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -8,6 +19,10 @@ metadata:
     app.kubernetes.io/name: unmoor
 spec:
   replicas: 2
+  strategy:
+    rollingUpdate:
+      # With as many nodes as replicas, an additional pod could not be scheduled.
+      maxUnavailable: 1
   selector:
     matchLabels:
       app.kubernetes.io/name: unmoor
@@ -17,14 +32,20 @@ spec:
         app.kubernetes.io/name: unmoor
     spec:
       serviceAccountName: unmoor
-      priorityClassName: system-cluster-critical
+      priorityClassName: "system-cluster-critical"
       # Shutdown takes less than two seconds.
       terminationGracePeriodSeconds: 10
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
+        runAsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - key: CriticalAddonsOnly
+          operator: Exists
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -33,19 +54,29 @@ spec:
               - matchExpressions:
                   - key: karpenter.sh/provisioner-name
                     operator: DoesNotExist
+                  - key: karpenter.sh/nodepool
+                    operator: DoesNotExist
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels:
                   app.kubernetes.io/name: unmoor
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: unmoor
       containers:
         - name: unmoor
-          image: unmoor:0.1.0 # your image: see docs/install.md
+          image: "unmoor:0.1.0"
+          imagePullPolicy: IfNotPresent
           args:
             - run
             - --cluster-name=CHANGE-ME
-            # For your own prices, apply prices.yaml and uncomment these lines and the volume.
+            # For your own prices, apply deploy/prices.yaml and uncomment these lines and the volume.
             # - --cloud=simulated
             # - --prices=/etc/unmoor/prices.json
           # volumeMounts:
@@ -71,12 +102,11 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           resources:
-            # Enough for 5,000 nodes; a small cluster needs a tenth.
+            limits:
+              memory: 2Gi
             requests:
               cpu: 200m
               memory: 256Mi
-            limits:
-              memory: 2Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -86,14 +116,3 @@ spec:
       #   - name: prices
       #     configMap:
       #       name: unmoor-prices
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: unmoor
-  namespace: karpenter
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: unmoor

@@ -1,4 +1,4 @@
-# Minimal permissions of `unmoor run`. tests/app/test_rbac.py compares them with its actual requests.
+# Rendered from charts/unmoor by `make manifests`. See docs/install.md.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -10,21 +10,9 @@ kind: ClusterRole
 metadata:
   name: unmoor
 rules:
-  # Nodes are cordoned, tainted, labelled and deleted, and their finalizer is released.
   - apiGroups: [""]
-    resources: [nodes]
-    verbs: [get, list, watch, patch, delete]
-  # Pods go through the Eviction API; delete is for drain deadlines and unmoor.shutdownPodHistoryLimit only.
-  # A node's pods are listed again before its instance is terminated.
-  - apiGroups: [""]
-    resources: [pods]
-    verbs: [get, list, watch, delete]
-  - apiGroups: [""]
-    resources: [pods/eviction]
-    verbs: [create]
-  - apiGroups: [""]
-    resources: [events]
-    verbs: [get, create, patch]
+    resources: [nodes, pods]
+    verbs: [get, list, watch]
   # Pod owners and PDBs.
   - apiGroups: [apps]
     resources: [replicasets, statefulsets, daemonsets]
@@ -46,35 +34,68 @@ rules:
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [list, watch]
-  # Provisioner status and the drift hash annotation.
+  # Karpenter's Lease shows whether it is running.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]
   - apiGroups: [karpenter.sh]
-    resources: [provisioners]
-    verbs: [get, list, watch, patch]
+    resources: [nodepools, nodeclaims]
+    verbs: [get, list, watch]
+  - apiGroups: [karpenter.k8s.aws]
+    resources: [ec2nodeclasses]
+    verbs: [get, list, watch]
   - apiGroups: [karpenter.sh]
-    resources: [provisioners/status]
-    verbs: [patch]
-  # The same for node templates.
+    resources: [provisioners, machines]
+    verbs: [get, list, watch]
   - apiGroups: [karpenter.k8s.aws]
     resources: [awsnodetemplates]
-    verbs: [get, list, watch, patch]
-  - apiGroups: [karpenter.k8s.aws]
-    resources: [awsnodetemplates/status]
-    verbs: [patch]
-  - apiGroups: [karpenter.sh]
-    resources: [machines]
-    verbs: [get, list, watch, create, patch, delete]
-  - apiGroups: [karpenter.sh]
-    resources: [machines/status]
-    verbs: [patch]
-  # Owner references that block their owner's deletion need this where the API server enforces it.
-  - apiGroups: [karpenter.sh]
-    resources: [machines/finalizers, provisioners/finalizers]
-    verbs: [update]
+    verbs: [get, list, watch]
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [get, create, patch]
   - apiGroups: [unmoor.dev]
     resources: [disruptions]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [unmoor.dev]
     resources: [disruptions/status]
+    verbs: [patch]
+  # Nodes are cordoned, tainted and drained.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [patch]
+  - apiGroups: [""]
+    resources: [pods/eviction]
+    verbs: [create]
+  - apiGroups: [karpenter.sh]
+    resources: [nodeclaims]
+    verbs: [create, patch, delete]
+  # Owner references that block their owner's deletion need this where the API server enforces it.
+  - apiGroups: [karpenter.sh]
+    resources: [nodepools/finalizers, nodeclaims/finalizers]
+    verbs: [update]
+  - apiGroups: [karpenter.sh]
+    resources: [machines]
+    verbs: [create, patch, delete]
+  # Owner references that block their owner's deletion need this where the API server enforces it.
+  - apiGroups: [karpenter.sh]
+    resources: [provisioners/finalizers, machines/finalizers]
+    verbs: [update]
+  # Pods are deleted only for drain deadlines and unmoor.shutdownPodHistoryLimit.
+  - apiGroups: [""]
+    resources: [nodes, pods]
+    verbs: [delete]
+  # Status and the drift hash annotations.
+  - apiGroups: [karpenter.sh]
+    resources: [nodepools, nodepools/status, nodeclaims/status]
+    verbs: [patch]
+  - apiGroups: [karpenter.k8s.aws]
+    resources: [ec2nodeclasses, ec2nodeclasses/status]
+    verbs: [patch]
+  - apiGroups: [karpenter.sh]
+    resources: [provisioners, provisioners/status, machines/status]
+    verbs: [patch]
+  - apiGroups: [karpenter.k8s.aws]
+    resources: [awsnodetemplates, awsnodetemplates/status]
     verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -99,7 +120,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [karpenter-global-settings]
+    resourceNames: ["karpenter-global-settings"]
     verbs: [get, list, watch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -108,6 +129,17 @@ rules:
     resources: [leases]
     resourceNames: [unmoor, unmoor-observe]
     verbs: [get, patch]
+---
+# Node heartbeats. In standalone mode, the Leases of nodes that are gone are removed.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: unmoor
+  namespace: kube-node-lease
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get, list, watch, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -122,17 +154,6 @@ subjects:
   - kind: ServiceAccount
     name: unmoor
     namespace: karpenter
----
-# Leases of nodes that are gone are removed.
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: unmoor
-  namespace: kube-node-lease
-rules:
-  - apiGroups: [coordination.k8s.io]
-    resources: [leases]
-    verbs: [get, list, watch, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

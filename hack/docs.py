@@ -1,4 +1,4 @@
-"""Generates tests/cases.md, docs/reference and the images.
+"""Generates tests/cases.md, docs/reference, the images and two files of the chart.
 
 Each page depends only on its source, which it names in its first line.
 
@@ -12,12 +12,14 @@ import difflib
 import importlib
 import inspect
 import itertools
+import json
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import click
+import yaml
 
 from unmoor.app.observability.metric_definitions import METRICS_BY_PREFIX
 from unmoor.lifecycle import effects
@@ -292,7 +294,19 @@ def render_help(command: click.Command, parent: click.Context | None, name: str)
                 yield from render_help(subcommand, context, subcommand_name)
 
 
+def render_chart_crd() -> str:
+    header = "# Generated from src/unmoor/model/crds/definitions.py. Do not edit: `make docs`.\n"
+    return header + yaml.safe_dump(json.loads(json.dumps(definitions.disruption_crd())))
+
+
+def render_setting_keys() -> str:
+    header = "# Generated from src/unmoor/model/config/settings.py. Do not edit: `make docs`.\n"
+    return header + "".join(f"{setting.key}\n" for setting in SETTINGS)
+
+
 PAGES = (
+    Page("charts/unmoor/crds/disruptions.yaml", render_chart_crd),
+    Page("charts/unmoor/files/settings.txt", render_setting_keys),
     Page("docs/reference/plan.schema.json", plan_schema.render_schema),
     Page("docs/demo.svg", demo_images.render_demo),
     Page("docs/shutdown.svg", demo_images.render_shutdowns),

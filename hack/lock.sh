@@ -15,13 +15,15 @@ if [ "$("$venv/bin/uv" --version 2>/dev/null | cut -d' ' -f2)" != "$uv_version" 
   "$venv/bin/pip" install --quiet "uv==$uv_version"
 fi
 
-compile() { # compile <output> [option...]
+compile() { # compile <output> <input> [option...]
   local output=$1
   shift
   "$venv/bin/uv" pip compile --quiet --upgrade --universal --generate-hashes \
-    --no-header --no-emit-index-url --no-emit-find-links "$@" --output-file "$output" pyproject.toml
+    --no-header --no-emit-index-url --no-emit-find-links "$@" --output-file "$output"
 }
 
-compile requirements/runtime.txt
+compile requirements/runtime.txt pyproject.toml
 # dev.txt is constrained by runtime.txt, so both pin the same versions. Tests use every extra.
-compile requirements/dev.txt --group dev --all-extras --constraint requirements/runtime.txt
+compile requirements/dev.txt pyproject.toml --group dev --all-extras --constraint requirements/runtime.txt
+# The build backend alone, for the Containerfile.
+echo hatchling | compile requirements/build.txt - --no-annotate --constraint requirements/dev.txt

@@ -1,12 +1,12 @@
-# Settings for `unmoor run --cloud aws`. The values are outputs of the stack that `unmoor infra aws` prints.
+# Rendered from charts/unmoor by `make manifests`. See docs/install.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: karpenter-global-settings
+  name: "karpenter-global-settings"
   namespace: karpenter
   labels:
     app.kubernetes.io/name: unmoor
 data:
-  aws.clusterName: CHANGE-ME # output ClusterName
-  aws.defaultInstanceProfile: CHANGE-ME # output DefaultInstanceProfile
-  aws.interruptionQueueName: CHANGE-ME # output InterruptionQueueName
+  aws.clusterName: "CHANGE-ME"
+  aws.defaultInstanceProfile: "CHANGE-ME"
+  aws.interruptionQueueName: "CHANGE-ME"

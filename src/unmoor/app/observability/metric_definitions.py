@@ -207,6 +207,24 @@ KARPENTER_METRICS = (
 """Metrics with the prefix ``karpenter_``."""
 
 UNMOOR_METRICS = (
+    _gauge("leader", "1 on the replica that leads, and 0 on a standby."),
+    _gauge(
+        "nodes_cost_usd_per_hour",
+        "Hourly price of the nodes whose price is known.",
+        "provisioner",
+        "capacity_type",
+    ),
+    _gauge("nodes_unpriced", "Nodes whose price is unknown."),
+    _counter(
+        "deprovisioning_saving_usd_per_hour_total",
+        "Sum of the expected hourly savings of commands that began to remove nodes. Commands that "
+        "raise the cost count as 0.",
+    ),
+    _gauge(
+        "deprovisioning_blocked_nodes",
+        "Nodes that the last search kept, by reason. A node can have several reasons.",
+        "reason",
+    ),
     _gauge(
         "deprovisioning_paused",
         "Active pauses, by scope: `cluster`, `provisioner` or `node`.",

@@ -31,7 +31,11 @@ from unmoor.app.observability.metric_definitions import (
     MetricDefinition,
     MetricType,
 )
-from unmoor.app.observability.state_metrics import STATE_METRICS, StateMetricsCollector
+from unmoor.app.observability.state_metrics import (
+    STATE_METRICS,
+    StateMetricsCollector,
+    sum_node_costs,
+)
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.ports import Clock, Executor
@@ -63,12 +67,13 @@ class Metrics:
     """The metrics of a process. Call it with the record of every reconcile step.
 
     ``view``, if set, supplies the nodes and pods. ``worker_counts`` returns the active and maximum
-    workers of each reconciler.
+    workers of each reconciler, and ``is_leader`` whether this replica may act.
     """
 
     def __init__(self, clock: Clock) -> None:
         self.view: View | None = None
         self.worker_counts: Callable[[], Mapping[str, tuple[int, int]]] = dict
+        self.is_leader: Callable[[], bool] = lambda: True
         disable_created_metrics()  # type: ignore[no-untyped-call]
         self._clock = clock
         self._registry = CollectorRegistry()
@@ -131,11 +136,22 @@ class Metrics:
         for name, (count, max_workers) in self.worker_counts().items():
             self.observe("active_workers", {"controller": name}, count)
             self.observe("max_concurrent_reconciles", {"controller": name}, max_workers)
-        self._state_collector.view = self.view.freeze() if self.view is not None else None
+        self.observe("leader", {}, float(self.is_leader()))
+        view = self._state_collector.view = self.view.freeze() if self.view is not None else None
         try:
+            if view is not None:
+                await executor.run(lambda: self._observe_costs(view))
             return await executor.run(self.render)
         finally:
             self._state_collector.view = None
+
+    def _observe_costs(self, view: View) -> None:
+        costs, unpriced = sum_node_costs(view)
+        self._families["nodes_cost_usd_per_hour"].drop({})
+        for (pool, capacity_type), cost in costs.items():
+            labels = {"provisioner": pool, "capacity_type": capacity_type}
+            self.observe("nodes_cost_usd_per_hour", labels, cost)
+        self.observe("nodes_unpriced", {}, unpriced)
 
     def render(self) -> bytes:
         """Render all metrics in the text format; safe to call from another thread."""

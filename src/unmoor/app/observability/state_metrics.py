@@ -24,6 +24,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Quantities, Resources
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.savings import NodePricer
 
 STATE_METRICS = tuple(
     d for d in KARPENTER_METRICS if d.name == "pods_state" or "node_name" in d.labels
@@ -69,6 +70,19 @@ class StateMetricsCollector(Collector):
 
     def _new_family(self, metric: MetricDefinition) -> Metric:
         return Metric(f"{self._namespace}_{metric.name}", metric.help, metric.kind.value)
+
+
+def sum_node_costs(view: View) -> tuple[dict[tuple[str, str], float], int]:
+    """Return USD per hour by pool and capacity type, and the number of nodes without a price."""
+    costs: dict[tuple[str, str], float] = {}
+    pricer, unpriced = NodePricer(view), 0
+    for node in view.sorted(NODES):
+        if (price := pricer.get_price(node)) is None:
+            unpriced += 1
+        else:
+            key = (node.provisioner_name, node.metadata.labels.get(names.CAPACITY_TYPE, ""))
+            costs[key] = costs.get(key, 0.0) + price
+    return costs, unpriced
 
 
 def _node_samples(view: View, limit: int) -> Iterator[tuple[str, _LabelValues, float]]:

@@ -139,6 +139,8 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         live.view = log_observer.view = controller.store
         log_observer.trace = controller.trace
         metrics.view, metrics.worker_counts = controller.store, controller.loop.worker_usage
+        if controller.leader is not None:
+            metrics.is_leader = controller.leader.may_act
         controller.store.subscribe(PodStartupObserver(metrics, clock))
         _log_startup(options, controller)
         scrape_executor = ThreadExecutor("unmoor-metrics")

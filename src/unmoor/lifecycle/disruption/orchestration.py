@@ -71,7 +71,7 @@ from unmoor.model.disruption import (
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import workload_recovery
-from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.disruption.savings import NodePricer, parse_usd
 from unmoor.policy.verdict import Verdict
 
 MAX_NODE_EVENTS = 20
@@ -187,7 +187,10 @@ def _transition(
     match phase:
         case Transitioning(target, eviction_priorities):
             was_launching = command.phase is DisruptionPhase.LAUNCHING
-            metrics = (replacements.wait_time_metric(command, moment),) if was_launching else ()
+            metrics = [replacements.wait_time_metric(command, moment)] if was_launching else []
+            saving = parse_usd(command.spec.saving_per_hour) or 0.0
+            if target is DisruptionPhase.DELETING and saving > 0:
+                metrics.append(MetricSample("deprovisioning_saving_usd_per_hour_total", {}, saving))
             moved = (
                 _late_workloads(view, command, moment) if target is DisruptionPhase.DELETING else ()
             )
@@ -200,7 +203,7 @@ def _transition(
                 command,
                 target,
                 moment,
-                metrics=metrics,
+                metrics=tuple(metrics),
                 moved=moved,
                 actual=actual,
                 evict_first=eviction_priorities,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
@@ -97,7 +98,11 @@ def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
             if command is None
             else moment.after(view.settings.timing.disruption_requeue_delay_s)
         ),
-        metrics=(*_eligible_metrics(proposal), *disruption_observe_mode.observed_gauges(view)),
+        metrics=(
+            *_eligible_metrics(proposal),
+            *_blocked_metrics(proposal),
+            *disruption_observe_mode.observed_gauges(view),
+        ),
     )
     return join(observed, step)
 
@@ -127,6 +132,19 @@ def _eligible_metrics(proposal: Proposal) -> Iterable[MetricSample]:
         MetricSample("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
         for method, count in proposal.eligible.items()
     )
+
+
+def _blocked_metrics(proposal: Proposal) -> Iterator[MetricSample]:
+    """Replace the counts of the previous search, so that a reason that is gone has no series."""
+    all_series: dict[str, str] = {}
+    yield MetricSample("deprovisioning_blocked_nodes", all_series, None)
+    kept = {
+        (verdict.reason, verdict.subject.name)
+        for verdict in proposal.verdicts
+        if verdict.is_blocking and verdict.subject.kind == "Node"
+    }
+    for reason, count in sorted(Counter(reason for reason, _ in kept).items()):
+        yield MetricSample("deprovisioning_blocked_nodes", {"reason": str(reason)}, count)
 
 
 class _SearchResult(msgspec.Struct, frozen=True):

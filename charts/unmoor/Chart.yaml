@@ -1,0 +1,6 @@
+apiVersion: v2
+name: unmoor
+description: Takes Kubernetes nodes out of service safely, and only when it is worth it.
+type: application
+version: 0.1.0
+appVersion: 0.1.0

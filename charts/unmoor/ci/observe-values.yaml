@@ -1,0 +1,3 @@
+image: {repository: registry.example/unmoor}
+mode: beside
+observe: true

@@ -1,0 +1,370 @@
+# Generated from src/unmoor/model/crds/definitions.py. Do not edit: `make docs`.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: disruptions.unmoor.dev
+spec:
+  group: unmoor.dev
+  names:
+    categories:
+    - unmoor
+    kind: Disruption
+    listKind: DisruptionList
+    plural: disruptions
+    shortNames:
+    - disrupt
+    singular: disruption
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.method
+      name: Method
+      type: string
+    - jsonPath: .spec.action
+      name: Action
+      type: string
+    - jsonPath: .spec.summary
+      name: Nodes
+      type: string
+    - jsonPath: .spec.replacementSummary
+      name: Replacements
+      type: string
+    - jsonPath: .spec.savingPerHour
+      name: USD per hour saved
+      type: string
+    - jsonPath: .status.phase
+      name: Phase
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .spec.reason
+      name: Reason
+      priority: 1
+      type: string
+    - jsonPath: .status.message
+      name: Message
+      priority: 1
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A decision to take nodes out of service.
+        properties:
+          apiVersion:
+            type: string
+          kind:
+            type: string
+          metadata:
+            type: object
+          spec:
+            description: The decision. Immutable after creation.
+            properties:
+              action:
+                description: Whether the nodes are deleted, or replaced first.
+                type: string
+              concurrent:
+                description: If true, its pools allow several commands at once.
+                type: boolean
+              method:
+                description: 'Disruption method: expiration, drift, emptiness and
+                  so on.'
+                type: string
+              moved:
+                description: Owners of the pods to evict, with their number of ready
+                  pods.
+                items:
+                  properties:
+                    kind:
+                      type: string
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                    ready:
+                      format: int64
+                      type: integer
+                    uid:
+                      type: string
+                  required:
+                  - kind
+                  - namespace
+                  - name
+                  - uid
+                  type: object
+                type: array
+              movedPods:
+                description: Number of pods to evict.
+                format: int64
+                type: integer
+              moves:
+                additionalProperties:
+                  items:
+                    type: string
+                  type: array
+                description: 'Expected placements: pods by target node or Machine.'
+                type: object
+              nodes:
+                description: The nodes to remove, with their UIDs.
+                items:
+                  properties:
+                    machine:
+                      type: string
+                    machineUID:
+                      type: string
+                    name:
+                      type: string
+                    uid:
+                      type: string
+                  required:
+                  - name
+                  - uid
+                  type: object
+                type: array
+              observed:
+                description: If true, the command is recorded but not executed.
+                type: boolean
+              reason:
+                description: Human-readable reason.
+                type: string
+              replacementSummary:
+                description: Abbreviated list of the replacements, for display.
+                type: string
+              replacements:
+                description: Machines that must be initialized before a node is removed.
+                items:
+                  properties:
+                    instanceTypes:
+                      items:
+                        type: string
+                      type: array
+                    name:
+                      description: Name of the Machine.
+                      type: string
+                    priceBook:
+                      description: Name of the price book.
+                      type: string
+                    priceUSDPerHour:
+                      description: Expected hourly price; empty if unknown.
+                      type: string
+                    provisioner:
+                      type: string
+                    requests:
+                      additionalProperties:
+                        anyOf:
+                        - type: integer
+                        - type: string
+                        x-kubernetes-int-or-string: true
+                      type: object
+                    requirements:
+                      items:
+                        properties:
+                          key:
+                            type: string
+                          operator:
+                            type: string
+                          values:
+                            items:
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                      type: array
+                  required:
+                  - name
+                  type: object
+                type: array
+              savingPerHour:
+                description: Expected savings in USD per hour; empty if unknown.
+                type: string
+              summary:
+                description: Abbreviated list of the nodes, for display.
+                type: string
+            type: object
+          status:
+            description: Progress of the command.
+            properties:
+              actual:
+                description: The removed nodes and their replacements, recorded when
+                  deletion began.
+                properties:
+                  nodes:
+                    description: The nodes to delete.
+                    items:
+                      description: A node or a Machine.
+                      properties:
+                        name:
+                          description: Name of the node or Machine.
+                          type: string
+                        pods:
+                          description: Number of pods to evict from it.
+                          format: int64
+                          type: integer
+                        priceUSDPerHour:
+                          description: Hourly price at that time; absent if unknown.
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    type: array
+                  replacements:
+                    description: The replacements, as the cloud launched them.
+                    items:
+                      description: A node or a Machine.
+                      properties:
+                        name:
+                          description: Name of the node or Machine.
+                          type: string
+                        pods:
+                          description: Number of pods to evict from it.
+                          format: int64
+                          type: integer
+                        priceUSDPerHour:
+                          description: Hourly price at that time; absent if unknown.
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    type: array
+                type: object
+              evictFirst:
+                description: Owners whose pods are evicted first, in ascending order
+                  of turn.
+                items:
+                  properties:
+                    kind:
+                      type: string
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                    turn:
+                      format: int64
+                      type: integer
+                    uid:
+                      type: string
+                  required:
+                  - kind
+                  - namespace
+                  - name
+                  - uid
+                  type: object
+                type: array
+              finishedAt:
+                description: When it finished.
+                format: date-time
+                type: string
+              homeless:
+                additionalProperties:
+                  type: string
+                description: Unschedulable replacement pods, by owner UID.
+                type: object
+              launched:
+                additionalProperties:
+                  type: string
+                description: UIDs of the created replacements, by name.
+                type: object
+              leftOut:
+                additionalProperties:
+                  properties:
+                    message:
+                      description: Human-readable explanation.
+                      type: string
+                    reason:
+                      description: Machine-readable reason.
+                      enum:
+                      - Uncordoned
+                      - WriteRefused
+                      - Unfit
+                      - ReplacementFailed
+                      - LimitExceeded
+                      type: string
+                  required:
+                  - reason
+                  type: object
+                description: Nodes that were dropped from the command, by name.
+                type: object
+              message:
+                description: Human-readable explanation of the outcome.
+                type: string
+              moved:
+                description: Owners of pods that were bound to the nodes between creation
+                  and validation.
+                items:
+                  properties:
+                    kind:
+                      type: string
+                    name:
+                      type: string
+                    namespace:
+                      type: string
+                    ready:
+                      format: int64
+                      type: integer
+                    uid:
+                      type: string
+                  required:
+                  - kind
+                  - namespace
+                  - name
+                  - uid
+                  type: object
+                type: array
+              phase:
+                description: Current phase.
+                enum:
+                - Pending
+                - Launching
+                - Deleting
+                - Settling
+                - Observed
+                - Succeeded
+                - Cancelled
+                type: string
+              phaseSince:
+                description: When the current phase began.
+                format: date-time
+                type: string
+              stalled:
+                description: Set while the drain makes no progress. Other commands
+                  may start meanwhile.
+                properties:
+                  blocker:
+                    description: Name of the PDB, pod, finalizer or node.
+                    type: string
+                  message:
+                    description: Human-readable explanation.
+                    type: string
+                  reason:
+                    description: Kind of blocker.
+                    enum:
+                    - PodDisruptionBudget
+                    - EvictionRejected
+                    - TerminatingPod
+                    - Pod
+                    - Finalizer
+                    - Node
+                    type: string
+                  remaining:
+                    description: Number of nodes to remove and pods to evict.
+                    format: int64
+                    type: integer
+                  since:
+                    description: When the command was marked as stalled.
+                    format: date-time
+                    type: string
+                required:
+                - reason
+                type: object
+              startedAt:
+                description: When its nodes were first marked for disruption.
+                format: date-time
+                type: string
+            type: object
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}

@@ -1,0 +1,59 @@
+# Each alert has a runbook in docs/monitoring.md. The queries select the job, because Karpenter exports
+# some of the same names. Gauges count only on the leader, since a former leader keeps its last values.
+groups:
+  - name: unmoor
+    rules:
+      - alert: UnmoorNoLeader
+        expr: absent(unmoor_leader{job="unmoor"} == 1)
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No replica of unmoor leads, or none can be scraped.
+          runbook: docs/monitoring.md#unmoornoleader
+      - alert: UnmoorDrainStalled
+        expr: >-
+          max by (job, namespace, blocker) (
+            unmoor_deprovisioning_stalled_commands{job="unmoor"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A drain makes no progress ({{ $labels.blocker }}).
+          runbook: docs/monitoring.md#unmoordrainstalled
+      - alert: UnmoorCircuitBreakerOpen
+        expr: >-
+          max by (job, namespace, brake) (
+            unmoor_deprovisioning_braked{job="unmoor", brake!="quiet-after-start"} and on (job, instance) unmoor_leader == 1
+          ) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The circuit breaker {{ $labels.brake }} stops new commands.
+          runbook: docs/monitoring.md#unmoorcircuitbreakeropen
+      - alert: UnmoorInterruptionQueueLag
+        expr: >-
+          histogram_quantile(0.9, sum by (job, namespace, le) (
+            rate(karpenter_interruption_message_latency_time_seconds_bucket{job="unmoor"}[10m])
+          )) > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Interruption messages wait for more than 30 seconds.
+          runbook: docs/monitoring.md#unmoorinterruptionqueuelag
+      - alert: UnmoorLaunchesFailing
+        expr: >-
+          sum by (job, namespace) (increase(karpenter_cloudprovider_errors_total{job="unmoor", method="Create"}[10m])) > 0
+          or
+          sum by (job, namespace) (
+            increase(karpenter_deprovisioning_replacement_machine_launch_failure_counter{job="unmoor"}[1h])
+          ) > 1.5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Launches keep failing.
+          runbook: docs/monitoring.md#unmoorlaunchesfailing

@@ -1,0 +1,65 @@
+{{/* The name of every object. The release "unmoor" has the names that deploy/ has always had. */}}
+{{- define "unmoor.metadata" -}}
+name: {{ .Release.Name }}
+namespace: {{ .Release.Namespace }}
+{{- end }}
+
+{{/* The only label in selectors, which cannot change in an upgrade. */}}
+{{- define "unmoor.label" -}}
+app.kubernetes.io/name: {{ .Release.Name }}
+{{- end }}
+
+{{/* The cloud provider in use. Beside Karpenter there is none. */}}
+{{- define "unmoor.cloud" -}}
+{{ eq .Values.mode "standalone" | ternary .Values.cloud "none" }}
+{{- end }}
+
+{{/* A role's binding to the ServiceAccount. Takes the root, the role's name, and its namespace or "". */}}
+{{- define "unmoor.binding" -}}
+{{- $root := index . 0 }}{{ $name := index . 1 }}{{ $namespace := index . 2 }}
+{{- $kind := empty $namespace | ternary "ClusterRole" "Role" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}Binding
+metadata:
+  name: {{ $name }}
+  {{- with $namespace }}
+  namespace: {{ . }}
+  {{- end }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ $kind }}
+  name: {{ $name }}
+subjects:
+  - kind: ServiceAccount
+    {{- include "unmoor.metadata" $root | nindent 4 }}
+{{- end }}
+
+{{/* Rejects what values.schema.json cannot, or could only with an unclear message. */}}
+{{- define "unmoor.validate" -}}
+{{- $v := .Values }}
+{{- $aws := eq (include "unmoor.cloud" .) "aws" }}
+{{- if not $v.image.repository }}
+  {{- fail "image.repository is empty: no image is published, so build the Containerfile, push it and name it here" }}
+{{- else if and (eq $v.mode "standalone") (not $v.clusterName) }}
+  {{- fail "clusterName is empty: mode standalone needs the name of the cluster" }}
+{{- else if and $aws (not $v.aws.region) }}
+  {{- fail "aws.region is empty: set the cluster's region, such as us-east-1" }}
+{{- else if and $v.aws.roleArn (not $aws) }}
+  {{- fail (printf "aws.roleArn is %s, but only mode standalone with cloud aws uses credentials: remove it" $v.aws.roleArn) }}
+{{- else if and (eq $v.mode "beside") (eq $v.api "v1alpha5") }}
+  {{- fail "api is v1alpha5, but mode beside needs Karpenter v1: remove it, or set mode to standalone" }}
+{{- else if and $v.prices $v.karpenter.metrics }}
+  {{- fail "prices and karpenter.metrics are both set: choose one source of prices" }}
+{{- else if and (eq $v.mode "standalone") (eq $v.cloud "none") (or $v.prices $v.karpenter.metrics) }}
+  {{- fail "cloud is none, so prices and karpenter.metrics have no use: remove them, or choose a cloud" }}
+{{- else if has (int $v.uiPort) (list 8000 8081) }}
+  {{- fail (printf "uiPort is %v, which serves metrics or probes: choose another port" $v.uiPort) }}
+{{- else if hasKey $v.podLabels "app.kubernetes.io/name" }}
+  {{- fail "podLabels has app.kubernetes.io/name, which selects the pods: remove it" }}
+{{- end }}
+{{- range $key, $_ := $v.settings }}
+  {{- if not (has $key ($.Files.Lines "files/settings.txt")) }}
+    {{- fail (printf "settings has the unknown key %q: see docs/reference/settings.md. With --set, escape the dots in a key" $key) }}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,178 @@
+{{- include "unmoor.validate" . }}
+{{- $v := .Values }}
+{{- $cloud := include "unmoor.cloud" . }}
+{{- $annotations := deepCopy $v.podAnnotations }}
+{{- /* Prices are read at startup, so a change must restart the pods. */}}
+{{- with $v.prices }}{{ $_ := set $annotations "checksum/prices" (toJson . | sha256sum) }}{{ end -}}
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "unmoor.metadata" . | nindent 2 }}
+  labels:
+    {{- include "unmoor.label" . | nindent 4 }}
+spec:
+  replicas: {{ $v.replicas }}
+  strategy:
+    rollingUpdate:
+      # With as many nodes as replicas, an additional pod could not be scheduled.
+      maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "unmoor.label" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "unmoor.label" . | nindent 8 }}
+        {{- with $v.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- with $annotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      serviceAccountName: {{ .Release.Name }}
+      priorityClassName: {{ quote $v.priorityClassName }}
+      # Shutdown takes less than two seconds.
+      terminationGracePeriodSeconds: 10
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      {{- with $v.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- with $v.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $v.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              # Avoid nodes that unmoor could remove.
+              - matchExpressions:
+                  - key: karpenter.sh/provisioner-name
+                    operator: DoesNotExist
+                  - key: karpenter.sh/nodepool
+                    operator: DoesNotExist
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{- include "unmoor.label" . | nindent 18 }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "unmoor.label" . | nindent 14 }}
+      containers:
+        - name: unmoor
+          {{- if $v.image.digest }}
+          image: {{ printf "%s@%s" $v.image.repository $v.image.digest | quote }}
+          {{- else }}
+          image: {{ printf "%s:%s" $v.image.repository ($v.image.tag | default .Chart.AppVersion) | quote }}
+          {{- end }}
+          imagePullPolicy: {{ $v.image.pullPolicy }}
+          args:
+            - run
+            {{- /* Each entry is a flag, its value, and the default at which it is left out. */}}
+            {{- range list
+              (list "mode" $v.mode "standalone")
+              (list "api" $v.api "")
+              (list "cloud" $cloud "none")
+              (list "cluster-name" $v.clusterName "")
+              (list "namespace" .Release.Namespace "karpenter")
+              (list "settings-name" $v.settingsName "karpenter-global-settings")
+              (list "karpenter-metrics" $v.karpenter.metrics "")
+              (list "log-level" $v.logLevel "info")
+              (list "ui-port" (int $v.uiPort) 0)
+            }}
+            {{- if and (index . 1) (ne (index . 1) (index . 2)) }}
+            - {{ printf "--%s=%v" (index . 0) (index . 1) | toYaml }}
+            {{- end }}
+            {{- end }}
+            {{- if $v.observe }}
+            - --observe
+            {{- end }}
+            {{- range $v.extraArgs }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- if $v.prices }}
+            - --prices=/etc/unmoor/prices.json
+          volumeMounts:
+            - name: prices
+              mountPath: /etc/unmoor
+              readOnly: true
+            {{- else if and (eq $v.mode "standalone") (eq $cloud "none") }}
+            # For your own prices, apply deploy/prices.yaml and uncomment these lines and the volume.
+            # - --cloud=simulated
+            # - --prices=/etc/unmoor/prices.json
+          # volumeMounts:
+          #   - name: prices
+          #     mountPath: /etc/unmoor
+          #     readOnly: true
+            {{- end }}
+          {{- if or (eq $cloud "aws") $v.extraEnv }}
+          env:
+            {{- if eq $cloud "aws" }}
+            - name: AWS_REGION
+              value: {{ $v.aws.region }}
+            # Without Pod Identity or IRSA, fail instead of using the role of the pod's node.
+            - name: AWS_EC2_METADATA_DISABLED
+              value: "true"
+            {{- end }}
+            {{- with $v.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- end }}
+          ports:
+            - name: metrics
+              containerPort: 8000
+            - name: health
+              containerPort: 8081
+          livenessProbe:
+            httpGet:
+              path: /healthz
+              port: health
+            periodSeconds: 10
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet:
+              path: /readyz
+              port: health
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources: {{- toYaml $v.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+      {{- if $v.prices }}
+      volumes:
+        - name: prices
+          configMap:
+            name: {{ .Release.Name }}-prices
+      {{- else if and (eq $v.mode "standalone") (eq $cloud "none") }}
+      # volumes:
+      #   - name: prices
+      #     configMap:
+      #       name: unmoor-prices
+      {{- end }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  {{- include "unmoor.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "unmoor.label" . | nindent 6 }}

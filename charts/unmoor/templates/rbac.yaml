@@ -1,0 +1,151 @@
+{{- $standalone := eq .Values.mode "standalone" }}
+{{- $acts := not .Values.observe }}
+{{- $apis := dict }}
+{{- if ne .Values.api "v1alpha5" }}
+  {{- $_ := set $apis "v1" (dict "pools" "nodepools" "claims" "nodeclaims" "classes" "ec2nodeclasses") }}
+{{- end }}
+{{- if and $standalone (ne .Values.api "v1") }}
+  {{- $_ := set $apis "v1alpha5" (dict "pools" "provisioners" "claims" "machines" "classes" "awsnodetemplates") }}
+{{- end -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "unmoor.metadata" . | nindent 2 }}
+  {{- with .Values.aws.roleArn }}
+  annotations:
+    eks.amazonaws.com/role-arn: {{ quote . }}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ .Release.Name }}
+rules:
+  - apiGroups: [""]
+    resources: [nodes, pods]
+    verbs: [get, list, watch]
+  # Pod owners and PDBs.
+  - apiGroups: [apps]
+    resources: [replicasets, statefulsets, daemonsets]
+    verbs: [list, watch]
+  - apiGroups: [batch]
+    resources: [jobs]
+    verbs: [list, watch]
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [list, watch]
+  # Volume attachments of draining nodes, and volume topology.
+  - apiGroups: [storage.k8s.io]
+    resources: [volumeattachments, storageclasses, csinodes]
+    verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims, persistentvolumes]
+    verbs: [list, watch]
+  # Namespace selectors in pod affinity.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [list, watch]
+  # Karpenter's Lease shows whether it is running.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]
+  {{- range $apis }}
+  - apiGroups: [karpenter.sh]
+    resources: [{{ .pools }}, {{ .claims }}]
+    verbs: [get, list, watch]
+  - apiGroups: [karpenter.k8s.aws]
+    resources: [{{ .classes }}]
+    verbs: [get, list, watch]
+  {{- end }}
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [get, create, patch]
+  - apiGroups: [unmoor.dev]
+    resources: [disruptions]
+    verbs: [get, list, watch, create, patch, delete]
+  - apiGroups: [unmoor.dev]
+    resources: [disruptions/status]
+    verbs: [patch]
+  {{- if $acts }}
+  # Nodes are cordoned, tainted and drained.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [patch]
+  - apiGroups: [""]
+    resources: [pods/eviction]
+    verbs: [create]
+  {{- range $apis }}
+  - apiGroups: [karpenter.sh]
+    resources: [{{ .claims }}]
+    verbs: [create, patch, delete]
+  # Owner references that block their owner's deletion need this where the API server enforces it.
+  - apiGroups: [karpenter.sh]
+    resources: [{{ .pools }}/finalizers{{ if $standalone }}, {{ .claims }}/finalizers{{ end }}]
+    verbs: [update]
+  {{- end }}
+  {{- end }}
+  {{- if and $acts $standalone }}
+  # Pods are deleted only for drain deadlines and unmoor.shutdownPodHistoryLimit.
+  - apiGroups: [""]
+    resources: [nodes, pods]
+    verbs: [delete]
+  # Status and the drift hash annotations.
+  {{- range $apis }}
+  - apiGroups: [karpenter.sh]
+    resources: [{{ .pools }}, {{ .pools }}/status, {{ .claims }}/status]
+    verbs: [patch]
+  - apiGroups: [karpenter.k8s.aws]
+    resources: [{{ .classes }}, {{ .classes }}/status]
+    verbs: [patch]
+  {{- end }}
+  {{- end }}
+---
+{{ include "unmoor.binding" (list . .Release.Name "") }}
+---
+# The settings and the leader election Lease.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "unmoor.metadata" . | nindent 2 }}
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ quote .Values.settingsName }}]
+    verbs: [get, list, watch]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [create]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [{{ if $acts }}unmoor, {{ end }}unmoor-observe]
+    verbs: [get, patch]
+---
+{{ include "unmoor.binding" (list . .Release.Name .Release.Namespace) }}
+---
+# Node heartbeats. In standalone mode, the Leases of nodes that are gone are removed.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ .Release.Name }}
+  namespace: kube-node-lease
+rules:
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [get, list, watch{{ if and $acts $standalone }}, delete{{ end }}]
+---
+{{ include "unmoor.binding" (list . .Release.Name "kube-node-lease") }}
+{{- if eq .Values.karpenter.metrics "leader" }}
+{{- $name := printf "%s-karpenter-metrics" .Release.Name }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Values.karpenter.namespace }}
+rules:
+  - apiGroups: [""]
+    resources: [pods/proxy]
+    verbs: [get]
+---
+{{ include "unmoor.binding" (list . $name .Values.karpenter.namespace) }}
+{{- end }}

@@ -1,0 +1,75 @@
+# beside: Karpenter launches and terminates nodes, and unmoor disrupts the NodePools that you hand over.
+# standalone: unmoor replaces Karpenter.
+mode: beside
+# Records what would be done, without permission to modify nodes, pods or claims. Works in either mode.
+observe: false
+
+image:
+  # Required. No image is published: build the Containerfile and push it.
+  repository: ""
+  # Defaults to the chart's appVersion. A digest takes precedence.
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Required in standalone mode.
+clusterName: ""
+# Standalone only: aws, simulated or none.
+cloud: aws
+# Standalone only: v1 or v1alpha5. By default it is detected, and the role covers both.
+api: ""
+
+aws:
+  # Required with the cloud aws.
+  region: ""
+  # The role for IRSA. Leave it empty for Pod Identity.
+  roleArn: ""
+
+karpenter:
+  # Reads prices from Karpenter's metrics: a URL, or "leader", which grants get on pods/proxy in its namespace.
+  metrics: ""
+  namespace: kube-system
+
+# Your own prices in USD per hour, such as {m5.large: {"*": {on-demand: 0.088}}}.
+prices: {}
+# Keys of docs/reference/settings.md, such as {unmoor.minSavingsRatio: "0.2"}.
+settings: {}
+settingsName: karpenter-global-settings
+
+logLevel: info
+# Serves the read-only page on this loopback port, for `kubectl port-forward`. 0 is off.
+uiPort: 0
+extraArgs: []
+extraEnv: []
+
+replicas: 2
+priorityClassName: system-cluster-critical
+resources:
+  requests:
+    cpu: 200m
+    memory: 256Mi
+  limits:
+    memory: 2Gi
+nodeSelector:
+  kubernetes.io/os: linux
+tolerations:
+  - key: CriticalAddonsOnly
+    operator: Exists
+podAnnotations: {}
+podLabels: {}
+
+# These two need the Prometheus Operator. `labels` must match the selectors of your Prometheus.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+prometheusRule:
+  enabled: false
+  labels: {}
+# A ConfigMap for Grafana's dashboard sidecar.
+dashboard:
+  enabled: false
+  labels:
+    grafana_dashboard: "1"

@@ -1,0 +1,89 @@
+# Unit tests of the alert rules, for `promtool test rules`. Replica a leads, and b led before.
+rule_files: [../../charts/unmoor/files/alerts.yaml]
+tests:
+  - name: a failover is quiet, a lasting absence is not, and another job does not count
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "0x11 1x8 0x20"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "1x9 0x31"}
+      - {series: 'unmoor_leader{job="other", instance="c"}', values: "1x41"}
+    alert_rule_test:
+      - {alertname: UnmoorNoLeader, eval_time: 11m}
+      - {alertname: UnmoorNoLeader, eval_time: 20m}
+      - alertname: UnmoorNoLeader
+        eval_time: 27m
+        exp_alerts: &no_leader
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: No replica of unmoor leads, or none can be scraped.
+              runbook: docs/monitoring.md#unmoornoleader
+  - name: nothing is scraped
+    interval: 1m
+    alert_rule_test:
+      - {alertname: UnmoorNoLeader, eval_time: 6m, exp_alerts: *no_leader}
+  - name: only the leader's gauges count
+    interval: 1m
+    input_series:
+      - {series: 'unmoor_leader{job="unmoor", instance="a"}', values: "1x60"}
+      - {series: 'unmoor_leader{job="unmoor", instance="b"}', values: "0x60"}
+      - {series: 'unmoor_deprovisioning_stalled_commands{job="unmoor", instance="a", blocker="Pod"}', values: "1x20 0x39"}
+      - {series: 'unmoor_deprovisioning_stalled_commands{job="unmoor", instance="b", blocker="Node"}', values: "1x60"}
+      - {series: 'unmoor_deprovisioning_braked{job="unmoor", instance="a", brake="failed-commands"}', values: "1x60"}
+      - {series: 'unmoor_deprovisioning_braked{job="unmoor", instance="a", brake="quiet-after-start"}', values: "1x60"}
+      - {series: 'unmoor_deprovisioning_braked{job="unmoor", instance="b", brake="nodes-not-ready"}', values: "1x60"}
+    alert_rule_test:
+      - {alertname: UnmoorDrainStalled, eval_time: 14m}
+      - alertname: UnmoorDrainStalled
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, blocker: Pod}
+            exp_annotations:
+              summary: A drain makes no progress (Pod).
+              runbook: docs/monitoring.md#unmoordrainstalled
+      - {alertname: UnmoorDrainStalled, eval_time: 25m}
+      - {alertname: UnmoorCircuitBreakerOpen, eval_time: 29m}
+      - alertname: UnmoorCircuitBreakerOpen
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor, brake: failed-commands}
+            exp_annotations:
+              summary: The circuit breaker failed-commands stops new commands.
+              runbook: docs/monitoring.md#unmoorcircuitbreakeropen
+  - name: messages are prompt for 20 minutes, then late
+    interval: 1m
+    input_series:
+      - {series: 'karpenter_interruption_message_latency_time_seconds_bucket{job="unmoor", le="30.0"}', values: "0+1x20 20x20"}
+      - {series: 'karpenter_interruption_message_latency_time_seconds_bucket{job="unmoor", le="60.0"}', values: "0+1x41"}
+      - {series: 'karpenter_interruption_message_latency_time_seconds_bucket{job="unmoor", le="+Inf"}', values: "0+1x41"}
+    alert_rule_test:
+      - {alertname: UnmoorInterruptionQueueLag, eval_time: 20m}
+      - alertname: UnmoorInterruptionQueueLag
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: unmoor}
+            exp_annotations:
+              summary: Interruption messages wait for more than 30 seconds.
+              runbook: docs/monitoring.md#unmoorinterruptionqueuelag
+  - name: one failure, other calls and Karpenter's errors are quiet, and lasting failures are not
+    interval: 1m
+    input_series:
+      - {series: 'karpenter_cloudprovider_errors_total{job="unmoor", method="Create"}', values: "1 2x28 3+1x30"}
+      - {series: 'karpenter_cloudprovider_errors_total{job="unmoor", method="Get"}', values: "0+1x60"}
+      - {series: 'karpenter_cloudprovider_errors_total{job="karpenter", method="Create"}', values: "0+1x60"}
+    alert_rule_test:
+      - {alertname: UnmoorLaunchesFailing, eval_time: 17m}
+      - alertname: UnmoorLaunchesFailing
+        eval_time: 50m
+        exp_alerts: &launches
+          - exp_labels: {severity: warning, job: unmoor}
+            exp_annotations:
+              summary: Launches keep failing.
+              runbook: docs/monitoring.md#unmoorlaunchesfailing
+  - name: replacements fail repeatedly
+    interval: 1m
+    input_series:
+      - series: 'karpenter_deprovisioning_replacement_machine_launch_failure_counter{job="unmoor"}'
+        values: "1x9 2x29 3x30"
+    alert_rule_test:
+      - {alertname: UnmoorLaunchesFailing, eval_time: 39m}
+      - {alertname: UnmoorLaunchesFailing, eval_time: 58m, exp_alerts: *launches}

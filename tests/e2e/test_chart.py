@@ -1,0 +1,253 @@
+"""The Helm chart, with real helm and promtool, and on a real control plane."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+import yaml
+
+from hack.manifests import CHART, MANIFESTS, render_manifest
+from tests.support.controlplane import ControlPlane
+from tests.support.e2e.chart import (
+    MODES,
+    find_tool,
+    get_container,
+    render,
+    run_tool,
+    template,
+    values_option,
+)
+from tests.support.e2e.deployment import DEPLOY, UNMOOR
+from unmoor.app import pricing
+from unmoor.model.config import settings
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
+
+ROLE = "arn:aws:iam::123456789012:role/unmoor"
+PRICES = {"m5.large": {"*": {"on-demand": 0.088}}}
+MONITORING = {key: {"enabled": True} for key in ("serviceMonitor", "prometheusRule", "dashboard")}
+OPTIONS = {
+    "image": {"digest": "sha256:" + "0" * 64, "pullSecrets": ["registry"]},
+    "prices": PRICES,
+    "settings": {"unmoor.paused": True},
+    "dashboard": {"enabled": True},
+    "uiPort": 8080,
+    "podLabels": {"team": "platform"},
+    "extraEnv": [{"name": "HTTPS_PROXY", "value": "http://proxy"}],
+}
+
+
+def check(name, *args, stdin=""):
+    result = run_tool(name, *args, stdin=stdin)
+    assert result.returncode == 0, result.stdout + result.stderr
+
+
+def find(manifests, kind, name="unmoor"):
+    return next(m for m in manifests if (m["kind"], m["metadata"]["name"]) == (kind, name))
+
+
+def list_writes(manifests):
+    """Return the write permissions, except on unmoor's own objects and events."""
+    return {
+        f"{verb} {resource}"
+        for manifest in manifests
+        for rule in manifest.get("rules", ())
+        for resource in rule["resources"]
+        for verb in rule["verbs"]
+        if verb not in {"get", "list", "watch"}
+        and not resource.startswith(("disruptions", "events"))
+    } - {"create leases", "patch leases"}
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_lint(mode):
+    monitoring = json.dumps(MONITORING)
+    check("helm", "lint", "--strict", CHART, values_option(mode), "--values=-", stdin=monitoring)
+
+
+@pytest.mark.parametrize("file", MANIFESTS)
+def test_plain_manifest_is_up_to_date(file):
+    expected = render_manifest(find_tool("helm"), file)
+
+    assert (DEPLOY / file).read_text() == expected, "edit the chart, then run `make manifests`"
+
+
+@pytest.mark.parametrize(
+    ("mode", "values", "named"),
+    [
+        ("beside", {"mode": "besides"}, "/mode"),
+        ("beside", {"replica": 3}, "'replica'"),
+        ("beside", {"observe": "yes"}, "/observe"),
+        ("beside", {"image": {"repository": ""}}, "image.repository is empty"),
+        ("beside", {"image": {"repository": "a/unmoor:1"}}, "/image/repository"),
+        ("beside", {"resources": {"limits": {"memory": "2GB"}}}, "/resources/limits/memory"),
+        ("beside", {"settings": {"unmoor.pause": "true"}}, '"unmoor.pause"'),
+        ("beside", {"aws": {"roleArn": ROLE}}, f"aws.roleArn is {ROLE}"),
+        ("beside", {"api": "v1alpha5"}, "api is v1alpha5"),
+        ("beside", {"uiPort": 8000}, "uiPort is 8000"),
+        ("beside", {"podLabels": {"app.kubernetes.io/name": "a"}}, "podLabels has"),
+        ("beside", {"prices": PRICES, "karpenter": {"metrics": "leader"}}, "karpenter.metrics"),
+        ("standalone", {"prices": PRICES, "cloud": "none"}, "cloud is none"),
+        ("standalone", {"clusterName": ""}, "clusterName is empty"),
+        ("standalone", {"aws": {"region": ""}}, "aws.region is empty"),
+        ("standalone", {"aws": {"roleArn": "unmoor"}}, "/aws/roleArn"),
+    ],
+)
+def test_wrong_value_is_named(mode, values, named):
+    result = template(mode, values)
+
+    assert result.returncode != 0
+    assert named in result.stderr
+
+
+def test_only_standalone_mode_may_write_more_than_claims_cordons_and_evictions():
+    assert list_writes(render("observe")) == set()
+    assert list_writes(render("standalone", {"observe": True, "cloud": "simulated"})) == set()
+    assert list_writes(render("beside")) == {
+        "create nodeclaims",
+        "patch nodeclaims",
+        "delete nodeclaims",
+        "update nodepools/finalizers",
+        "patch nodes",
+        "create pods/eviction",
+    }
+
+
+def test_proxy_permission_is_optional_and_limited_to_one_namespace():
+    values = {"karpenter": {"metrics": "leader", "namespace": "autoscaling"}}
+
+    [role] = (item for item in render("beside", values) if "pods/proxy" in str(item))
+    assert (role["kind"], role["metadata"]["namespace"]) == ("Role", "autoscaling")
+    assert "pods/proxy" not in str(render("beside"))
+
+
+def test_irsa_annotates_the_service_account():
+    account = find(render("standalone", {"aws": {"roleArn": ROLE}}), "ServiceAccount")
+
+    assert account["metadata"]["annotations"] == {"eks.amazonaws.com/role-arn": ROLE}
+
+
+def test_settings_and_text_arrive_unchanged():
+    tags = {"team": 'a: "b"\n{{ c }}'}
+    given = {"unmoor.disruptionHistoryLimit": 1000, "unmoor.spotToSpot": True, "aws.tags": tags}
+    manifests = render("standalone", {"settings": given, "extraArgs": ["--identity=a: #b"]})
+
+    data = find(manifests, "ConfigMap", settings.CONFIG_MAP_NAME)["data"]
+    assert {key: json.loads(text) for key, text in data.items()} == given
+    assert not settings.read(data)[1]
+    assert get_container(manifests)["args"][-1] == "--identity=a: #b"
+
+
+def test_prices_are_mounted_at_the_configured_path(tmp_path):
+    manifests = render("standalone", {"prices": PRICES})
+    container = get_container(manifests)
+    [volume] = find(manifests, "Deployment")["spec"]["template"]["spec"]["volumes"]
+    [(file, text)] = find(manifests, "ConfigMap", volume["configMap"]["name"])["data"].items()
+    (tmp_path / file).write_text(text)
+
+    assert f"--prices={container['volumeMounts'][0]['mountPath']}/{file}" in container["args"]
+    catalog, warning = pricing.load_catalog(str(tmp_path / file))
+    assert warning == ""
+    assert 0.088 in {item.price_usd_per_h for item in catalog.types_by_name["m5.large"].offerings}
+
+
+def test_monitoring_follows_the_release(tmp_path):
+    manifests = render("observe", MONITORING, release="trial", namespace="ops")
+    service, monitor, rule = (
+        find(manifests, kind, "trial") for kind in ("Service", "ServiceMonitor", "PrometheusRule")
+    )
+    (tmp_path / "rules.yaml").write_text(yaml.safe_dump(rule["spec"]))
+
+    check("promtool", "check", "rules", tmp_path / "rules.yaml")
+    assert all(
+        'job="trial", namespace="ops"' in r["expr"] for r in rule["spec"]["groups"][0]["rules"]
+    )
+    assert monitor["spec"]["selector"]["matchLabels"] == service["metadata"]["labels"]
+    assert monitor["spec"]["endpoints"][0]["port"] == service["spec"]["ports"][0]["name"]
+    dashboard = find(manifests, "ConfigMap", "trial-dashboard")["data"]["unmoor.json"]
+    assert json.loads(dashboard) == json.loads((CHART / "files/dashboard.json").read_text())
+
+
+def test_alerts_pass_their_unit_tests():
+    check("promtool", "check", "rules", CHART / "files/alerts.yaml")
+    check("promtool", "test", "rules", Path(__file__).with_name("alerts_test.yaml"))
+
+
+def test_dashboard_queries_parse(tmp_path):
+    panels = json.loads((CHART / "files/dashboard.json").read_text())["panels"]
+    rules = [
+        {"record": f"panel{panel['id']}", "expr": target["expr"].replace("$__range", "1d")}
+        for panel in panels
+        for target in panel["targets"]
+    ]
+    (tmp_path / "rules.yaml").write_text(json.dumps({"groups": [{"name": "a", "rules": rules}]}))
+
+    check("promtool", "check", "rules", tmp_path / "rules.yaml")
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
+        started.kubectl("apply", f"--filename={DEPLOY}/namespace.yaml")
+        levels = (f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn"))
+        started.kubectl("label", "namespace/karpenter", *levels)
+        yield started
+
+
+def dry_run(plane, manifests):
+    """Pod Security only warns about a Deployment, so warnings count as errors."""
+    options = ("--dry-run=server", "--validate=strict", "--warnings-as-errors", "--filename=-")
+    return plane.kubectl("apply", *options, input=yaml.safe_dump_all(manifests), check=False)
+
+
+@pytest.mark.parametrize("values", [{}, OPTIONS], ids=["defaults", "options"])
+@pytest.mark.parametrize("mode", MODES)
+def test_server_accepts_the_mode_under_restricted_pod_security(plane, mode, values):
+    result = dry_run(plane, render(mode, values))
+
+    assert result.returncode == 0, result.stderr
+
+
+def test_dry_run_rejects_a_pod_that_is_not_restricted(plane):
+    manifests = render("beside")
+    del get_container(manifests)["securityContext"]
+
+    result = dry_run(plane, manifests)
+    assert result.returncode != 0
+    assert "would violate PodSecurity" in result.stderr
+
+
+def test_aws_kustomization_runs_what_the_chart_runs(plane):
+    built = plane.kubectl("kustomize", "--load-restrictor=LoadRestrictionsNone", f"{DEPLOY}/aws")
+    expected = get_container(render("standalone"))
+    expected["args"].remove("--cluster-name=shop")  # The kustomization takes it from the settings.
+
+    assert get_container(yaml.safe_load_all(built.stdout)) == expected
+
+
+def test_release_replaces_plain_manifests_and_leaves_nodes_and_crds_behind(plane):
+    options = (f"--kubeconfig={plane.kubeconfig}", "--namespace=karpenter")
+    plane.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}})
+    plane.kubectl("apply", f"--filename={DEPLOY}/rbac.yaml", f"--filename={DEPLOY}/deployment.yaml")
+    takeover = ("--take-ownership", "--server-side=false")
+
+    check("helm", "install", "unmoor", CHART, values_option("standalone"), *takeover, *options)
+    check("helm", "upgrade", "unmoor", CHART, values_option("beside"), *options)
+    args = get_container([plane.get("deployment/unmoor", "--namespace=karpenter")])["args"]
+    assert args == get_container(render("beside"))["args"]
+    check("helm", "uninstall", "unmoor", *options)
+
+    left = plane.kubectl("get", "crds,nodes,deployments", "--all-namespaces", "--output=name")
+    assert left.stdout.split() == [
+        "customresourcedefinition.apiextensions.k8s.io/disruptions.unmoor.dev",
+        "node/a",
+    ]
+
+    # The documented order for standalone mode: all CRDs first.
+    plane.kubectl(
+        "apply", "--filename=-", input=subprocess.check_output([UNMOOR, "crds"], text=True)
+    )
+    check("helm", "install", "unmoor", CHART, values_option("standalone"), *options)
+    check("helm", "uninstall", "unmoor", *options)
+    plane.get("crd/machines.karpenter.sh")
