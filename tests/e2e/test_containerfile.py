@@ -79,7 +79,7 @@ async def test_installed_controller_launches_a_node_without_root(image):
         process = await asyncio.create_subprocess_exec(
             *json.loads(stage["ENTRYPOINT"]),
             *("run", f"--kubeconfig={cluster.kubeconfig}", "--namespace=default"),
-            *("--cluster-name=shop", "--cloud=simulated", "--output=json"),
+            *("--cluster-name=shop", "--cloud=simulated", "--output=json", "--log-level=debug"),
             *("--address=127.0.0.1", "--metrics-port=0", "--health-port=0"),
             cwd=root,
             env={"HOME": str(root / "missing")},

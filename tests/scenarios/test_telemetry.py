@@ -367,3 +367,24 @@ async def _observed_command(cluster: ScenarioCluster) -> None:
 
     await cluster.eventually("the command is recorded", is_recorded)
     await cluster.consistently("the record remains active", is_recorded, for_s=4.0)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "series", "is_expected"),
+    [
+        (
+            REPLACED,
+            'nodes_cost_usd_per_hour{capacity_type="on-demand",provisioner="shrinking"}',
+            True,
+        ),
+        (REPLACED, "deprovisioning_saving_usd_per_hour_total ", True),
+        (SOLD_OUT, "deprovisioning_saving_usd_per_hour_total ", False),
+        (REPLACED, "deprovisioning_blocked_nodes{reason=", True),
+    ],
+)
+def test_scenario_updates_dashboard_metric(
+    scenario: str, series: str, *, is_expected: bool
+) -> None:
+    samples = [s for s in telemetry_for(scenario).samples if s.startswith(f"unmoor_{series}")]
+
+    assert any(not sample.endswith(" 0.0") for sample in samples) is is_expected, samples

@@ -350,3 +350,9 @@ def test_unknown_sample_is_ignored(metrics: Metrics) -> None:
 
 async def test_scrape_is_rendered_off_event_loop(metrics: Metrics) -> None:
     assert b"karpenter_nodes_leases_deleted 0.0" in await metrics.scrape(ThreadExecutor())
+
+
+async def test_standby_is_not_reported_as_leader(metrics: Metrics) -> None:
+    metrics.is_leader = lambda: False
+
+    assert b"\nunmoor_leader 0.0\n" in await metrics.scrape(InlineExecutor())
