@@ -379,7 +379,8 @@ async def _observed_command(cluster: ScenarioCluster) -> None:
         ),
         (REPLACED, "deprovisioning_saving_usd_per_hour_total ", True),
         (SOLD_OUT, "deprovisioning_saving_usd_per_hour_total ", False),
-        (REPLACED, "deprovisioning_blocked_nodes{reason=", True),
+        (SOLD_OUT, "deprovisioning_blocked_nodes{reason=", True),
+        (REPLACED, 'deprovisioning_blocked_nodes{reason="not-drifted"}', False),
     ],
 )
 def test_scenario_updates_dashboard_metric(

@@ -203,6 +203,15 @@ class Reason(StrEnum):
     """A setting is invalid. The message gives the key, its value and the remedy."""
 
 
+NOT_APPLICABLE_REASONS = {
+    Reason.NOT_CONFIGURED,
+    Reason.NOT_EMPTY,
+    Reason.NOT_EXPIRED,
+    Reason.NOT_DRIFTED,
+}
+"""Reasons that only mean that a method does not apply to a node."""
+
+
 class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The result of one check for one object.
 

@@ -11,9 +11,7 @@ from enum import StrEnum
 from msgspec.structs import force_setattr
 
 from unmoor.analysis.plan.schema import ReportStruct
-from unmoor.policy.verdict import Reason
-
-_NOT_TRIGGERED = {Reason.NOT_CONFIGURED, Reason.NOT_EXPIRED, Reason.NOT_DRIFTED, Reason.NOT_EMPTY}
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS
 
 
 class GateResult(StrEnum):
@@ -45,7 +43,7 @@ class GateCheck(ReportStruct):
 
     def __post_init__(self) -> None:
         status = "BLOCKED" if self.result is GateResult.REFUSE else str(self.result)
-        force_setattr(self, "status", "n/a" if self.reason in _NOT_TRIGGERED else status)
+        force_setattr(self, "status", "n/a" if self.reason in NOT_APPLICABLE_REASONS else status)
 
 
 class GateSection(ReportStruct):

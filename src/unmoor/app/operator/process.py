@@ -138,10 +138,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         )
         live.view = log_observer.view = controller.store
         log_observer.trace = controller.trace
-        metrics.view, metrics.worker_counts = controller.store, controller.loop.worker_usage
-        if controller.leader is not None:
-            metrics.is_leader = controller.leader.may_act
-        controller.store.subscribe(PodStartupObserver(metrics, clock))
+        _attach_metrics(metrics, controller, clock)
         _log_startup(options, controller)
         scrape_executor = ThreadExecutor("unmoor-metrics")
         handlers = ProbeHandlers(
@@ -156,6 +153,13 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             on_bound(await _start_ui(stack, options, controller, bound))
             reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
             await _run_controller(controller, recorder, notifier, reconcilers)
+
+
+def _attach_metrics(metrics: Metrics, controller: Operator, clock: Clock) -> None:
+    metrics.view, metrics.worker_counts = controller.store, controller.loop.worker_usage
+    if controller.leader is not None:
+        metrics.is_leader = controller.leader.may_act
+    controller.store.subscribe(PodStartupObserver(metrics, clock))
 
 
 async def _start_ui(

@@ -32,7 +32,7 @@ from unmoor.model.formatting import (
 )
 from unmoor.policy.disruption.savings import sum_usd
 from unmoor.policy.methods.registry import METHODS
-from unmoor.policy.verdict import Method, Reason
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason
 
 LabeledText = tuple[str, str]
 """A label and its text."""
@@ -48,13 +48,6 @@ UNSAFE_WARNING = (
 ROLLOUT_LABELS = {
     spec.method: f"{spec.method.capitalize()} rollout" for spec in METHODS if spec.is_rolling
 }
-NOT_APPLICABLE_REASONS = {
-    Reason.NOT_CONFIGURED,
-    Reason.NOT_EMPTY,
-    Reason.NOT_EXPIRED,
-    Reason.NOT_DRIFTED,
-}
-"""Reasons that only mean that a method does not apply to a node."""
 BLOCKING_REASONS = {
     Reason.PDB_BLOCKED,
     Reason.MULTIPLE_PDBS,

@@ -24,7 +24,7 @@ from unmoor.policy.disruption.types import Proposal
 from unmoor.policy.methods import registry as methods_registry
 from unmoor.policy.observe_mode import get_assumed_removed, is_any_observed, is_at_observed_limit
 from unmoor.policy.provisioning import offerings
-from unmoor.policy.verdict import Method, Reason, Verdict
+from unmoor.policy.verdict import NOT_APPLICABLE_REASONS, Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -141,7 +141,9 @@ def _blocked_metrics(proposal: Proposal) -> Iterator[MetricSample]:
     kept = {
         (verdict.reason, verdict.subject.name)
         for verdict in proposal.verdicts
-        if verdict.is_blocking and verdict.subject.kind == "Node"
+        if verdict.is_blocking
+        and verdict.subject.kind == "Node"
+        and verdict.reason not in NOT_APPLICABLE_REASONS
     }
     for reason, count in sorted(Counter(reason for reason, _ in kept).items()):
         yield MetricSample("deprovisioning_blocked_nodes", {"reason": str(reason)}, count)
