@@ -12,7 +12,8 @@ from typing import Any
 from unmoor.app.errors import Failure
 from unmoor.kube.client import CredentialsUnavailable, KubeApi
 from unmoor.kube.config import loader as config_loader
-from unmoor.model.kinds import Resource
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.kinds import MACHINES, NODE_CLAIMS, NODE_POOLS, PROVISIONERS, Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
 
 
@@ -31,6 +32,30 @@ async def connect(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[
             ) from None
 
 
+async def detect_api(api: Api) -> KarpenterApi:
+    """Return the version of Karpenter's API that the cluster uses.
+
+    If both are served, it is v1 only if there is a NodePool and neither a Provisioner nor a
+    Machine, so that installing the CRDs of v1 does not switch a running installation.
+    """
+    provisioners = await _has_objects(api, PROVISIONERS)
+    if provisioners or (provisioners is not None and await _has_objects(api, MACHINES)):
+        return KarpenterApi.V1ALPHA5
+    node_pools = await _has_objects(api, NODE_POOLS)
+    is_v1 = node_pools or (node_pools is not None and provisioners is None)
+    return KarpenterApi.V1 if is_v1 else KarpenterApi.V1ALPHA5
+
+
+async def _has_objects(api: Api, resource: Resource[Any]) -> bool | None:
+    """Return whether an object of this kind exists; None if it is not served to this user."""
+    try:
+        return bool((await api.list(resource.raw(), limit=1)).items)
+    except ApiError as error:
+        if error.code in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN, HTTPStatus.UNAUTHORIZED}:
+            return None
+        raise
+
+
 async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
     """Raise Failure, with a remedy, if the API server does not serve one of these kinds."""
     required = sorted(resources, key=lambda resource: resource.plural)
@@ -38,9 +63,10 @@ async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
     missing = [r for r, is_served in zip(required, served, strict=True) if not is_served]
     if missing:
         missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
+        flag = " --api v1" if NODE_CLAIMS in required else ""
         raise Failure(
-            f"the API server does not serve {missing_names}: install the CRDs with `unmoor crds | "
-            "kubectl apply -f -`"
+            f"the API server does not serve {missing_names}: install the CRDs with `unmoor crds"
+            f"{flag} | kubectl apply -f -`"
         )
 
 

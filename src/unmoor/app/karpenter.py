@@ -6,6 +6,7 @@ import asyncio
 import re
 from contextlib import suppress
 from http import HTTPStatus
+from random import Random
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -18,9 +19,12 @@ from unmoor.kube.connection import ResponseTooLargeError, read_body
 from unmoor.kube.request import ApiRequest, object_path
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import MAX_PRICE, MIN_PRICE
+from unmoor.model.cluster import Lease
 from unmoor.model.kinds import LEASES, PODS
 from unmoor.model.validation import truncate_text
 from unmoor.policy.karpenter_lease import LEASE_NAME, KarpenterStatus, judge_leases
+from unmoor.runtime.cache.informer import Informer
+from unmoor.runtime.cache.store import Store
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Query, Unreachable
 
@@ -33,14 +37,59 @@ METRICS_PORT_NAME, DEFAULT_METRICS_PORT = "http-metrics", 8080
 MAX_METRICS_BYTES = 64 * 2**20
 TIMEOUT_S = 30.0
 BOOK_NAME = "Karpenter's metrics"
+CONFLICT_REMEDY = (
+    "both would launch and terminate the same nodes. Use --mode beside or --observe, or scale "
+    "Karpenter to 0 replicas and wait until its Lease has expired"
+)
 
+_LEASE_QUERY = Query(fields=f"metadata.name={LEASE_NAME}")
 _OFFERING_LINE = re.compile(rf"^(?:{PRICE_METRIC}|{AVAILABLE_METRIC})\b.*", re.MULTILINE)
 
 
 async def read_status(api: Api, clock: Clock) -> KarpenterStatus:
     """Find Karpenter's Lease in any namespace and judge it. Raises the errors of the API port."""
-    page = await api.list(LEASES, Query(fields=f"metadata.name={LEASE_NAME}"))
+    page = await api.list(LEASES, _LEASE_QUERY)
     return judge_leases(page.items, clock.now().wall)
+
+
+async def check_stopped(api: Api, clock: Clock) -> None:
+    """Raise Failure if Karpenter is running, or if its Lease may not be read."""
+    try:
+        status = await read_status(api, clock)
+    except ApiError as error:
+        raise Failure(
+            f"cannot tell whether Karpenter is running ({error.message}): grant list and watch on "
+            "leases in all namespaces"
+        ) from None
+    if status.state == "alive":
+        raise Failure(f"Karpenter is running ({status.message}): {CONFLICT_REMEDY}")
+
+
+async def fail_when_started(api: Api, clock: Clock) -> None:
+    """Watch Karpenter's Lease, and raise Failure as soon as it is held.
+
+    A renewal counts whatever its timestamp is, since Karpenter's clock may differ from ours.
+    """
+    store = Store()
+    held: asyncio.Queue[Lease] = asyncio.Queue()
+
+    def on_change(_kind: str, old: Lease | None, new: Lease | None) -> None:
+        if new is None or not new.spec.holder_identity:
+            return
+        is_renewed = old is not None and old.spec.renew_time != new.spec.renew_time
+        if is_renewed or judge_leases((new,), clock.now().wall).state == "alive":
+            held.put_nowait(new)
+
+    store.subscribe(on_change)
+    informer = Informer(api, store, clock, jitter=Random().random)
+    async with asyncio.TaskGroup() as tasks:
+        watch = tasks.create_task(informer.run((LEASES,), {LEASES.kind: _LEASE_QUERY}))
+        lease = await held.get()
+        watch.cancel()
+    raise Failure(
+        f"stopped because Karpenter has started (Lease {lease.namespace}/{lease.name} is held): "
+        f"{CONFLICT_REMEDY}"
+    )
 
 
 async def read_prices(source: str, kubeconfig: str, context: str) -> PriceBook:

@@ -24,6 +24,7 @@ from unmoor.app.cli.options import (
 from unmoor.app.errors import Failure
 from unmoor.app.render.json_output import print_json
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.names import MANAGED_BY
 
 if TYPE_CHECKING:
@@ -74,6 +75,15 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     help=(
         "The cloud provider that launches and terminates instances. Machines of any other provider "
         "are ignored."
+    ),
+)
+@click.option(
+    "--api",
+    type=click.Choice(("v1", "v1alpha5")),
+    help=(
+        "Karpenter's API version: NodePools (v1) or Provisioners (v1alpha5). Defaults to the "
+        "version that the cluster serves; if it serves both, to v1alpha5 unless only NodePools "
+        "exist."
     ),
 )
 @fencing_option
@@ -170,6 +180,7 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
     price_book = _load_karpenter_book(kwargs, has_prices=bool(prices)) or price_book
     options = process.RunOptions(
         provider=provider,
+        api=KarpenterApi(api) if (api := kwargs.pop("api")) else None,
         price_book=price_book,
         price_warning=price_warning,
         has_lease=not kwargs.pop("no_leader_election"),

@@ -14,6 +14,7 @@ from unmoor.app.cli import controller_manager_options
 from unmoor.app.cli.options import CliCommand, FiniteRange, output_option, price_options
 from unmoor.app.render.json_output import print_json
 from unmoor.model.formatting import format_price_book, pluralize
+from unmoor.model.karpenter.api import KarpenterApi
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -93,6 +94,14 @@ EXAMPLES = (
 )
 @click.option("--empty", is_flag=True, help="Start without nodes.")
 @click.option(
+    "--api",
+    type=click.Choice(("v1", "v1alpha5")),
+    help=(
+        "Serve NodePools (v1) or Provisioners (v1alpha5). Defaults to the version of the loaded "
+        "objects, or else v1alpha5."
+    ),
+)
+@click.option(
     "--no-controller",
     is_flag=True,
     help=(
@@ -140,8 +149,8 @@ def up(
     controller acts on them; see docs/reference/kinds.md. Kinds that the cluster does not serve are
     skipped with a warning, unless their CustomResourceDefinition is among the objects.
 
-    A dump must include the owners of its objects. Machines and Provisioners exist only where unmoor
-    or Karpenter (v1alpha5) runs; elsewhere, omit them from `kubectl get`. A loaded Machine's cloud
+    A dump must include the owners of its objects. On Karpenter v1, get nodeclaims, nodepools and
+    ec2nodeclasses instead of machines and provisioners. A loaded Machine's cloud
     instance is replaced by a simulated one, so it can be disrupted like any other. unmoor ignores
     Machines without the annotation unmoor.dev/managed-by.
     """
@@ -163,6 +172,7 @@ def up(
         faults=_parse_faults(faults, has_controller=not kwargs["no_controller"]),
         cluster=(cluster := infer_cluster_name(objects, DEFAULT_CLUSTER)),
         objects=_add_instances(objects, cluster),
+        api=_choose_api(objects, kwargs.pop("api")),
         manifest_report=report,
         catalog=catalog,
         controller_manager=controller_manager_options.pop_controller_manager_options(kwargs),
@@ -214,6 +224,20 @@ def _read_objects(
     return objects
 
 
+def _choose_api(objects: ManifestList, requested: str | None) -> KarpenterApi:
+    from unmoor.app.manifests.reader import infer_api  # noqa: PLC0415
+    from unmoor.model import kinds  # noqa: PLC0415
+
+    api = KarpenterApi(requested) if requested else infer_api(objects)
+    for ref, _ in objects:
+        if ref.kind in kinds.KINDS and kinds.served_as(ref.kind, api).kind != ref.kind:
+            raise click.UsageError(
+                f"--api {api} does not serve {ref}: omit --api, use --empty, or load objects of "
+                "that version"
+            )
+    return api
+
+
 def _warn(message: str) -> None:
     if message:
         click.echo(f"unmoor: {message}", err=True)
@@ -228,14 +252,11 @@ def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
         machines = pluralize(count, "machine")
         verb = "uses a simulated instance" if count == 1 else "use simulated instances"
         click.echo(f"unmoor: {machines} {verb} instead of {cloud}", err=True)
-    annotations = [
-        body["metadata"].get("annotations") or {} for ref, body in objects if ref.kind == "Machine"
-    ]
-    if annotations and not any(names.MANAGED_BY in keys for keys in annotations):
-        command = f"kubectl annotate machines --all {names.MANAGED_BY}={cluster}"
-        click.echo(
-            f"unmoor: no Machine is managed by unmoor; to adopt them, run `{command}`", err=True
-        )
+    for kind in ("Machine", "NodeClaim"):
+        metadata = [body["metadata"] for ref, body in objects if ref.kind == kind]
+        if metadata and not any(names.MANAGED_BY in (m.get("annotations") or {}) for m in metadata):
+            command = f"kubectl annotate {kind.lower()}s --all {names.MANAGED_BY}={cluster}"
+            _warn(f"no {kind} is managed by unmoor; to adopt them, run `{command}`")
     return all_objects
 
 

@@ -21,8 +21,9 @@ from unmoor.app.manifests import validation
 from unmoor.inputs import files
 from unmoor.inputs.archives import Unpacker
 from unmoor.inputs.documents import load_documents
-from unmoor.model import names
+from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON, Ref, without_nulls
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.validation import truncate_text
 from unmoor.sim.apiserver.crd.controller import CRD_RESOURCE, resource_from_crd
@@ -42,8 +43,11 @@ CREATED_FIRST = (
     "ConfigMap",
     "Provisioner",
     "AWSNodeTemplate",
+    "EC2NodeClass",
+    "NodePool",
 )
 """Kinds that are created before the rest, because other objects refer to them."""
+V1_KINDS = {entry.core.kind: entry.core for entry in kinds.CONVERSIONS}
 STDIN = "-"
 LIST = "List"
 
@@ -53,10 +57,16 @@ def infer_cluster_name(objects: ManifestList, default: str) -> str:
     counts = Counter(
         str((body["metadata"].get("annotations") or {}).get(names.MANAGED_BY, ""))
         for ref, body in objects
-        if ref.kind == "Machine"
+        if kinds.stored_kind(ref.kind) == kinds.NODE_CLAIMS.kind
     )
     del counts[""]
     return max(sorted(counts), key=counts.__getitem__, default=default)
+
+
+def infer_api(objects: ManifestList) -> KarpenterApi:
+    """Return the version of Karpenter's API that serves these objects."""
+    is_v1 = any(ref.kind in V1_KINDS for ref, _ in objects)
+    return KarpenterApi.V1 if is_v1 else KarpenterApi.V1ALPHA5
 
 
 class ManifestReport(msgspec.Struct):
@@ -70,8 +80,8 @@ class ManifestReport(msgspec.Struct):
         """One line about the skipped objects, or "" if there are none."""
         if not self.skipped:
             return ""
-        kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(self.skipped.items()))
-        return f"skipped kinds that the cluster does not serve: {kinds}"
+        listed = ", ".join(f"{count} {kind}" for kind, count in sorted(self.skipped.items()))
+        return f"skipped kinds that the cluster does not serve: {listed}"
 
     def describe(self, ref: Ref) -> str:
         return f"{self.files[ref]}: {ref}" if ref in self.files else str(ref)
@@ -81,7 +91,7 @@ def read_manifests(*paths: Path, report: ManifestReport | None = None) -> Manife
     """Read files, directories (not recursively) or ``-`` for stdin.
 
     The objects are returned in the order in which to create them. ``report`` receives the skipped
-    kinds and the source files.
+    kinds and the source files. Karpenter's v1 kinds are skipped if a v1alpha5 kind is present.
     """
     served, documents = dict(SERVED_KINDS), []
     report = ManifestReport() if report is None else report
@@ -90,6 +100,9 @@ def read_manifests(*paths: Path, report: ManifestReport | None = None) -> Manife
         if not from_path:
             raise Failure(_empty_input_message(path))
         documents += from_path
+    present = [body.get("kind") for _, body in documents if isinstance(body, dict)]
+    if not any(entry.old.kind in present for entry in kinds.CONVERSIONS):
+        served |= V1_KINDS
     for _, body in documents:
         if (defined := _crd_resource(body)) is not None:
             served.setdefault(defined.kind, defined)

@@ -24,13 +24,13 @@ from unmoor.sim.apiserver.passive_kinds import SERVED_KINDS
 from unmoor.sim.fixtures import manifest, settings_config_map
 from unmoor.sim.node.kubelet import HOLLOW_LABEL
 
-INFRASTRUCTURE_KINDS = (*reader.CREATED_FIRST, "Machine", "Node")
+INFRASTRUCTURE_KINDS = (*reader.CREATED_FIRST, "Machine", "NodeClaim", "Node")
 """These are loaded before the workloads."""
 CRD_KIND = CRD_RESOURCE.kind
 FIELD_MANAGER = "unmoor-sim"
 CONFLICT = 409
 BATCH_SIZE = 100
-USUAL_OWNER_KINDS = {"Machine": "Provisioner", "ReplicaSet": "Deployment"}
+USUAL_OWNER_KINDS = {"Machine": "Provisioner", "NodeClaim": "NodePool", "ReplicaSet": "Deployment"}
 
 
 async def seed_cluster(
@@ -94,12 +94,13 @@ def _label_hollow(body: JSON) -> JSON:
 def _check_owners_present(objects: ManifestList) -> None:
     """Reject a dump with missing owners, whose objects the garbage collector would delete."""
     uids = {body["metadata"].get("uid") for _, body in objects}
+    served = SERVED_KINDS | reader.V1_KINDS
     missing: dict[str, str] = {}
     for ref, body in objects:
         owners = body["metadata"].get("ownerReferences") or ()
         for owner in owners if body["metadata"].get("uid") else ():
             kind = owner.get("kind")
-            if kind in SERVED_KINDS and owner.get("uid") not in uids:
+            if kind in served and owner.get("uid") not in uids:
                 missing.setdefault(kind, f"{ref} is owned by {kind.lower()}/{owner.get('name')}")
     if missing:
         # A missing owner may have an owner too, which the input cannot show, so also suggest the
@@ -110,7 +111,7 @@ def _check_owners_present(objects: ManifestList) -> None:
             for kind in (owner_kind, USUAL_OWNER_KINDS.get(owner_kind))
             if kind
         )
-        plurals = ",".join(SERVED_KINDS[kind].plural for kind in needed_kinds)
+        plurals = ",".join(served[kind].plural for kind in needed_kinds)
         raise Failure(
             f"{', '.join(missing.values())}, which {'is' if len(missing) == 1 else 'are'} not in "
             f"the input: include these kinds with `kubectl get {plurals} -A -o json`"

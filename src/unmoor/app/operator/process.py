@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from random import Random
 from typing import Any
@@ -12,8 +12,9 @@ import msgspec
 import structlog
 
 from unmoor import __version__
-from unmoor.app.connect import check_served, connect
+from unmoor.app.connect import check_served, connect, detect_api
 from unmoor.app.errors import Failure
+from unmoor.app.karpenter import check_stopped, fail_when_started
 from unmoor.app.observability.cloud_metrics import MeteredCloud
 from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
@@ -22,10 +23,11 @@ from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
 from unmoor.host.systemd import SystemdNotifier
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.pricing import PriceBook
 from unmoor.model.config import settings
 from unmoor.model.config.settings import Settings
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import check_cluster_name
@@ -35,7 +37,6 @@ from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, Leas
 from unmoor.runtime.operator import OnLeadership, Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, get_interruptions
 from unmoor.runtime.reconcile.executor import ThreadExecutor
-from unmoor.runtime.reconcile.reconciler import Reconciler
 from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS, RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 
@@ -74,6 +75,13 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     ui_port: int | None = None
     price_book: PriceBook | None = None
     price_warning: str = ""
+    api: KarpenterApi | None = None
+    """The version of Karpenter's API. None detects it."""
+
+    @property
+    def replaces_karpenter(self) -> bool:
+        """Whether this process does Karpenter's work, so that the two must not run together."""
+        return self.api is KarpenterApi.V1 and not self.observe
 
 
 class _LiveSettings:
@@ -102,7 +110,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
     async with AsyncExitStack() as stack:
         api = await stack.enter_async_context(connect(options.kubeconfig, options.context, clock))
         api.clock_skew.on_skew = log_observer.log_clock_skew
-        await check_served(api, _required_kinds(options))
+        options = await _check_cluster(api, clock, options)
         initial_settings = await _read_initial_settings(api, options)
         recorder = EventRecorder(api, clock, instance=options.identity)
         live = _LiveSettings(initial_settings, options.cluster_name)
@@ -120,15 +128,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
                 fencing=options.fencing,
                 jitter=Random().random,
             ),
-            OperatorOptions(
-                identity=options.identity,
-                namespace=options.namespace,
-                settings_name=options.settings_name,
-                cluster=options.cluster_name,
-                lease=_lease_times(initial_settings) if options.has_lease else None,
-                settings=initial_settings,
-                is_observing=options.observe,
-            ),
+            _build_operator_options(options, initial_settings),
             observers=(log_observer, metrics),
             report=log_observer.log_informer_error,
             on_leadership=_make_leadership_callback(
@@ -151,8 +151,31 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             health_port=options.health_port,
         ) as bound:
             on_bound(await _start_ui(stack, options, controller, bound))
-            reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
-            await _run_controller(controller, recorder, notifier, reconcilers)
+            await _run_controller(controller, recorder, notifier, options)
+
+
+async def _check_cluster(api: Api, clock: Clock, options: RunOptions) -> RunOptions:
+    """Return the options with the API version set. Raises Failure if unmoor cannot run here."""
+    version = options.api or await detect_api(api)
+    options = msgspec.structs.replace(options, api=version)
+    if options.replaces_karpenter:
+        await check_stopped(api, clock)
+    await check_served(api, (kinds.served_as(r.kind, version) for r in _required_kinds(options)))
+    return options
+
+
+def _build_operator_options(options: RunOptions, initial_settings: Settings) -> OperatorOptions:
+    assert options.api is not None
+    return OperatorOptions(
+        identity=options.identity,
+        namespace=options.namespace,
+        settings_name=options.settings_name,
+        cluster=options.cluster_name,
+        lease=_lease_times(initial_settings) if options.has_lease else None,
+        settings=initial_settings,
+        is_observing=options.observe,
+        api=options.api,
+    )
 
 
 def _attach_metrics(metrics: Metrics, controller: Operator, clock: Clock) -> None:
@@ -177,15 +200,20 @@ async def _run_controller(
     controller: Operator,
     recorder: EventRecorder,
     notifier: SystemdNotifier,
-    reconcilers: Sequence[Reconciler],
+    options: RunOptions,
 ) -> None:
+    reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
     try:
         async with asyncio.TaskGroup() as tasks:
+            if options.replaces_karpenter:
+                tasks.create_task(fail_when_started(controller.ports.api, controller.ports.clock))
             tasks.create_task(recorder.run())
             tasks.create_task(notifier.keep_alive(controller.ports.clock))
             tasks.create_task(pause_gc_until_synced(controller.informer))
-            tasks.create_task(_warn_on_cluster_name_mismatch(controller))
+            tasks.create_task(_warn_on_unmanaged_claims(controller, options))
             await controller.run(reconcilers)
+    except* Failure as failures:
+        raise failures.exceptions[0] from None
     finally:
         notifier.stopping()
         log.info("stopped")
@@ -215,6 +243,7 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         version=__version__,
         cluster=cluster,
         cloud=options.cloud,
+        api=str(options.api),
         prices=options.price_book.full_name if options.price_book else options.cloud,
         identity=options.identity,
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
@@ -235,13 +264,21 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         log.warning("some prices were ignored", problem=options.price_warning)
 
 
-async def _warn_on_cluster_name_mismatch(controller: Operator) -> None:
+async def _warn_on_unmanaged_claims(controller: Operator, options: RunOptions) -> None:
     await controller.informer.wait_synced()
     if problem := check_cluster_name(controller.store):
         log.warning(
             "no Machine has this cluster name",
             problem=problem,
             remedy="check --cluster-name, or aws.clusterName in the settings",
+        )
+    cluster, claims = controller.store.identity.cluster, controller.store.all(kinds.NODE_CLAIMS)
+    unmanaged = sum(not claim.managed_by for claim in claims.values())
+    if options.replaces_karpenter and cluster and unmanaged:
+        log.warning(
+            "some NodeClaims have not been taken over, so their nodes are not managed",
+            count=unmanaged,
+            remedy=f"kubectl annotate nodeclaims --all {names.MANAGED_BY}={cluster}",
         )
 
 

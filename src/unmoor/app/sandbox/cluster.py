@@ -28,6 +28,7 @@ from unmoor.app.sandbox.kubeconfig import KubeconfigFile
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import NAMESPACE
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.cache.informer import Informer
 from unmoor.runtime.cache.store import Store
@@ -93,6 +94,7 @@ class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
     cluster: str
     host: str
     port: int
+    api: KarpenterApi = KarpenterApi.V1ALPHA5
     speed: float = 1.0
     seed: int = 1
     has_controller: bool = True
@@ -168,7 +170,7 @@ class Sandbox:
             options.seed,
             cloud=lambda api: SimulatedCloud(api, options.catalog.types),
             types=options.catalog.types_by_name,
-            manners=CONFORMANT,
+            manners=msgspec.structs.replace(CONFORMANT, karpenter_api=options.api),
             epoch=self._host_clock.now().wall - timedelta(seconds=WARMUP_S),
         )
         self._env.ctx.options = options.controller_manager
@@ -215,7 +217,9 @@ class Sandbox:
             async with asyncio.TaskGroup() as tasks:
                 informer = Informer(env.api, self._store, env.clock, jitter=Random(0).random)
                 self._store.subscribe(lambda _, old, new: self._timeline.on_change(old, new))
-                tasks.create_task(informer.run(WATCHED))
+                tasks.create_task(
+                    informer.run([kinds.served_as(r.kind, self._options.api) for r in WATCHED])
+                )
                 tasks.create_task(env.last())
                 for recorder in recorders.values():
                     tasks.create_task(recorder.run())
