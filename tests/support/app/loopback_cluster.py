@@ -17,10 +17,13 @@ from typing import Any
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.model import names
 from unmoor.model.core.meta import Ref
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import KINDS
+from unmoor.model.state.snapshot import OperatorIdentity
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError, Query
 from unmoor.sim.apiserver.client import DirectApi
+from unmoor.sim.apiserver.options import ServerFeatures
 from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.components import all_components
 from unmoor.sim.controller import ControllerContext
@@ -37,10 +40,12 @@ FAST_KUBELET_DELAYS = KubeletDelays(
 class LoopbackCluster:
     """An API server, its kubeconfig and a direct client for the test."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, api: str = "v1alpha5") -> None:
         clock = SystemClock()
         self.clock = clock
-        self.server = ApiServer(clock=lambda: clock.now().wall)
+        self.server = ApiServer(
+            clock=lambda: clock.now().wall, features=ServerFeatures(karpenter_api=api)
+        )
         self.api = DirectApi(self.server)
         self.kubeconfig = directory / "kubeconfig"
         self.unserved_kinds: set[str] = set()
@@ -135,10 +140,11 @@ class LoopbackCluster:
 
 
 @asynccontextmanager
-async def serve_cluster(directory: Path) -> AsyncIterator[LoopbackCluster]:
+async def serve_cluster(directory: Path, api: str = "v1alpha5") -> AsyncIterator[LoopbackCluster]:
     """Serve a cluster with a scheduler, controllers and hollow kubelets on loopback."""
-    loopback = LoopbackCluster(directory)
+    loopback = LoopbackCluster(directory, api)
     context = ControllerContext(loopback.api, loopback.clock, Random(0))
+    context.store.identity = OperatorIdentity(api=KarpenterApi(api))
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
     machines = InstanceController(
         context, InstanceDelays(launch_s=(0.1, 0.1), shut_down_s=(0.1, 0.1))

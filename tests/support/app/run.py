@@ -27,7 +27,8 @@ class ControllerProcess:
     async def _read(self) -> None:
         assert self.process.stderr is not None
         async for line in self.process.stderr:
-            self.log.append(json.loads(line))
+            is_error = not line.startswith(b"{")  # The last line of a process that fails.
+            self.log.append({"message": line.decode()} if is_error else json.loads(line))
 
     async def get(self, port: str, path: str) -> tuple[int, str]:
         url = f"http://127.0.0.1:{self.ports[port]}{path}"

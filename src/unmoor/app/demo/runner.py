@@ -19,7 +19,7 @@ from unmoor.app.demo.cost_report import CostReport
 from unmoor.app.demo.pdb_violations import PdbViolationTracker
 from unmoor.app.demo.timeline import Timeline, TimelineEntry
 from unmoor.app.errors import Failure
-from unmoor.app.manifests.reader import ManifestList, ManifestReport, infer_cluster_name
+from unmoor.app.manifests.reader import ManifestList, ManifestReport, infer_api, infer_cluster_name
 from unmoor.app.manifests.seed import INFRASTRUCTURE_KINDS, missing_namespaces
 from unmoor.app.pricing import PricedCatalog
 from unmoor.cloud.simulated.provider import SimulatedCloud
@@ -121,7 +121,7 @@ class Demo:
             seed,
             cloud=lambda api: SimulatedCloud(api, catalog.types),
             types=catalog.types_by_name,
-            manners=LENIENT_ALL_KINDS,
+            manners=msgspec.structs.replace(LENIENT_ALL_KINDS, karpenter_api=infer_api(objects)),
         )
         self._store = Store()
         self._timeline = Timeline(self._env.clock, catalog.types_by_name, self._record_entry)
@@ -136,7 +136,8 @@ class Demo:
         async with self._env as env:
             informer = Informer(env.api, self._store, env.clock, jitter=Random(0).random)
             self._store.subscribe(self._on_change)
-            informer_task = asyncio.create_task(informer.run(WATCHED))
+            watched = [kinds.served_as(r.kind, env.ctx.store.identity.api) for r in WATCHED]
+            informer_task = asyncio.create_task(informer.run(watched))
             unmoor = ControllerProcess(
                 env,
                 OperatorOptions(cluster=infer_cluster_name(self._objects, "demo"), lease=None),
@@ -162,7 +163,9 @@ class Demo:
         machines = await self._apply(is_workload=False)
         await self._wait_until(lambda: self._are_initialized(machines), STARTUP_TIMEOUT_S)
         await self._apply(is_workload=True)
-        if not machines and not any(ref.kind == "Provisioner" for ref, _ in self._objects):
+        if not machines and not any(
+            kinds.stored_kind(ref.kind) == "NodePool" for ref, _ in self._objects
+        ):
             raise Failure(NO_MACHINES)
         await self._wait_for_scheduling()
         await self._wait_until_quiet()
@@ -212,7 +215,9 @@ class Demo:
         for ref, body in self._objects:
             if (ref.kind not in INFRASTRUCTURE_KINDS) is is_workload:
                 await self._create(ref, body)
-        return sorted(ref.name for ref, _ in self._objects if ref.kind == "Machine")
+        return sorted(
+            ref.name for ref, _ in self._objects if kinds.stored_kind(ref.kind) == "NodeClaim"
+        )
 
     async def _create(self, ref: Ref, body: JSON) -> None:
         try:

@@ -350,7 +350,11 @@ class Timeline:
 
     def _on_outcome(self, outcome: EffectOutcome) -> None:
         effect = outcome.effect
-        if isinstance(effect, Create) and effect.ref.kind == "Machine" and not outcome.problem:
+        if (
+            isinstance(effect, Create)
+            and effect.ref.kind in {"Machine", "NodeClaim"}
+            and not outcome.problem
+        ):
             self.machine_usage.machine_created(effect.ref.name)
             self._add_provisioning(f"created machine {effect.ref.name} {effect.cause}")
         if isinstance(effect, Nominate):

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sized
 
 from unmoor.model.core.meta import Key
-from unmoor.model.kinds import MACHINES
 
 MAX_DELETED_UNUSED = 1_000
 
@@ -41,7 +40,7 @@ class UnusedMachineTracker:
         self._nominated = {pod for pods in nominations.values() for pod in pods}
         for target, pods in nominations.items():
             kind, _, name = target.partition("/")
-            if kind == MACHINES.kind.lower() and name in self._expected:
+            if kind in {"machine", "nodeclaim"} and name in self._expected:
                 # A bound pod will not move itself; its replacement pod will come instead.
                 self._expected[name].update(set(pods) - self._bound)
 
