@@ -265,7 +265,7 @@ def test_workload_is_not_confused_with_longer_name(tmp_path: Path) -> None:
 
 def test_rollout_that_avoids_next_candidate_is_applied(tmp_path: Path) -> None:
     async def scenario(harness: ApplyHarness) -> None:
-        await harness.edit_provisioner(ttlSecondsUntilExpired=3600)
+        await harness.edit_template(expireAfter="1h")
         await harness.make_plan(steps=1)
         (command,) = harness.plan.commands
         assert (command.method, len(command.nodes), len(command.replacements)) == (
@@ -283,10 +283,10 @@ def test_replacement_is_rejected_after_provisioner_requirements_change(tmp_path:
     async def scenario(harness: ApplyHarness) -> None:
         spot = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["spot"]}
         small = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
-        await harness.edit_provisioner(requirements=[small, spot])
+        await harness.edit_template(requirements=[small, spot])
         await harness.make_plan()
         assert harness.plan.commands[0].replacements[0].capacity_type == "spot"
-        await harness.edit_provisioner(requirements=[small, spot | {"values": ["on-demand"]}])
+        await harness.edit_template(requirements=[small, spot | {"values": ["on-demand"]}])
         assert names.CAPACITY_TYPE in str((await harness.apply())[0].reasons)
         assert not harness.writes
 

@@ -10,7 +10,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from tests.support.builders import V1ALPHA5_KINDS
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import PlanCommand, PlanScaleUp
@@ -85,7 +84,7 @@ class Comparison:
 
 async def _dump_cluster(env: Restored) -> ClusterSnapshot:
     """Dump and reload the current cluster, with its cloud's instance types."""
-    pages = [await env.api.list(resource, Query()) for resource in V1ALPHA5_KINDS.values()]
+    pages = [await env.api.list(resource, Query()) for resource in env.server.kinds]
     items = [env.server.get(kinds.object_ref(obj)) for page in pages for obj in page.items]
     header = {"takenAt": rfc3339(env.clock.wall())}
     with NamedTemporaryFile(suffix=".json", buffering=0) as file:
@@ -184,7 +183,9 @@ class PlanTrial:
         name = write.obj["metadata"]["name"]
         if resource.kind == "Disruption" and not self.snapshot.store.disruption(name):
             self.commands[name] = msgspec.convert(write.obj, Disruption)
-        elif resource.kind == "Machine" and (node := write.obj.get("status", {}).get("nodeName")):
+        elif kinds.stored_kind(resource.kind) == "NodeClaim" and (
+            node := write.obj.get("status", {}).get("nodeName")
+        ):
             self._node_by_machine[name] = node
         elif resource.kind == "Node" and self._dumped_view and not self._dumped_view.node(name):
             self._nodes[name] = msgspec.convert(write.obj, Node)

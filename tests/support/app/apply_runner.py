@@ -78,8 +78,8 @@ class ApplyHarness:
         snapshot = await self.target.take_snapshot()
         self.plan = with_digest(build_plan(snapshot.store, snapshot.moment, PlanScope(steps=steps)))
 
-    async def edit_provisioner(self, **spec: Any) -> None:
-        self.server.patch(kinds.PROVISIONERS.ref("workers"), {"spec": spec})
+    async def edit_template(self, **spec: Any) -> None:
+        self.server.patch(kinds.NODE_POOLS.ref("workers"), {"spec": {"template": {"spec": spec}}})
         await self.env.clock.sleep(START_S)
 
     async def apply(self) -> list[ApplyResult]:

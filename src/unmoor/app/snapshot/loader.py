@@ -125,7 +125,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         notes = [check_cluster_name(store)]
         for pool in store.sorted(kinds.NODE_POOLS) if store.identity.scheme == AWS_SCHEME else ():
             adoption.overwrite(store, node_classes.annotate_unread(found, pool))
-        if found.objects["NodePool"]:
+        if found.objects["NodePool"] and store.identity.api is KarpenterApi.V1ALPHA5:
             notes.append("unmoor manages this cluster and ignores the nodes of its NodePools")
     else:
         notes = [] if controller is NodeAutoscaler.NONE else [controller_note(controller)]
@@ -192,10 +192,19 @@ def _convert(
     ]
 
 
+def _find_managed_api(inventory: Inventory) -> KarpenterApi | None:
+    """Return the API version of the claims that unmoor manages, or None if it manages none."""
+    for api in (KarpenterApi.V1ALPHA5, KarpenterApi.V1):
+        claims = inventory.objects[kinds.served_as("NodeClaim", api).kind].values()
+        if any(claim.metadata.annotations.get(names.MANAGED_BY) for claim in claims):
+            return api
+    return None
+
+
 def _detect_autoscaler(inventory: Inventory) -> NodeAutoscaler:
     objects = inventory.objects
     nodes = objects["Node"].values()
-    if any(m.metadata.annotations.get(names.MANAGED_BY) for m in objects["Machine"].values()):
+    if _find_managed_api(inventory):
         return NodeAutoscaler.UNMOOR
     is_labelled = any(node.provisioner_name for node in nodes)
     if is_labelled or objects["NodePool"] or objects["Provisioner"]:
@@ -220,7 +229,9 @@ def _build_store(inventory: Inventory, cluster_name: str) -> Store:
         parsed, errors = settings.read(config.data, name=name)
         for error in errors:
             inventory.report(config, str(error).removeprefix(f"{error.object}: "))
-    machines = [kinds.to_core(machine) for machine in objects["Machine"].values()]
+    # The v1 objects of a cluster that unmoor does not manage are added later.
+    api = _find_managed_api(inventory) or KarpenterApi.V1ALPHA5
+    machines = list(map(kinds.to_core, objects[kinds.served_as("NodeClaim", api).kind].values()))
     owner = _most_common(machine.managed_by for machine in machines)
     cluster = cluster_name or parsed.aws.cluster_name or owner or DEFAULT_CLUSTER
     managed = [machine for machine in machines if machine.managed_by == cluster]
@@ -231,9 +242,9 @@ def _build_store(inventory: Inventory, cluster_name: str) -> Store:
         or SIMULATED_SCHEME
     )
     store = Store(
-        parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name)
+        parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name, api=api)
     )
-    stored = kinds.for_api(KarpenterApi.V1ALPHA5)  # NodePools and NodeClaims are added later.
+    stored = kinds.for_api(api)
     for kind, resource in stored.items():
         for obj in inventory.sorted(resource) if kind in objects else ():
             store.put(resource, obj)

@@ -78,7 +78,8 @@ def annotate_unread(inventory: Inventory, provisioner: NodePool) -> NodePool:
 
     This applies to clusters that unmoor manages.
     """
-    if _was_read(inventory, kinds.NODE_TEMPLATES.kind) or provisioner.inline_provider is not None:
+    kind = kinds.served_as(kinds.NODE_TEMPLATES.kind, provisioner.api).kind
+    if _was_read(inventory, kind) or provisioner.inline_provider is not None:
         return provisioner
     return _with_imported(provisioner, ImportedNodeClass(is_trusted=True))
 
