@@ -117,11 +117,11 @@ def test_example_annotation_enables_observe_mode() -> None:
 def test_example_settings_are_valid() -> None:
     page = (tree.ROOT / "docs/install.md").read_text()
     [config] = [yaml.safe_load(block) for kind, block in FENCE.findall(page) if kind == "yaml"]
-    read, errors = settings.read(config["data"])
+    read, errors = settings.read(config["settings"])
 
     assert errors == ()
     assert (read.observe, read.min_savings_ratio) == (("consolidation",), 0.2)
-    assert config["metadata"]["name"] == settings.CONFIG_MAP_NAME
+    assert f"`{settings.CONFIG_MAP_NAME}`" in page
 
 
 def test_documented_settings_exist() -> None:
