@@ -146,6 +146,8 @@ async def test_deletions_stay_blocked_even_if_they_begin_during_the_run(cluster)
         await cluster.add_node(name)
     await cluster.api.delete(Ref("NodeClaim", "claim-deleted"))
     await cluster.api.delete(Ref("Node", "node-deleted"))
+    command = {"method": "consolidation", "nodes": [{"name": "node-deleted", "uid": "1"}]}
+    await cluster.api.create(Ref("Disruption", "c1"), {"metadata": {"name": "c1"}, "spec": command})
     cluster.on_patch = lambda _: cluster.api.delete(Ref("Node", "race"))
 
     code, out, _ = await cluster.run("uninstall", "--yes")
@@ -154,6 +156,7 @@ async def test_deletions_stay_blocked_even_if_they_begin_during_the_run(cluster)
     for name in ("claim-deleted", "node-deleted", "race"):
         assert cluster.finalizers(name) == [FINALIZERS] * 2
         assert f"node/{name} is being deleted" in out
+    assert "disruption/c1 is not cancelled" in out
 
 
 async def test_resumes_after_a_failure_without_freeing_an_owner_first(cluster):
@@ -194,7 +197,7 @@ async def test_lease_that_looks_expired_counts_only_if_it_is_renewed(cluster, is
     while is_renewed and not run.done():
         renewed = {"renewTime": rfc3339_micro(SystemClock().now().wall - timedelta(hours=1))}
         await cluster.api.patch(Ref("Lease", "unmoor", namespace="default"), {"spec": renewed})
-        await asyncio.sleep(0.5)
+        await asyncio.wait({run}, timeout=0.5)
 
     assert (await run)[0] == int(is_renewed)
 

@@ -19,6 +19,7 @@ from unmoor.model import handover, names
 from unmoor.model.core.meta import JSON, without_nulls
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.formatting import format_names
 from unmoor.model.kinds import MACHINES, NODE_CLAIMS
 from unmoor.model.moment import rfc3339
 
@@ -101,8 +102,8 @@ class Leftovers:
                 changes += [
                     f"remove owner {o['kind']} {o['name']}" for o in owners if o not in kept
                 ]
-        is_uncordoned = "unschedulable" in patch["spec"]
-        stays = tuple(_list_kept_marks(node, is_cordoned=node.is_cordoned and not is_uncordoned))
+        is_cordoned = node.spec.unschedulable and "unschedulable" not in patch["spec"]
+        stays = tuple(_list_kept_marks(node, is_cordoned=is_cordoned))
         return Finding(patch if changes else None, tuple(changes), stays)
 
     def _undo_command(self, body: JSON, node: Node) -> tuple[JSON, list[str]]:
@@ -117,7 +118,8 @@ class Leftovers:
         )
         undo = uncordon(node, was_uncordoned=was_uncordoned).body
         annotations = patch["metadata"]["annotations"] = undo["metadata"]["annotations"]
-        patch["spec"] |= undo.get("spec", {})
+        if node.spec.unschedulable and "unschedulable" in undo.get("spec", {}):
+            patch["spec"]["unschedulable"] = None
         changes = ["uncordon"] if patch["spec"] else []
         changes += [f"remove annotation {key}" for key, new in annotations.items() if new is None]
         label = names.EXCLUDE_FROM_LOAD_BALANCERS
@@ -151,14 +153,15 @@ class Leftovers:
         if command is None or not command.is_running:
             return Finding()
         nodes = (self._nodes.get(node.name) for node in command.spec.nodes)
+        if going := [node["metadata"]["name"] for node in nodes if node and self._is_going(node)]:
+            # A controller that is started to finish the deletions needs the command.
+            return Finding(stays=(f"is not cancelled, as it is deleting {format_names(going)}",))
         status = {
             "phase": DisruptionPhase.CANCELLED.value,
             "message": "cancelled by unmoor uninstall",
             "finishedAt": rfc3339(now),
         }
-        going = [node["metadata"]["name"] for node in nodes if node and self._is_going(node)]
-        stays = tuple(f"has already requested the deletion of node {name}" for name in going)
-        return Finding({"status": status}, (f"cancel in phase {command.phase}",), stays)
+        return Finding({"status": status}, (f"cancel in phase {command.phase}",))
 
 
 def _list_kept_marks(node: Node, *, is_cordoned: bool) -> Iterable[str]:
