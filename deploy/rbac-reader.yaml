@@ -32,7 +32,7 @@ rules:
     resources: [leases]
     verbs: [list]
   - apiGroups: [karpenter.sh]
-    resources: [nodepools, nodeclaims, provisioners, machines]
+    resources: [nodepools, nodeclaims, nodeoverlays, provisioners, machines]
     verbs: [list]
   - apiGroups: [karpenter.k8s.aws]
     resources: [ec2nodeclasses, awsnodetemplates]

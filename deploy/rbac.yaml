@@ -39,7 +39,7 @@ rules:
     resources: [leases]
     verbs: [list]
   - apiGroups: [karpenter.sh]
-    resources: [nodepools, nodeclaims]
+    resources: [nodepools, nodeclaims, nodeoverlays]
     verbs: [get, list, watch]
   - apiGroups: [karpenter.k8s.aws]
     resources: [ec2nodeclasses]

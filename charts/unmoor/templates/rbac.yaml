@@ -51,7 +51,7 @@ rules:
     verbs: [list]
   {{- range $apis }}
   - apiGroups: [karpenter.sh]
-    resources: [{{ .pools }}, {{ .claims }}]
+    resources: [{{ .pools }}, {{ .claims }}{{ if eq .pools "nodepools" }}, nodeoverlays{{ end }}]
     verbs: [get, list, watch]
   - apiGroups: [karpenter.k8s.aws]
     resources: [{{ .classes }}]

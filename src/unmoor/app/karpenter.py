@@ -17,6 +17,7 @@ from unmoor.app.errors import Failure
 from unmoor.kube.client import KubeApi
 from unmoor.kube.connection import ResponseTooLargeError, read_body
 from unmoor.kube.request import ApiRequest, object_path
+from unmoor.model.cloudprovider.overlays import KARPENTER_BOOK
 from unmoor.model.cloudprovider.pricing import PriceBook, PriceError
 from unmoor.model.cloudprovider.types import MAX_PRICE, MIN_PRICE
 from unmoor.model.cluster import Lease
@@ -36,7 +37,7 @@ OFFERING_LABELS = ("instance_type", "zone", "capacity_type")
 METRICS_PORT_NAME, DEFAULT_METRICS_PORT = "http-metrics", 8080
 MAX_METRICS_BYTES = 64 * 2**20
 TIMEOUT_S = 30.0
-BOOK_NAME = "Karpenter's metrics"
+BOOK_NAME = KARPENTER_BOOK
 CONFLICT_REMEDY = (
     "both would launch and terminate the same nodes. Use --mode beside or --observe, or scale "
     "Karpenter to 0 replicas and wait until its Lease has expired"

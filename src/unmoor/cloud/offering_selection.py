@@ -14,6 +14,7 @@ import msgspec
 from unmoor.engine.scheduling.instance_selection import OfferingChoice
 from unmoor.engine.scheduling.nodes import OFFERING_KEYS, offering_filter, offering_values
 from unmoor.model import names, resources
+from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import InstanceType, LaunchRequest, Offering, OfferingName
 from unmoor.model.formatting import format_names
 from unmoor.model.requirement import IN, Requirement, Requirements
@@ -129,7 +130,7 @@ def find_matching_offerings(
     )
     allows = offering_filter(requirements)
     name_req = requirements.get(names.INSTANCE_TYPE)
-    for instance_type in types:
+    for instance_type in apply_overlays(types, request.overlays):
         name = instance_type.labels.get(names.INSTANCE_TYPE)
         if name is not None and not name_req.allows(name):
             continue

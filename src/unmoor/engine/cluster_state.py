@@ -58,6 +58,9 @@ class ProvisionerHold(msgspec.Struct, frozen=True):
     allows_probe: bool = False
 
 
+STATIC_HOLD = ProvisionerHold("it is static: spec.replicas sets its size, not pending pods")
+
+
 class Exclusions(msgspec.Struct, frozen=True):
     """Nodes, offerings and provisioners that a simulation must not rely on.
 

@@ -6,8 +6,10 @@ from collections.abc import Iterable, Mapping, Sized
 
 import msgspec
 
+from unmoor.engine.node_prices import find_overlays
 from unmoor.model import names
 from unmoor.model.cloudprovider import node_model
+from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config.settings import AWSSettings
@@ -24,6 +26,7 @@ from unmoor.model.karpenter.discovery import (
 from unmoor.model.karpenter.launch_config import LaunchConfig
 from unmoor.model.karpenter.node_claim import READY, NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass, find_unsupported_fields, validate
+from unmoor.model.karpenter.node_overlay import Overlay
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import CSI_NODES, NODE_CLASSES, served_as
 from unmoor.model.state.observations import Observation, QueryKind
@@ -42,12 +45,14 @@ class ResolvedNodeClass(msgspec.Struct, frozen=True):
     selection: Selection | None = None
     problem: str = ""
     remedy: str = ""
+    overlays: tuple[Overlay, ...] = ()
 
     def resolve(self, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
-        """Return the cloud's types, adjusted for this node class."""
-        return node_model.resolve_types(
+        """Return the cloud's types, adjusted for this node class and the pool's NodeOverlays."""
+        resolved = node_model.resolve_types(
             tuple(types), self.node_class, self.selection, self.settings
         )
+        return apply_overlays(resolved, self.overlays)
 
     def explain_unusable(self, resolved: Sized, listed: Sized) -> tuple[str, str] | None:
         """Return a problem and its remedy if the node class can launch none of the ``listed``
@@ -149,7 +154,8 @@ def for_provisioner(view: View, provisioner: NodePool) -> ResolvedNodeClass:
         subject = "spec.provider" if is_inline else template.subject
         problem, remedy = _check_template(view, template, selection)
         problem = problem and f"{subject}: {problem}"
-    return ResolvedNodeClass(converted, view.settings.aws, selection, problem, remedy)
+    overlays = find_overlays(view, provisioner)
+    return ResolvedNodeClass(converted, view.settings.aws, selection, problem, remedy, overlays)
 
 
 def for_machine(
@@ -233,7 +239,7 @@ def _check_template(
     ):
         return problem
     ready = find_condition(template.status.conditions, READY)
-    if ready is not None and ready.status == "False":
+    if ready is not None and not ready.is_true:
         return f"it is not ready ({truncate_text(ready.reason)})", "see its conditions"
     return "", ""
 

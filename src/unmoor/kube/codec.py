@@ -14,6 +14,10 @@ import msgspec
 
 from unmoor.kube.interning import ObjectInterner
 from unmoor.model.core.meta import JSON, without_nulls
+from unmoor.model.karpenter.ignored_fields import (
+    CHECKED_TYPES,
+    with_unknown_fields,
+)
 from unmoor.model.kinds import Resource
 from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.ports import Bookmark, ListPage, ObjectChange, Undecodable, WatchEvent
@@ -84,9 +88,12 @@ class Codec(Generic[T]):
         self._list_decoder: msgspec.json.Decoder[_List[T]] = msgspec.json.Decoder(_List[type_])
         self._event_decoder: msgspec.json.Decoder[_Event[T]] = msgspec.json.Decoder(_Event[type_])
         self._intern = ObjectInterner(resource.type).intern
+        self._records_unknown_fields = resource.type in CHECKED_TYPES
 
     def decode_page(self, text: bytes) -> ListPage[T]:
         """Decode one page of a list. Raises MalformedResponseError."""
+        if self._records_unknown_fields:
+            return self._decode_page_by_item(text)
         try:
             page = self._list_decoder.decode(text)
         except _DECODE_ERRORS:
@@ -128,6 +135,8 @@ class Codec(Generic[T]):
 
         Raises MalformedResponseError if it is invalid, and WatchStatusError for an ERROR event.
         """
+        if self._records_unknown_fields:
+            return self._decode_event_slow(line)
         try:
             event = self._event_decoder.decode(line)
         except _DECODE_ERRORS:
@@ -166,11 +175,13 @@ class Codec(Generic[T]):
     def _decode_item(self, text: bytes) -> T | Undecodable:
         """Decode one object, retrying with nulls dropped."""
         try:
-            return self._object_decoder.decode(text)
+            if not self._records_unknown_fields:
+                return self._object_decoder.decode(text)
         except _DECODE_ERRORS:
             pass
         try:
-            return msgspec.convert(without_nulls(_OBJECT.decode(text)), self._type)
+            body = without_nulls(_OBJECT.decode(text))
+            return with_unknown_fields(msgspec.convert(body, self._type), body)
         except _DECODE_ERRORS as error:
             return to_undecodable(self._kind, _decode_lenient(text), error)
 

@@ -20,6 +20,7 @@ from unmoor.model.karpenter import machine, node_template, provisioner, v1alpha1
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_overlay import NodeOverlay
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.names import AWS_GROUP, KARPENTER_GROUP, SIM_GROUP, UNMOOR_GROUP
 
@@ -102,6 +103,9 @@ MACHINES = Resource("Machine", "machines", KARPENTER_GROUP, "v1alpha5", False, m
 NODE_POOLS = Resource("NodePool", "nodepools", KARPENTER_GROUP, "v1", False, NodePool)
 NODE_CLAIMS = Resource("NodeClaim", "nodeclaims", KARPENTER_GROUP, "v1", False, NodeClaim)
 NODE_CLASSES = Resource("EC2NodeClass", "ec2nodeclasses", AWS_GROUP, "v1", False, NodeClass)
+NODE_OVERLAYS = Resource(
+    "NodeOverlay", "nodeoverlays", KARPENTER_GROUP, "v1alpha1", False, NodeOverlay
+)
 NODE_TEMPLATES = Resource(
     "AWSNodeTemplate",
     "awsnodetemplates",
@@ -119,6 +123,9 @@ KINDS: dict[str, Resource[Any]] = {
     value.kind: value for value in list(globals().values()) if isinstance(value, Resource)
 }
 """Every kind that unmoor reads or writes, by its name."""
+
+OPTIONAL_KINDS = frozenset({NODE_OVERLAYS.kind})
+"""The kinds that a cluster need not serve. One that is not served has no objects."""
 
 KIND_BY_TYPE: dict[type[Any], str] = {resource.type: kind for kind, resource in KINDS.items()}
 

@@ -76,6 +76,7 @@ INITIALIZED = "karpenter.sh/initialized"
 CAPACITY_TYPE = "karpenter.sh/capacity-type"
 SPOT = "spot"
 ON_DEMAND = "on-demand"
+RESERVED = "reserved"
 
 # Storage and Karpenter annotations.
 CONTROLLER_MANAGED_ATTACH = "volumes.kubernetes.io/controller-managed-attach-detach"
@@ -334,6 +335,11 @@ def get_capacity_type(labels: Mapping[str, str]) -> str:
     if CAPACITY_TYPE in labels:
         return labels[CAPACITY_TYPE]
     return ON_DEMAND if labels.items().isdisjoint(SPOT_LABELS.items()) else SPOT
+
+
+def is_reserved(labels: Mapping[str, str]) -> bool:
+    """Return whether a node runs in a capacity reservation, which is billed even if unused."""
+    return labels.get(CAPACITY_TYPE) == RESERVED
 
 
 def label_domain(key: str) -> str:

@@ -116,8 +116,9 @@ class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def watched_kinds(self) -> tuple[Resource[Any], ...]:
-        """The kinds in ``watched``, as the API version serves them."""
-        return tuple(kinds.served_as(resource.kind, self.api) for resource in self.watched)
+        """The kinds in ``watched``, as the API version serves them, and a pool's overlays."""
+        served = tuple(kinds.served_as(resource.kind, self.api) for resource in self.watched)
+        return (*served, kinds.NODE_OVERLAYS) if kinds.NODE_POOLS in served else served
 
 
 class Operator:

@@ -34,7 +34,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import Removal
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.methods import rolling_replacement
+from unmoor.policy.methods import rolling_replacement, static_replacement
 from unmoor.policy.methods.registry import (
     MethodSpec,
     get_method_spec,
@@ -269,6 +269,8 @@ def _simulate_placement(
     candidates: Sequence[Candidate],
     planned: Sequence[PlanReplacement],
 ) -> Placement:
+    if spec.is_rolling and (static := [c for c in candidates if c.provisioner.is_static]):
+        return _simulate_static(ctx, spec, static[0], planned if len(candidates) == 1 else ())
     if not planned and not any(candidate.pods for candidate in candidates):
         return Placement()
     assert ctx.simulation is not None, "a cluster snapshot includes instance types"
@@ -284,6 +286,19 @@ def _simulate_placement(
         with suppress(PreconditionError):  # the method also falls back to the next outcome
             return _match_planned_replacements(ctx.simulation, alternative, planned)
     return _match_planned_replacements(ctx.simulation, outcome, planned)
+
+
+def _simulate_static(
+    ctx: DisruptionContext, spec: MethodSpec, node: Candidate, planned: Sequence[PlanReplacement]
+) -> Placement:
+    assert ctx.simulation is not None, "a cluster snapshot includes instance types"
+    if rejection := static_replacement.check_size(ctx, node):
+        raise PreconditionError(rejection.message)
+    options = rolling_replacement.list_static_outcomes(ctx, spec.method, spec.should_disrupt, node)
+    for outcome in (option for option in options if option.is_feasible):
+        with suppress(PreconditionError):
+            return _match_planned_replacements(ctx.simulation, outcome, planned)
+    raise PreconditionError(f"static {node.provisioner.display_name} needs another replacement")
 
 
 def _match_planned_replacements(

@@ -326,7 +326,7 @@ def _pool_limit_causes(view: Projection, verdicts: list[Verdict]) -> Iterator[tu
 
 
 def _setting_causes(pool: NodePool, verdicts: list[Verdict]) -> Iterator[tuple[_Cause, _Edit]]:
-    if not pool.is_consolidation_enabled:
+    if not (pool.is_consolidation_enabled or pool.is_static):
         remedy = _describe_consolidation_remedy(pool)
         cause = _Cause(pool.terms.kind, pool.name, Reason.NOT_CONFIGURED, remedy)
         yield cause, _edit_pool(pool, node_pool.with_consolidation)

@@ -98,7 +98,8 @@ def _count_unscheduled_pods(planner: Planner, commands: list[schema.PlanCommand]
 
 def _build_totals(projection: Projection) -> schema.PlanTotals:
     prices = [projection.get_price(node) for node in projection.sorted(NODES)]
-    known_price = sum(filter(None, prices)) if any(prices) or not prices else None
+    is_known = any(prices) or None not in prices
+    known_price = sum(filter(None, prices), 0.0) if is_known else None
     return schema.PlanTotals(
         len(prices), prices.count(None), round_hourly(known_price), to_monthly(known_price)
     )

@@ -13,7 +13,7 @@ only raise the cost. The bound is for reporting and affects no decision.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from enum import StrEnum
 
 import msgspec
@@ -22,6 +22,7 @@ from unmoor.engine.cluster_state import ClusterState, StateNode
 from unmoor.engine.lower_bound import problem
 from unmoor.engine.lower_bound.problem import NodeOptions
 from unmoor.engine.lower_bound.relaxation import Relaxation, bound_by_resources
+from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.snapshot.builder import build_cluster_state
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
@@ -121,11 +122,7 @@ def build_relaxation(
 def _classify_nodes(
     ctx: DisruptionContext, state: ClusterState, instance_types: Iterable[InstanceType]
 ) -> dict[str, NodeOptions]:
-    prices = {
-        (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h or 0.0
-        for instance_type in instance_types
-        for offering in instance_type.offerings
-    }
+    prices = NodePrices(ctx.view, {it.name: it for it in instance_types})
     scan = candidates.scan_nodes(ctx.view, METHOD, should_disrupt, ctx.moment)
     unremovable = {
         verdict.subject.name
@@ -139,15 +136,13 @@ def _classify_nodes(
 def _classify_node(
     ctx: DisruptionContext,
     state_node: StateNode,
-    prices: Mapping[tuple[str, str, str], float],
+    prices: NodePrices,
     unremovable: Collection[str],
 ) -> NodeOptions:
     """A machine without a node counts as removable, since it can be removed once it registers."""
     labels, node = state_node.labels, ctx.view.node(state_node.name)
     capacity_type = names.get_capacity_type(labels)
-    price = prices.get(
-        (labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, ""), capacity_type), 0.0
-    )
+    price = prices.get(labels) or 0.0
     is_spot = capacity_type == names.SPOT
     return NodeOptions(
         price_usd_per_h=price,

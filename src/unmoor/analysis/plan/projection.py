@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from unmoor.engine import node_classes
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.engine.node_classes import ResolvedNodeClass
+from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.results import NewMachine
 from unmoor.engine.scheduling.instance_selection import predict_launch
@@ -32,7 +33,7 @@ from unmoor.lifecycle.machine import disruption_conditions
 from unmoor.lifecycle.provisioning import machine_template
 from unmoor.lifecycle.provisioning.controller import Memory
 from unmoor.model import kinds, names, resources
-from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Object, with_meta
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod
@@ -40,7 +41,7 @@ from unmoor.model.core.storage import build_csi_node
 from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
 from unmoor.model.karpenter.hash import provisioner_hash
 from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
-from unmoor.model.karpenter.node_pool import NodePoolStatus, validate
+from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
@@ -114,8 +115,8 @@ class Projection(View):
         self.put(with_meta(obj, annotations={k: v for k, v in merged.items() if v is not None}))
 
     def get_price(self, node: Node) -> float | None:
-        """Return USD per hour, or None if the price is unknown or zero (R34)."""
-        return price_for_labels(self._types, node.metadata.labels) or None
+        """Return USD per hour, or None if the price is unknown."""
+        return NodePrices(self, self._types).get(node.metadata.labels)
 
     def advance_time(self, delay_s: float) -> None:
         """Advance the simulated time and update the time-based conditions."""
@@ -174,7 +175,7 @@ class Projection(View):
             self._drop(kinds.NODE_CLAIMS.kind, ("", ref.machine))
         for provisioner in self.sorted(kinds.NODE_POOLS):
             if provisioner.status.resources:  # now stale; the scheduler computes usage itself
-                self.put(replace(provisioner, status=NodePoolStatus()))
+                self.put(replace(provisioner, status=replace(provisioner.status, resources={})))
         self.advance_time(duration_s)
         self._mark_succeeded(disruption)
         return launched

@@ -41,6 +41,7 @@ OPTIONAL_KINDS = {
     "Job": "which jobs have finished, and which an eviction would fail",
     "AWSNodeTemplate": "the disks, images and zones of new nodes",
     "EC2NodeClass": "the kubelet settings, disks, images and zones of new nodes",
+    "NodeOverlay": "adjusted prices and extended resources",
     "Lease": "node heartbeats",
     "PriorityClass": "the priority of pods that are not created yet",
 }

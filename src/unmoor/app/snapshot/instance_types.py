@@ -202,7 +202,8 @@ class PriceSource:
                 types = tuple(_with_zone_ids(t, zone_ids) for t in types)
         books = [t.price_book for t in self._types[:1]]
         books += [book.full_name] if self._uses_catalog else []
-        unpriced = [node for node in nodes if not _is_priced(node, by_name)]
+        billed = (node for node in nodes if not names.is_reserved(node.metadata.labels))
+        unpriced = [node for node in billed if not _is_priced(node, by_name)]
         notes += self._price_notes(types, unpriced)
         is_unknown = bool(nodes) and len(unpriced) == len(nodes)
         catalog_region = (

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.app.snapshot import completeness
+from unmoor.app.snapshot import completeness, cost_notes
 from unmoor.app.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import files
@@ -134,6 +134,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
     notes += node_classes.describe_unusable_pools(store)
+    notes += cost_notes.describe(store, catalog.types)
     if found.ignored:
         ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
         notes.append(f"ignored kinds that planning does not use: {ignored}")
@@ -188,7 +189,7 @@ def _convert(
         if p.origin is Origin.NODE_POOL
         and not p.is_consolidation_enabled
         and p.ttl_after_empty_s is None
-        and p.spec.replicas is None
+        and not p.is_static
     ]
 
 

@@ -21,6 +21,10 @@ from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.config import settings
 from unmoor.model.core.meta import JSON, Key, Object, Ref, with_meta
 from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.karpenter.ignored_fields import (
+    describe_unknown_fields,
+)
+from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.validation import truncate_text
@@ -225,6 +229,8 @@ class Inventory:
         self.taken_at: datetime | None = None
         self.newest: datetime | None = None
         self._keeps_raw = keeps_raw
+        self._claim_problems: set[str] = set()
+        """What was reported for one NodeClaim, and is not repeated for the others."""
         self._locations: dict[tuple[str, Key], InputLocation] = {}
         self._codecs: dict[str, Codec[Any]] = {}
 
@@ -282,6 +288,15 @@ class Inventory:
             ] += 1
         elif (obj := self._decode(resource, text, location)) is not None:
             self._store(resource.kind, obj, raw, location)
+            self._report_unknown_fields(obj)
+
+    def _report_unknown_fields(self, obj: Object) -> None:
+        """Report them while reading, since a dump keeps these reports but not the fields."""
+        for problem in describe_unknown_fields(obj):
+            if problem not in self._claim_problems or not isinstance(obj, NodeClaim):
+                self.report(obj, problem)
+            if isinstance(obj, NodeClaim):
+                self._claim_problems.add(problem)
 
     def _decode(
         self, resource: Resource[Any], text: bytes, location: InputLocation

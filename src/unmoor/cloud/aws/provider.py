@@ -18,6 +18,7 @@ from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.aws.launch import Launcher
 from unmoor.cloud.plugins import CloudContext
 from unmoor.model.cloudprovider.node_model import resolve_types
+from unmoor.model.cloudprovider.overlays import apply_overlays
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms, find_empty_selectors
@@ -73,6 +74,7 @@ class AwsCloud:
             raise CloudError(error.kind, error.message, keeps_token=True) from None
         listed = tuple(filter(None, [self._by_name.get(instance.instance_type)]))
         resolved = resolve_types(listed, request.node_class, zone, self._context.settings().aws)
+        resolved = apply_overlays(resolved, request.overlays)
         return instances.with_type_details(instance, next(iter(resolved), None), request.labels)
 
     async def _select_zone_subnets(

@@ -23,6 +23,7 @@ from unmoor.model.kinds import (
     DAEMON_SETS,
     NODE_CLAIMS,
     NODE_CLASSES,
+    NODE_OVERLAYS,
     NODE_POOLS,
     NODES,
     PODS,
@@ -38,6 +39,7 @@ STATE_KINDS = (
     DAEMON_SETS.kind,
     NODE_POOLS.kind,
     NODE_CLASSES.kind,
+    NODE_OVERLAYS.kind,
 )
 """The kinds that a state is built from."""
 

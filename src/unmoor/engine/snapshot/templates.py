@@ -15,6 +15,7 @@ import msgspec
 
 from unmoor.engine import node_classes
 from unmoor.engine.cluster_state import (
+    STATIC_HOLD,
     Exclusions,
     InFlightMachine,
     MachineTemplate,
@@ -241,10 +242,24 @@ class TemplateBuilder:
                 template = msgspec.structs.replace(
                     template, limits=remaining.limits, remaining=remaining.amounts
                 )
-            if hold := exclusions.holds.get(provisioner.name):
-                template = msgspec.structs.replace(template, hold=hold)
-            templates.append(template)
+            templates.append(_with_hold(template, provisioner, exclusions))
         return templates
+
+
+def _with_hold(
+    template: MachineTemplate, pool: NodePool, exclusions: Exclusions
+) -> MachineTemplate:
+    """Add what keeps a valid pool from launching: its Ready condition, or a hold."""
+    if not template.problem and (cause := pool.readiness_problem):
+        remedy = "see its conditions"
+        problem = f"{pool.display_ref}: {cause}; {remedy}"
+        template = msgspec.structs.replace(
+            template, types=(), problem=problem, cause=cause, remedy=remedy, is_config_valid=False
+        )
+    hold = exclusions.holds.get(pool.name)
+    if pool.is_static and (hold is None or hold.allows_probe):
+        hold = STATIC_HOLD
+    return msgspec.structs.replace(template, hold=hold) if hold else template
 
 
 def _build_launch_options(machine: NodeClaim, pool: _Pool) -> _LaunchOptions | None:
@@ -328,7 +343,9 @@ def _build_template(
     )
     available = filter_available(not_avoided, requirements)
     fault = cause = retry_at = ""
-    if not available:
+    if not available and _is_reserved_only(requirements, types):
+        cause = "it launches only reserved capacity, and unmoor cannot see whether any is free"
+    elif not available:
         fault = _explain_invalid_requirements(provisioner, requirements, types, compatible)
         cause, retry_at = (
             (fault, "") if fault else _explain_unavailable(requirements, compatible, excluded)
@@ -353,6 +370,13 @@ def _build_template(
         is_config_valid=not fault,
         resolved=pool.by_name,
     )
+
+
+def _is_reserved_only(requirements: Requirements, types: tuple[InstanceType, ...]) -> bool:
+    """Check that reserved capacity is allowed, and that no capacity type with offerings is."""
+    req = requirements.get(names.CAPACITY_TYPE)
+    offered = (offering.capacity_type for it in types for offering in it.offerings)
+    return bool(types) and req.allows(names.RESERVED) and not any(map(req.allows, offered))
 
 
 def _excluded_by_defaults(

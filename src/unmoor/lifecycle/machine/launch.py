@@ -217,7 +217,7 @@ def _launch(
         first = findings.errors[0]
         return _invalid(machine, first.field, f"{first.problem}; {first.remedy}")
     provisioner = view.provisioner(machine.provisioner_name)
-    node_class = node_classes.for_machine(view, machine).node_class
+    resolved_class = node_classes.for_machine(view, machine)
     request = LaunchRequest(
         token=token,
         cluster=view.identity.cluster,
@@ -227,7 +227,8 @@ def _launch(
         labels=machine.metadata.labels,
         tags={machine.terms.name_label: machine.provisioner_name},
         avoid=avoid,
-        node_class=node_class,
+        node_class=resolved_class.node_class,
+        overlays=resolved_class.overlays,
         settings=view.settings.aws,
         taints=(*spec.taints, *spec.startup_taints),
     )

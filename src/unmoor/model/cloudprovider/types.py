@@ -16,6 +16,7 @@ from unmoor.model.cloudprovider.ec2_capacity import DataSheet
 from unmoor.model.config.settings import AWSSettings
 from unmoor.model.core.taint import Taint
 from unmoor.model.karpenter.launch_config import LaunchConfig
+from unmoor.model.karpenter.node_overlay import Overlay
 from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, get_capacity_type
 from unmoor.model.resources import Resources
 
@@ -187,3 +188,5 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The settings that the node was planned with."""
     taints: tuple[Taint, ...] = ()
     """Taints and startup taints that the node registers with."""
+    overlays: tuple[Overlay, ...] = ()
+    """The NodeOverlays that the node was planned with."""

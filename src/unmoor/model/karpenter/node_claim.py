@@ -104,6 +104,7 @@ class NodeClaim(Object):
     status: NodeClaimStatus = NodeClaimStatus()
     api: KarpenterApi = KarpenterApi.V1
     origin: Origin = Origin.NODE_POOL
+    unknown_fields: tuple[str, ...] = ()
 
     @property
     def terms(self) -> PoolTerms:

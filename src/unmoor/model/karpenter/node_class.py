@@ -124,6 +124,7 @@ class NodeClass(Object):
     api: KarpenterApi = KarpenterApi.V1
     template_spec: AWSNodeTemplateSpec | None = None
     """The spec of the AWSNodeTemplate, which is kept so that errors can name its fields."""
+    unknown_fields: tuple[str, ...] = ()
 
     @property
     def kind(self) -> str:

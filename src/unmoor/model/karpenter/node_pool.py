@@ -14,16 +14,16 @@ from msgspec import field
 from msgspec.structs import replace
 
 from unmoor.model import names, requirement
-from unmoor.model.core.meta import Condition, Object, Struct
+from unmoor.model.core.meta import Condition, Object, Struct, find_condition
 from unmoor.model.core.workload import TemplateMeta
 from unmoor.model.karpenter import kubelet, node_template
 from unmoor.model.karpenter.api import KarpenterApi, Origin, PoolTerms
 from unmoor.model.karpenter.kubelet import KubeletConfiguration
-from unmoor.model.karpenter.node_claim import NodeClaimSpec, NodeClassRef, parse_seconds
+from unmoor.model.karpenter.node_claim import READY, NodeClaimSpec, NodeClassRef, parse_seconds
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.model.resources import parse_amount
-from unmoor.model.validation import ErrorList, FieldError
+from unmoor.model.validation import ErrorList, FieldError, truncate_text
 
 ACTIVE = "Active"
 """The condition that says a pool is valid and usable. While False, it launches nothing."""
@@ -102,6 +102,7 @@ class NodePool(Object):
     """The ``ttlSecondsAfterEmpty`` of a Provisioner that also consolidates, which is invalid."""
     budgets_error: str = ""
     """Why a Provisioner's budgets annotation cannot be parsed. If set, no node is disrupted."""
+    unknown_fields: tuple[str, ...] = ()
 
     @property
     def definition(self) -> tuple[object, ...]:
@@ -109,9 +110,21 @@ class NodePool(Object):
         return (self.spec, self.inline_provider, self.overridden_empty_ttl_s)
 
     @property
+    def is_static(self) -> bool:
+        return self.spec.replicas is not None
+
+    @property
+    def readiness_problem(self) -> str:
+        """Why a NodePool is not Ready, or "". One without that condition counts as Ready."""
+        ready = find_condition(self.status.conditions, READY)
+        if self.origin is not Origin.NODE_POOL or ready is None or ready.is_true:
+            return ""
+        return f"it is not ready ({truncate_text(ready.reason or ready.status)})"
+
+    @property
     def consolidate_after_s(self) -> int | None:
         """How long a node must stay unchanged to be removed; None if it never is."""
-        if self.spec.replicas is not None:
+        if self.is_static:
             return None
         return parse_seconds(self.spec.disruption.consolidate_after)
 
@@ -224,7 +237,7 @@ def with_claim_spec(pool: NodePool, **fields: Any) -> NodePool:
 
 def with_consolidation(pool: NodePool) -> NodePool:
     """Return the pool with underutilized nodes being removed, and without a delay."""
-    pool = replace(pool, spec=replace(pool.spec, replicas=None), overridden_empty_ttl_s=None)
+    pool = replace(pool, overridden_empty_ttl_s=None)
     return with_disruption(
         pool, consolidation_policy=WHEN_EMPTY_OR_UNDERUTILIZED, consolidate_after="0s"
     )

@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeAlias
 
 from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.kinds import NODE_OVERLAYS
 from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
 
@@ -56,12 +57,15 @@ class CapacityPrecheck:
         self._capacities = {
             c.node.name: _get_node_capacity(simulation, c.node.name) for c in candidates
         }
-        self._types = simulation.types
+        self._simulation = simulation
 
     @cached_property
     def replacement_options(self) -> tuple[ReplacementOption, ...]:
         """The instance types that no other type beats in both capacity and price."""
-        return _pareto_optimal(filter(None, map(_to_replacement_option, self._types.values())))
+        types = list(self._simulation.types.values())
+        if self._simulation.state.view.all(NODE_OVERLAYS):  # Then prices depend on the pool.
+            types = [it for t in self._simulation.state.templates for it in t.types]
+        return _pareto_optimal(filter(None, map(_to_replacement_option, types)))
 
     @property
     def largest_replacement(self) -> ResourceVector:

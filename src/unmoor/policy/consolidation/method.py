@@ -78,12 +78,17 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     node, provisioner = candidate.node, candidate.provisioner
     if not provisioner.is_consolidation_enabled:
         message = f"{provisioner.display_name} {provisioner.terms.no_consolidation}"
+        if provisioner.is_static:
+            message = f"{provisioner.display_name} is static: spec.replicas sets its size"
         return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
         message = (
             f'it has the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow consolidation'
         )
         return _to_event_verdict(candidate, RemovalRejection(Reason.DO_NOT_CONSOLIDATE, message))
+    if candidate.pods and names.is_reserved(node.metadata.labels):
+        message = "its capacity reservation is billed anyway, so moving its pods saves nothing"
+        return _to_event_verdict(candidate, RemovalRejection(Reason.NOT_CHEAPER, message))
     if (waiting := do_not_disrupt.check_consolidate_after(candidate, METHOD, moment)) is not None:
         return waiting
     message = f"node {node.name} is eligible for consolidation"
@@ -97,6 +102,17 @@ def propose(ctx: DisruptionContext) -> Proposal:
     )
     order = ctx.view.settings.consolidation_order
     ordered = cost.sort_candidates(full_scan.candidates, order, ctx.moment)
+    # Empty reserved nodes go last, since they can take the pods of nodes that cost money.
+    billed = [c for c in ordered if not names.is_reserved(c.node.metadata.labels)]
+    proposal = _propose_among(ctx, full_scan, billed)
+    if proposal.command is None and len(billed) < len(ordered):
+        return _propose_among(ctx, full_scan, ordered)
+    return proposal
+
+
+def _propose_among(
+    ctx: DisruptionContext, full_scan: CandidateScan, ordered: Sequence[Candidate]
+) -> Proposal:
     empties = [candidate for candidate in ordered if not candidate.pods]
     scan, empty = budget_accounting.select_within_budgets(ctx, full_scan, empties, budgets.EMPTY)
     empty_removal = _try_removal(ctx, empty[:MAX_COMMAND_NODES]) if empty else None

@@ -57,7 +57,7 @@ def check_launch_limits(
         max_nodes = owner.max_nodes
         if (
             max_nodes is not None
-            and (size := _get_size_after(ctx, pool, nodes, machines)) > max_nodes
+            and (size := get_size_after(ctx, pool, nodes, machines)) > max_nodes
         ):
             message = (
                 f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
@@ -84,7 +84,7 @@ def check_min_size(
     for pool in removed - Counter(machine.provisioner for machine in machines):
         owner = ctx.view.provisioner(pool)
         min_nodes = owner and owner.min_nodes
-        if min_nodes and (size := _get_size_after(ctx, pool, nodes, machines)) < min_nodes:
+        if min_nodes and (size := get_size_after(ctx, pool, nodes, machines)) < min_nodes:
             message = (
                 f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
                 f"{min_nodes}"
@@ -93,7 +93,7 @@ def check_min_size(
     return None
 
 
-def _get_size_after(
+def get_size_after(
     ctx: DisruptionContext, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
 ) -> int:
     removed = {*ctx.assumed_removed, *(candidate.node.name for candidate in nodes)}

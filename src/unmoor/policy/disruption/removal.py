@@ -132,7 +132,7 @@ def _check_limits_and_balance(
 def get_total_price(nodes: Iterable[Candidate], simulation: SchedulingSimulation) -> float | None:
     """Return what these nodes cost together, in USD per hour; None when one's price is unknown."""
     prices = [_get_node_price(candidate, simulation) for candidate in nodes]
-    known_prices = [price for price in prices if price]  # zero means unknown (R34)
+    known_prices = [price for price in prices if price is not None]
     return sum(known_prices) if len(known_prices) == len(prices) else None
 
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Mapping
 from math import inf, isfinite
 
 from unmoor.engine import node_classes
+from unmoor.engine.node_prices import NodePrices
 from unmoor.model import names
-from unmoor.model.cloudprovider.types import price_for_labels
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import ActualCosts, Disruption, PricedNode
 from unmoor.model.formatting import format_usd
@@ -43,7 +43,7 @@ class NodePricer:
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._types = offerings.get_types_by_name(view)
+        self._prices = NodePrices(view, offerings.get_types_by_name(view))
 
     def get_price(self, node: Node) -> float | None:
         return self._lookup(node.metadata.labels, self._view.machine_for_node(node))
@@ -66,7 +66,8 @@ class NodePricer:
 
     def _lookup(self, labels: Mapping[str, str], machine: NodeClaim | None) -> float | None:
         at_launch = machine.metadata.annotations.get(names.PRICE, "") if machine else ""
-        return price_for_labels(self._types, labels) or parse_usd(at_launch) or None
+        price = self._prices.get(labels)
+        return (parse_usd(at_launch) or None) if price is None else price
 
 
 def _build_price_record(name: str, price: float | None, pods: int = 0) -> PricedNode:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 
 from unmoor.engine.cluster_state import ClusterState, Exclusions, MachineTemplate, StateNode
+from unmoor.engine.node_prices import NodePrices
 from unmoor.engine.pods.replacement import predict_replacement
 from unmoor.engine.reasons import FilterFailure, FilterFailures
 from unmoor.engine.results import NewMachine, SchedulingResult
@@ -21,11 +22,11 @@ from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.solver import SolveInputs
 from unmoor.model import resources
-from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.formatting import pluralize
-from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.kinds import DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
@@ -73,6 +74,7 @@ def _get_fingerprint(view: View) -> tuple[object, ...]:
     return (
         view.settings,
         [(p.definition, p.metadata.annotations) for p in view.sorted(NODE_POOLS)],
+        [overlay.spec for overlay in view.sorted(NODE_OVERLAYS)],
         [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
     )
 
@@ -144,6 +146,7 @@ class SchedulingSimulation:
         query. ``cached_loads`` come from an earlier simulation.
         """
         self.types = types
+        self._prices = NodePrices(what_if.state.view, types)
         self._removed = frozenset(removed)
         self._what_if = what_if
         self._usage_cache = what_if.usage_cache
@@ -185,6 +188,15 @@ class SchedulingSimulation:
     def with_nodes(self, state_nodes: Iterable[StateNode]) -> SchedulingSimulation:
         """Return a simulation with these nodes instead. Expensive: it is rebuilt."""
         state = msgspec.structs.replace(self.state, nodes=tuple(state_nodes))
+        return SchedulingSimulation(
+            _create_or_update(None, state, self._usage_cache), self.types, self._removed
+        )
+
+    def with_template(self, template: MachineTemplate) -> SchedulingSimulation:
+        """Return a simulation in which a pool has this template. Expensive: it is rebuilt."""
+        others = (t for t in self.state.templates if t.provisioner != template.provisioner)
+        templates = tuple(sorted((template, *others), key=lambda t: t.sort_key))
+        state = msgspec.structs.replace(self.state, templates=templates)
         return SchedulingSimulation(
             _create_or_update(None, state, self._usage_cache), self.types, self._removed
         )
@@ -240,8 +252,8 @@ class SchedulingSimulation:
         return template, types
 
     def get_price(self, labels: Mapping[str, str]) -> float | None:
-        """Return the price of the offering that these labels name, even if it is unavailable."""
-        return price_for_labels(self.types, labels)
+        """Return the price of a node with these labels, even if its offering is unavailable."""
+        return self._prices.get(labels)
 
     def get_displaced_pods(self, node: str) -> list[Pod]:
         """Return the pods that need another node if this one is removed, nominated ones too."""

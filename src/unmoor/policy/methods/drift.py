@@ -74,7 +74,11 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
 
 def _get_reasons(scan: CandidateScan) -> Mapping[str, str]:
     conditions = {c.node.uid: c.machine.condition(CLAIM_DRIFTED) for c in scan.candidates}
-    return {uid: f"{c.reason}: {c.message}" for uid, c in conditions.items() if c}
+    return {
+        uid: f"{c.reason}: {c.message}" if c.reason or c.message else CLAIM_DRIFTED
+        for uid, c in conditions.items()
+        if c
+    }
 
 
 def _get_provisioners(scan: CandidateScan) -> dict[str, NodePool]:

@@ -39,6 +39,8 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
     if ttl_s is None:
         # R6: unset means never.
         message = f"{provisioner.display_name} {provisioner.terms.no_emptiness}"
+        if provisioner.is_static:
+            message = f"{provisioner.display_name} is static: spec.replicas sets its size"
         if provisioner.overridden_empty_ttl_s is not None:
             message = f"{provisioner.display_name} enables consolidation, which overrides its TTL"
         return reject_candidate(candidate, Method.EMPTINESS, Reason.NOT_CONFIGURED, message)

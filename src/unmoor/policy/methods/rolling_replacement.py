@@ -1,9 +1,10 @@
 """Rolling replacement, shared by expiration and drift.
 
-All empty nodes are deleted in one command. Otherwise the node that has waited longest is replaced,
+Empty nodes are deleted in one command. Otherwise the node that has waited longest is replaced,
 with as many machines as its pods need, whatever they cost. A node whose pods would be unschedulable
 gets a verdict, and the next one is tried. If its pool allows concurrent commands and has a budget,
-further nodes join the command, as many as that budget allows.
+further nodes join the command, as many as that budget allows. The nodes of a static pool are
+replaced one for one, even if they are empty.
 
 Where possible, pods are not planned onto nodes that the same method will replace later, since they
 would have to move again. A PreferNoSchedule (soft) taint steers kube-scheduler the same way.
@@ -44,6 +45,7 @@ from unmoor.policy.disruption.types import (
     build_blocked_verdict,
     build_proposal,
 )
+from unmoor.policy.methods import static_replacement
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -155,15 +157,15 @@ def propose(
 ) -> Proposal:
     """Return the next command. ``reasons`` holds the command reason by node UID."""
     ordered = sorted(scan.candidates, key=lambda c: get_sort_key(c.node, c.machine, spec))
-    empties = [candidate for candidate in ordered if not candidate.pods]
+    empties = [c for c in ordered if not (c.pods or c.provisioner.is_static)]
     scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty:
         return build_proposal(scan, empty, f"{spec.annotation_value} and empty")
-    non_empty = [candidate for candidate in ordered if candidate.pods]
+    non_empty = [c for c in ordered if c.pods or c.provisioner.is_static]
     scan, allowed = budget_accounting.filter_individually_allowed(
         ctx, scan, non_empty, lambda _: spec.budget_reason
     )
-    rejections = _find_unremovable(ctx, spec, allowed)
+    rejections = _find_unremovable(ctx, spec, [c for c in allowed if not c.provisioner.is_static])
     for candidate in allowed:
         if candidate.node.uid in rejections:
             continue
@@ -173,13 +175,8 @@ def propose(
             # Not published: it happens briefly after startup and is not specific to this node.
             rejections[candidate.node.uid] = msgspec.structs.replace(verdict, event="")
             continue
-        outcome = ctx.simulation.simulate_removal([candidate.node.name])
-        if not outcome.is_feasible:
-            rejection = reject_unschedulable(ctx.explain_unschedulable(outcome))
-            rejection = causes.add_cause(ctx, candidate.node.name, rejection)
-            rejections[candidate.node.uid] = _unschedulable_verdict(candidate, spec, rejection)
-            continue
-        chosen = _choose_outcome(ctx, spec, should_disrupt, candidate, outcome)
+        choose = _choose_static_outcome if candidate.provisioner.is_static else _choose_outcome
+        chosen = choose(ctx, spec, should_disrupt, candidate)
         if isinstance(chosen, RemovalRejection):
             rejections[candidate.node.uid] = _to_event_verdict(
                 candidate, spec.method, chosen.reason, chosen.message, **chosen.evidence
@@ -199,12 +196,16 @@ def _choose_outcome(
     spec: RollingMethod,
     should_disrupt: candidates.ShouldDisrupt,
     candidate: Candidate,
-    default: SchedulingOutcome,
 ) -> SchedulingOutcome | RemovalRejection:
-    """Return the best outcome that nothing blocks, or why ``default`` is blocked.
+    """Return the best outcome that nothing blocks, or why the default one is blocked.
 
     Another outcome can only get around a deadlock.
     """
+    assert ctx.simulation is not None, "instance types are known"
+    default = ctx.simulation.simulate_removal([candidate.node.name])
+    if not default.is_feasible:
+        unschedulable = reject_unschedulable(ctx.explain_unschedulable(default))
+        return causes.add_cause(ctx, candidate.node.name, unschedulable)
     rejection = _check_blocked(ctx, spec, [candidate], default)
     if rejection is not None and HELD_NODE not in rejection.evidence:
         return rejection
@@ -212,6 +213,33 @@ def _choose_outcome(
     others = (option for option in options if option is not default)
     allowed = (option for option in others if not _check_blocked(ctx, spec, [candidate], option))
     return next(allowed, rejection or default)
+
+
+def list_static_outcomes(
+    ctx: DisruptionContext,
+    method: Method,
+    should_disrupt: candidates.ShouldDisrupt,
+    candidate: Candidate,
+) -> Iterator[SchedulingOutcome]:
+    """Yield the outcomes of replacing a node of a static pool, best first."""
+    due = _find_avoided_nodes(ctx, method, should_disrupt) - {candidate.node.name}
+    return static_replacement.simulate(ctx, candidate, due)
+
+
+def _choose_static_outcome(
+    ctx: DisruptionContext,
+    spec: RollingMethod,
+    should_disrupt: candidates.ShouldDisrupt,
+    candidate: Candidate,
+) -> SchedulingOutcome | RemovalRejection:
+    if rejection := static_replacement.check_size(ctx, candidate):
+        return rejection
+    for outcome in list_static_outcomes(ctx, spec.method, should_disrupt, candidate):
+        if not outcome.is_feasible:
+            rejection = reject_unschedulable(ctx.explain_unschedulable(outcome))
+        elif (rejection := _check_blocked(ctx, spec, [candidate], outcome)) is None:
+            return outcome
+    return rejection or static_replacement.explain_no_replacement(ctx, candidate)
 
 
 def _select_batch(
@@ -229,6 +257,8 @@ def _select_batch(
     first, simulation = ordered[0], ctx.simulation
     if simulation is None or not concurrency.allows_concurrency(ctx.view, first.provisioner):
         return [first]
+    if first.provisioner.is_static:
+        return [first]  # Each node needs a replacement of its own.
     allowed = budget_accounting.get_allowed_disruptions(ctx, [first], lambda _: spec.budget_reason)
 
     def get_cause(candidate: Candidate) -> tuple[str, str]:

@@ -52,7 +52,14 @@ def validate_command(
     node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
     outcome = ctx.simulation.simulate_removal(node_names)
     message = _check_fit(command, outcome)
-    if message and spec is not None and spec.is_rolling:
+    is_rolling = spec is not None and spec.is_rolling
+    if spec and is_rolling and command.phase in _NOT_STARTED and nodes[0].provisioner.is_static:
+        options = rolling_replacement.list_static_outcomes(
+            ctx, spec.method, spec.should_disrupt, nodes[0]
+        )
+        is_valid = any(not _check_fit(command, option) for option in options)
+        message = "" if is_valid else "its static pool can no longer launch the replacement"
+    elif message and spec is not None and is_rolling:
         alternatives = rolling_replacement.rank_outcomes(
             ctx, spec.method, spec.should_disrupt, node_names, outcome
         )

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 from unmoor.model.config.timing import Timing
-from unmoor.model.kinds import Resource
+from unmoor.model.kinds import OPTIONAL_KINDS, Resource
 from unmoor.model.state.observations import MAX_RETRY_AFTER_S
 from unmoor.runtime.ports import (
     ALL,
@@ -50,7 +50,9 @@ MAX_IDLE_WATCHES = 2
 """A kind is relisted after this many watches in a row have timed out without an event."""
 RELIST_DELAY_S = 60.0
 """The delay from an event without a readable UID until the relist."""
-_GONE = 410
+OPTIONAL_KIND_RETRY_S = 300.0
+"""How often an optional kind that is not served is listed again."""
+_FORBIDDEN, _NOT_FOUND, _GONE = 403, 404, 410
 
 
 class Sink(Protocol):
@@ -169,6 +171,9 @@ class Informer:
             try:
                 await self._list_and_watch(resource, query, cursor)
             except PortError as error:
+                if await self._wait_if_not_served(resource, error):
+                    cursor = _Cursor()
+                    continue
                 cursor.failures += 1
                 if isinstance(error, ApiError):
                     cursor.retry_after_s = error.retry_after_s or 0.0
@@ -178,6 +183,24 @@ class Informer:
             if cursor.failures and cursor.failures % MAX_WATCH_FAILURES == 0:
                 cursor.version = ""
             await self._back_off(cursor)
+
+    async def _wait_if_not_served(self, resource: Resource[Any], error: PortError) -> bool:
+        """Wait before the next list if an optional kind is missing or forbidden.
+
+        Neither delays the start. A missing kind has no objects, and a forbidden one is reported.
+        """
+        code = error.code if isinstance(error, ApiError) else None
+        if resource.kind not in OPTIONAL_KINDS or code not in {_FORBIDDEN, _NOT_FOUND}:
+            return False
+        if code == _FORBIDDEN:
+            self._report(resource, f"{error}; continuing without {resource.plural}")
+        else:
+            self._sink.begin_list(resource)
+            for _ in self._sink.replace_steps(resource, (), ""):
+                await asyncio.sleep(0)
+        self._mark_synced(resource)
+        await self._clock.sleep(OPTIONAL_KIND_RETRY_S)
+        return True
 
     async def _list_and_watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
         """List if needed, then watch until the server closes the watch or a relist is due."""

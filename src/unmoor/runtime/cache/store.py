@@ -19,6 +19,9 @@ import msgspec
 
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import JSON, Key, Object, without_nulls
+from unmoor.model.karpenter.ignored_fields import (
+    with_unknown_fields,
+)
 from unmoor.model.kinds import KINDS, PODS, Resource, stored_kind, to_core
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity, View, by_kind
@@ -348,6 +351,6 @@ def _parse_version(text: str) -> int:
 def _decode(body: JSON, target_type: type[Any]) -> Any:
     """Decode an object. Nulls are rare, so they are stripped only if the first attempt fails."""
     try:
-        return msgspec.convert(body, target_type)
+        return with_unknown_fields(msgspec.convert(body, target_type), body)
     except msgspec.ValidationError:
-        return msgspec.convert(without_nulls(body), target_type)
+        return with_unknown_fields(msgspec.convert(without_nulls(body), target_type), body)

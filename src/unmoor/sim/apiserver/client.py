@@ -15,6 +15,9 @@ from typing import Any, Literal, TypeVar, cast
 import msgspec
 
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.karpenter.ignored_fields import (
+    with_unknown_fields,
+)
 from unmoor.model.kinds import Resource
 from unmoor.runtime.cache.decode_errors import to_undecodable
 from unmoor.runtime.ports import (
@@ -63,7 +66,7 @@ class CachingDecoder:
         if cached is not None and cached[0] == version:
             return cast("T | Undecodable", cached[1])
         try:
-            decoded: T | Undecodable = msgspec.convert(obj, target_type)
+            decoded: T | Undecodable = with_unknown_fields(msgspec.convert(obj, target_type), obj)
         except msgspec.ValidationError as error:
             decoded = to_undecodable(resource.kind, obj, error)
         if len(cache) >= MAX_CACHED_OBJECTS:

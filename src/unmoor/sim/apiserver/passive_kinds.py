@@ -10,7 +10,7 @@ from typing import Any
 
 from unmoor.model.core.meta import JSON
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.kinds import Resource, for_api
+from unmoor.model.kinds import OPTIONAL_KINDS, Resource, for_api
 
 RBAC_GROUP = "rbac.authorization.k8s.io"
 _NETWORKING_GROUP = "networking.k8s.io"
@@ -36,5 +36,9 @@ PASSIVE_KINDS: dict[str, Resource[JSON]] = {
 }
 """The kinds that are only stored, by kind name. No two API groups here use the same name."""
 
-SERVED_KINDS: dict[str, Resource[Any]] = {**for_api(KarpenterApi.V1ALPHA5), **PASSIVE_KINDS}
+SERVED_KINDS: dict[str, Resource[Any]] = {
+    kind: resource
+    for kind, resource in (for_api(KarpenterApi.V1ALPHA5) | PASSIVE_KINDS).items()
+    if kind not in OPTIONAL_KINDS
+}
 """All kinds served at startup, except CustomResourceDefinition."""

@@ -12,11 +12,13 @@ from msgspec.structs import replace
 
 from unmoor.app.snapshot.conversion.adoption import adopt, adopt_node, overwrite, with_pool_label
 from unmoor.app.snapshot.types import Inventory
-from unmoor.engine.snapshot.state_node import effective_capacity
-from unmoor.model import karpenter_v1, kinds, names, requirement, resources
+from unmoor.model import karpenter_v1, kinds, names, requirement
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Object, with_meta
 from unmoor.model.core.workload import TemplateMeta
+from unmoor.model.karpenter.ignored_fields import (
+    describe_ignored_values,
+)
 from unmoor.model.karpenter.node_claim import (
     NEVER,
     NodeClaim,
@@ -27,9 +29,7 @@ from unmoor.model.karpenter.node_claim import (
 )
 from unmoor.model.karpenter.node_class import find_unsupported_fields
 from unmoor.model.karpenter.node_pool import (
-    CONSOLIDATING_POLICIES,
     NODES_LIMIT,
-    WHEN_EMPTY,
     NodeClaimTemplate,
     NodePool,
     NodePoolSpec,
@@ -50,6 +50,9 @@ def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -
         for path in find_unsupported_fields(node_class):
             inventory.report(node_class, f"{path} is not applied: new nodes are planned without it")
         overwrite(store, with_meta(node_class, name=_class_name(inventory, node_class.name)))
+    for overlay in inventory.sorted(kinds.NODE_OVERLAYS):
+        for problem in describe_ignored_values(overlay):
+            inventory.report(overlay, problem)
     for pool in inventory.sorted(kinds.NODE_POOLS):
         overwrite(store, convert_node_pool(inventory, pool, types))
     for machine in inventory.sorted(kinds.MACHINES):
@@ -105,7 +108,8 @@ def convert_node_pool(
 ) -> NodePool:
     """Return a NodePool as a plan uses it, reporting unsupported fields to ``inventory``."""
     template, disruption, ref = pool.spec.template, pool.spec.disruption, pool.node_class_ref
-    _report_unsupported(inventory, pool)
+    for problem in describe_ignored_values(pool):
+        inventory.report(pool, problem)
     after = _check_duration(inventory, pool, "consolidateAfter", disruption.consolidate_after)
     requirements, labels = _convert_requirements(inventory, pool, types)
     labels |= template.metadata.labels | _class_labels(ref) | {names.NODE_POOL: pool.name}
@@ -146,29 +150,12 @@ def _class_labels(ref: NodeClassRef | None) -> dict[str, str]:
     return {names.EC2_NODE_CLASS: ref.name} if ref.kind == kinds.NODE_CLASSES.kind else {}
 
 
-def _report_unsupported(inventory: Inventory, pool: NodePool) -> None:
-    policy = pool.spec.disruption.consolidation_policy
-    if policy == "Balanced":
-        inventory.report(
-            pool, "consolidationPolicy Balanced is planned as WhenEmptyOrUnderutilized"
-        )
-    elif policy not in {WHEN_EMPTY, *CONSOLIDATING_POLICIES}:
-        inventory.report(
-            pool, f"consolidationPolicy {truncate_text(policy)!r} is unknown: consolidation is off"
-        )
-
-
 def _convert_limits(inventory: Inventory, pool: NodePool) -> dict[str, str | int | float]:
     limits = dict(pool.spec.limits)
     if (limit := limits.get(NODES_LIMIT)) is not None and not is_quantity(limit):
         inventory.report(
             pool, f"limits.nodes is {truncate_text(str(limit))!r}, treated as 0: expected a number"
         )
-    if pool.spec.replicas is not None:
-        # A static pool replaces its own nodes, and does not grow for other pods.
-        nodes = (node for node in inventory.sorted(kinds.NODES) if _pool_name(node) == pool.name)
-        cpu = sum(effective_capacity(node, None).get(resources.CPU, 0) for node in nodes)
-        limits[resources.CPU] = resources.render_amount(resources.CPU, cpu)
     return limits
 
 

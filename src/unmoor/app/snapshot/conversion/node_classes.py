@@ -85,7 +85,7 @@ def annotate_unread(inventory: Inventory, provisioner: NodePool) -> NodePool:
 
 
 def describe_unusable_pools(view: View) -> Iterator[str]:
-    """Yield a note for each pool whose node class keeps it from launching."""
+    """Yield a note for each pool that is not ready, or whose node class keeps it from launching."""
     for pool in view.sorted(kinds.NODE_POOLS):
         resolved_class = node_classes.for_provisioner(view, pool)
         if resolved_class.problem:
@@ -93,6 +93,8 @@ def describe_unusable_pools(view: View) -> Iterator[str]:
             yield (
                 f"{pool_name} launches no nodes: {resolved_class.problem}; {resolved_class.remedy}"
             )
+        elif pool.readiness_problem:
+            yield f"{pool.display_name} launches no nodes: {pool.readiness_problem}"
 
 
 def _with_imported(provisioner: NodePool, imported: ImportedNodeClass) -> NodePool:
@@ -188,7 +190,7 @@ def _readiness_problem(obj: NodeClass | karpenter_v1.AutoModeClass) -> str:
     if obj.is_deleting:
         return "it is being deleted"
     ready = find_condition(obj.status.conditions, READY)
-    if ready is None or ready.status != "False":
+    if ready is None or ready.is_true:
         return ""
     return f"it is not ready ({truncate_text(ready.reason)})" if ready.reason else "it is not ready"
 

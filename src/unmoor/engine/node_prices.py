@@ -1,0 +1,73 @@
+"""Finds the NodeOverlays that apply to a pool, and the prices of existing nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from unmoor.model import names
+from unmoor.model.cloudprovider.overlays import apply_overlays
+from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.node_overlay import NodeOverlay, Overlay, parse_overlay
+from unmoor.model.karpenter.node_pool import NodePool, node_requirements
+from unmoor.model.kinds import NODE_OVERLAYS
+from unmoor.model.requirement import RequirementError
+from unmoor.model.state.snapshot import View
+
+
+def find_overlays(
+    view: View, pool: NodePool | None, only: NodeOverlay | None = None
+) -> tuple[Overlay, ...]:
+    """Return a pool's overlays, highest weight first and then by name; or ``only`` that one.
+
+    Their requirements on the pool's own labels are already evaluated, and removed.
+    """
+    if pool is None or pool.origin is not Origin.NODE_POOL or not view.all(NODE_OVERLAYS):
+        return ()
+    objects = view.sorted(NODE_OVERLAYS) if only is None else [only]
+    ordered = sorted(objects, key=lambda overlay: -overlay.spec.weight)
+    parsed = (overlay for overlay in map(parse_overlay, ordered) if isinstance(overlay, Overlay))
+    return tuple(bound for overlay in parsed for bound in _bind(overlay, pool))
+
+
+def _bind(overlay: Overlay, pool: NodePool) -> Iterator[Overlay]:
+    try:
+        offered = node_requirements(pool)
+    except RequirementError:
+        return  # The pool is invalid, which is reported elsewhere.
+    of_types = []
+    for req in overlay.requirements:
+        is_pool_label = req.key in pool.node_labels or (
+            req.key in offered and req.key not in names.PROVIDER_LABELS
+        )
+        if not is_pool_label:
+            of_types.append(req)
+        elif not req.has_intersection(offered.get(req.key)):
+            return
+    yield replace(overlay, requirements=tuple(of_types))
+
+
+class NodePrices:
+    """Looks up what nodes cost, with the overlays of their pools."""
+
+    def __init__(self, view: View, types: Mapping[str, InstanceType]) -> None:
+        self._view, self._types = view, types
+        self._overlays: dict[str, tuple[Overlay, ...]] = {}
+
+    def get(self, labels: Mapping[str, str]) -> float | None:
+        """Return the USD per hour that removing a node with these labels saves; None if unknown.
+
+        That is 0 for a reserved node, because its reservation is billed anyway. Any other price of
+        0 is unknown (R34).
+        """
+        if names.is_reserved(labels):
+            return 0.0
+        pool, name = names.get_pool_name(labels), labels.get(names.INSTANCE_TYPE, "")
+        if name not in self._types:
+            return None
+        if pool not in self._overlays:
+            self._overlays[pool] = find_overlays(self._view, self._view.provisioner(pool))
+        [adjusted] = apply_overlays([self._types[name]], self._overlays[pool])
+        return price_for_labels({name: adjusted}, labels) or None

@@ -1,0 +1,86 @@
+"""Finds the fields and values in Karpenter's v1 objects that unmoor does not apply.
+
+A struct holds only the fields that unmoor knows, so decoding would lose any other in silence. Each
+decoder therefore calls ``with_unknown_fields``, which records their paths in the object.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cache
+from typing import Any, TypeVar
+
+from msgspec import inspect
+from msgspec.structs import replace
+
+from unmoor.model import names
+from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.karpenter.node_class import NodeClass
+from unmoor.model.karpenter.node_overlay import NodeOverlay, parse_overlay
+from unmoor.model.karpenter.node_pool import CONSOLIDATING_POLICIES, WHEN_EMPTY, NodePool
+from unmoor.model.validation import truncate_text
+
+T = TypeVar("T")
+CHECKED_TYPES = (NodePool, NodeClaim, NodeClass, NodeOverlay)
+MAX_UNKNOWN_FIELDS = 20
+_CAPACITY_TYPES = (names.ON_DEMAND, names.SPOT, names.RESERVED)
+
+
+def with_unknown_fields(obj: T, body: JSON) -> T:
+    """Return the object that was decoded from ``body``, with the spec fields that it lacks."""
+    if not isinstance(obj, CHECKED_TYPES):
+        return obj
+    paths = sorted(set(_find_unknown(body.get("spec"), _get_type_info(type(obj.spec)), "spec")))
+    return replace(obj, unknown_fields=tuple(paths[:MAX_UNKNOWN_FIELDS])) if paths else obj
+
+
+@cache
+def _get_type_info(struct: type) -> inspect.Type:
+    return inspect.type_info(struct)
+
+
+def _find_unknown(value: Any, info: inspect.Type, path: str) -> Iterator[str]:
+    if isinstance(info, inspect.UnionType):
+        for member in info.types:
+            yield from _find_unknown(value, member, path)
+    elif isinstance(info, inspect.CollectionType) and isinstance(value, list | tuple):
+        for item in value:
+            yield from _find_unknown(item, info.item_type, f"{path}[]")
+    elif isinstance(info, inspect.StructType) and isinstance(value, dict):
+        known = {field.encode_name: field.type for field in info.fields}
+        for name, item in value.items():
+            if name in known:
+                yield from _find_unknown(item, known[name], f"{path}.{name}")
+            elif item is not None:
+                yield f"{path}.{truncate_text(name)}"
+
+
+def describe_unknown_fields(obj: object) -> list[str]:
+    return [
+        f"{path} is ignored: unmoor does not know this field; correct it, or upgrade unmoor"
+        for path in (obj.unknown_fields if isinstance(obj, CHECKED_TYPES) else ())
+    ]
+
+
+def describe_ignored_values(obj: object) -> Iterator[str]:
+    """Yield a message for each value that is not applied, other than those that are invalid.
+
+    An invalid pool or node class launches nothing, and validation reports why.
+    """
+    if isinstance(obj, NodeOverlay) and isinstance(problem := parse_overlay(obj), str):
+        yield f"the overlay is not applied: {problem}"
+    if not isinstance(obj, NodePool):
+        return
+    policy, template = obj.spec.disruption.consolidation_policy, obj.spec.template.spec
+    if policy == "Balanced":
+        yield "consolidationPolicy Balanced is planned as WhenEmptyOrUnderutilized"
+    elif policy not in {WHEN_EMPTY, *CONSOLIDATING_POLICIES}:
+        yield f"consolidationPolicy {truncate_text(policy)!r} is unknown: consolidation is off"
+    if template.resources.requests:
+        yield "spec.template.spec.resources is ignored: new nodes are sized for their pods"
+    for req in template.requirements:
+        for value in req.values if req.key == names.CAPACITY_TYPE else ():
+            if value not in _CAPACITY_TYPES:
+                known = ", ".join(_CAPACITY_TYPES)
+                yield f"capacity type {truncate_text(value)!r} is unknown: expected one of {known}"

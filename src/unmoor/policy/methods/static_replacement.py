@@ -1,0 +1,116 @@
+"""Replaces the nodes of a static pool one for one, so that it keeps its ``replicas``.
+
+The replacement is launched even if no pod needs it. Where the pool allows, it is at least as large
+as the node that it replaces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from msgspec.structs import replace
+
+from unmoor.engine.cluster_state import STATIC_HOLD, MachineTemplate, ProvisionerHold
+from unmoor.engine.results import NewMachine, placeholder_name
+from unmoor.engine.scheduling.instance_selection import (
+    MAX_INSTANCE_TYPES,
+    cheapest_first,
+    get_size,
+)
+from unmoor.model import names
+from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_pool import MAX_WEIGHT
+from unmoor.model.kinds import DISRUPTIONS
+from unmoor.policy.disruption import pool_limits
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingOutcome
+from unmoor.policy.disruption.types import Candidate, RemovalRejection
+from unmoor.policy.verdict import Reason
+
+_ONE_MACHINE = ProvisionerHold("it replaces its nodes one for one", allows_probe=True)
+
+
+def check_size(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection | None:
+    """Return why the pool may not have one more node for the time of a replacement."""
+    view, pool = ctx.view, candidate.provisioner
+    size = pool_limits.get_size_after(ctx, pool.name, (), ())
+    if size > (pool.spec.replicas or 0):
+        message = (
+            f"{pool.display_name} has {pluralize(size, 'node')} and spec.replicas is "
+            f"{pool.spec.replicas}; nodes are replaced once it has scaled down"
+        )
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+    claims = {claim.name for claim in view.machines_launched_by(pool.name)}
+    for command in view.all(DISRUPTIONS).values():
+        planned = command.spec.replacements if command.is_running else ()
+        claims.update(spec.name for spec in planned if spec.provisioner == pool.name)
+    if pool.max_nodes is None or len(claims) < pool.max_nodes:
+        return None
+    message = (
+        f"{pool.display_name} would have {pluralize(len(claims) + 1, 'node')} while one is "
+        f"replaced; limits.nodes is {pool.max_nodes}"
+    )
+    violation = pool_limits.PoolLimitViolation(pool.name, names.MAX_NODES, message)
+    return RemovalRejection(Reason.NODE_POOL_CONSTRAINT, message, violation.evidence)
+
+
+def simulate(
+    ctx: DisruptionContext, candidate: Candidate, avoided: Collection[str] = ()
+) -> Iterator[SchedulingOutcome]:
+    """Yield the outcomes of replacing a node, best first; none if its pool cannot launch a node.
+
+    The first moves no pod to an ``avoided`` node.
+    """
+    assert ctx.simulation is not None, "instance types are known"
+    template = ctx.simulation.get_template(candidate.provisioner.name)
+    if template is None or template.problem or template.hold != STATIC_HOLD:
+        return
+    template = _keep_size(template, candidate.node.metadata.labels.get(names.INSTANCE_TYPE, ""))
+    opened = ctx.simulation.with_template(
+        replace(template, hold=_ONE_MACHINE, weight=MAX_WEIGHT + 1)
+    )
+    for cordoned in (avoided, ()) if avoided else ((),):
+        simulation = opened.with_cordoned(cordoned) if cordoned else opened
+        plan = simulation.simulate_removal([candidate.node.name]).plan
+        if any(machine.provisioner == template.provisioner for machine in plan.machines):
+            yield SchedulingOutcome(plan)
+        elif (empty := _build_empty_machine(template, len(plan.machines))) is not None:
+            yield SchedulingOutcome(replace(plan, machines=(*plan.machines, empty)))
+
+
+def explain_no_replacement(ctx: DisruptionContext, candidate: Candidate) -> RemovalRejection:
+    """Return the rejection for a node for which ``simulate`` has no outcome."""
+    pool, cause = candidate.provisioner, "no instance type has room for the DaemonSets"
+    template = ctx.simulation.get_template(pool.name) if ctx.simulation else None
+    if template is not None and template.hold is not None and template.hold != STATIC_HOLD:
+        cause = template.hold.message
+    cause = (template.problem if template is not None else "") or cause
+    message = f"static {pool.display_name} cannot launch a replacement: {cause}"
+    return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+
+
+def _keep_size(template: MachineTemplate, type_name: str) -> MachineTemplate:
+    """Remove the instance types that are smaller than this one, unless that removes all."""
+    if (current := template.resolved.get(type_name)) is None:
+        return template
+    cpu, memory = get_size(current)
+    larger = [it for it in template.types if get_size(it)[0] >= cpu and get_size(it)[1] >= memory]
+    return replace(template, types=tuple(larger) or template.types)
+
+
+def _build_empty_machine(template: MachineTemplate, number: int) -> NewMachine | None:
+    choices = cheapest_first(template.types, template.requirements, template.daemon_overhead, None)
+    if not choices:
+        return None
+    type_names = tuple(choice.type.name for choice in choices)
+    return NewMachine(
+        name=placeholder_name(number),
+        provisioner=template.provisioner,
+        requirements=template.requirements,
+        instance_types=type_names[:MAX_INSTANCE_TYPES],
+        overflow_types=type_names[MAX_INSTANCE_TYPES:],
+        requests=template.daemon_overhead,
+        pods=(),
+        price_usd_per_h=choices[0].offering.price_usd_per_h,
+        price_book=choices[0].price_book,
+    )
