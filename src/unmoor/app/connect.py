@@ -59,8 +59,8 @@ async def _has_objects(api: Api, resource: Resource[Any]) -> bool | None:
 async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
     """Raise Failure, with a remedy, if the API server does not serve one of these kinds."""
     required = sorted(resources, key=lambda resource: resource.plural)
-    served = await asyncio.gather(*(_is_served(api, resource) for resource in required))
-    missing = [r for r, is_served in zip(required, served, strict=True) if not is_served]
+    served = await asyncio.gather(*(is_served(api, resource) for resource in required))
+    missing = [r for r, is_found in zip(required, served, strict=True) if not is_found]
     if missing:
         missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
         flag = " --api v1" if NODE_CLAIMS in required else ""
@@ -70,7 +70,7 @@ async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
         )
 
 
-async def _is_served(api: Api, resource: Resource[Any]) -> bool:
+async def is_served(api: Api, resource: Resource[Any]) -> bool:
     try:
         await api.list(resource.raw(), limit=1)
     except ApiError as error:

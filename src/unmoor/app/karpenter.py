@@ -134,7 +134,7 @@ async def read_url_prices(url: str, max_bytes: int = MAX_METRICS_BYTES) -> Price
 
     Raises Failure.
     """
-    source = _describe_url(url)
+    source = describe_url(url)
     deadline = asyncio.get_running_loop().time() + TIMEOUT_S
     try:
         async with (
@@ -182,7 +182,7 @@ def parse_metrics(text: str) -> PriceBook:
     return PriceBook(name=BOOK_NAME, listed=prices, available=available)
 
 
-def _describe_url(url: str) -> str:
+def describe_url(url: str) -> str:
     """Return the URL without its password and query. Raises Failure if it is not an HTTP URL."""
     with suppress(ValueError):
         parts = urlsplit(url)

@@ -19,6 +19,7 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.cloudprovider.interruption import Interruption
 from unmoor.model.cloudprovider.types import LaunchRequest
+from unmoor.model.core import taint
 from unmoor.model.core.meta import Condition, Key, Object, OwnerReference, Ref
 from unmoor.model.core.node import Node
 from unmoor.model.karpenter.api import KarpenterApi
@@ -215,8 +216,15 @@ def cordon(
     return patch_if_unchanged(node, body, cause=cause)
 
 
+def taint_disrupted(node: Node, disruption: str, *, cause: str = "") -> Patch:
+    """Set the disruption annotation, and the taint that replaces the cordon beside Karpenter."""
+    taints = msgspec.to_builtins(taint.merge(node.spec.taints, (taint.DISRUPTED,)))
+    body = {"metadata": {"annotations": {names.DISRUPTION: disruption}}, "spec": {"taints": taints}}
+    return patch_if_unchanged(node, body, cause=cause)
+
+
 def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Patch:
-    """Undo a command's :func:`cordon`, but keep a user's cordon (R27).
+    """Undo a command's :func:`cordon` or taint, but keep a user's cordon (R27).
 
     The cordon is ours if its owner annotation names the node's command. ``was_uncordoned`` means
     that a user removed our cordon, so any current one is theirs.
@@ -228,6 +236,9 @@ def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Pa
     if node.has_managed_cordon and not was_uncordoned:
         body = build_uncordon_body(node)
         body["metadata"]["annotations"][names.DISRUPTION] = None
+    if node.has_disrupted_taint:
+        kept = [other for other in node.spec.taints if other.key != names.DISRUPTED]
+        body.setdefault("spec", {})["taints"] = msgspec.to_builtins(kept) or None
     return patch_if_unchanged(node, body, cause=cause)
 
 

@@ -71,7 +71,8 @@ def _selector_keys(view: View) -> dict[str, bool]:
     inline.
     """
     keys: dict[str, bool] = {}
-    for provisioner in view.sorted(NODE_POOLS) if view.identity.scheme else ():
+    has_cloud = view.identity.scheme and not view.identity.is_beside
+    for provisioner in view.sorted(NODE_POOLS) if has_cloud else ():
         template = node_classes.find_template(view, provisioner)
         if template is not None and not validate(template):
             subject = get_selectors(template).subject

@@ -99,6 +99,10 @@ NODE_TEMPLATE_HASH = "karpenter.k8s.aws/nodetemplate-hash"
 VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
 """On a Node: mirrors its Machine's conditions (R14). unmoor writes only "expired" or "drifted"."""
 DISRUPTION_EXPIRED, DISRUPTION_DRIFTED = "expired", "drifted"
+KARPENTER_DISRUPTED = "karpenter.sh/disrupted"
+"""The taint on the nodes that Karpenter removes. It takes the taint off all other nodes."""
+KARPENTER_POOL_HASHES = ("karpenter.sh/nodepool-hash", "karpenter.sh/nodepool-hash-version")
+"""The annotations that Karpenter compares between a NodePool and its NodeClaims."""
 KARPENTER_MANAGED_BY = "karpenter.sh/managed-by"
 EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
 
@@ -165,6 +169,8 @@ SHUTDOWN_CLAIM = "shutdown"
 """The value of ``unmoor.dev/cordoned`` when the shutdown agent set the cordon and will remove
 it.
 """
+DISRUPTED = "unmoor.dev/disrupted"
+"""The NoSchedule taint that takes the place of a command's cordon beside Karpenter."""
 SHUTTING_DOWN = "unmoor.dev/shutting-down"
 """The taint that the shutdown agent sets on its Node during a shutdown."""
 SHUTDOWN_CONFIG = "unmoor.dev/shutdown-config"

@@ -5,6 +5,9 @@ Machine is managed if it has the managed-by annotation and belongs to the config
 provider ID names another cloud, the state of its instance is unknown, and it must never be treated
 as gone.
 
+Beside Karpenter, every claim of a NodePool is managed, except those of a standalone unmoor.
+``beside/permission.py`` decides which of them may be disrupted.
+
 ``unmoor drain`` and ``unmoor rescue`` act on nodes that the user names and skip this check.
 """
 
@@ -48,6 +51,8 @@ def is_managed_machine(machine: NodeClaim, identity: OperatorIdentity) -> bool:
     A machine without a provider ID needs only the annotation. If no cloud is configured, no machine
     is managed, since its instance cannot be launched or queried.
     """
+    if identity.is_beside:
+        return bool(machine.provisioner_name) and not machine.managed_by
     has_cloud = bool(identity.scheme)
     is_annotated = has_managed_by_annotation(machine.metadata.annotations, identity)
     return has_cloud and is_annotated and is_managed_scheme(machine.provider_id, identity)
@@ -58,16 +63,25 @@ def is_managed_node(view: View, node: Node) -> bool:
 
     A node without a Machine is managed if it has the managed-by annotation itself.
     """
-    if not is_managed_scheme(node.provider_id, view.identity):
+    if not (view.identity.is_beside or is_managed_scheme(node.provider_id, view.identity)):
         return False
     machines = view.machines_by_provider_id(node.provider_id)
     if machines:
         return all(is_managed_machine(machine, view.identity) for machine in machines)
-    return has_managed_by_annotation(node.metadata.annotations, view.identity)
+    is_annotated = has_managed_by_annotation(node.metadata.annotations, view.identity)
+    return is_annotated and not view.identity.is_beside
+
+
+def is_being_removed(view: View, node: Node) -> bool:
+    """Return whether the node is deleted or, beside Karpenter, will be because its claim is."""
+    claims = view.machines_by_provider_id(node.provider_id) if view.identity.is_beside else ()
+    return node.is_deleting or any(claim.is_deleting for claim in claims)
 
 
 def explain_unmanaged_node(view: View, node: Node) -> str:
     identity = view.identity
+    if identity.is_beside:
+        return f"node {node.name} has no NodeClaim that belongs to a NodePool of Karpenter's"
     if not is_managed_scheme(node.provider_id, identity):
         configured = f'"{identity.scheme}"' if identity.scheme else "none"
         return (

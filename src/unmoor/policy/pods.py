@@ -147,4 +147,7 @@ def has_ephemeral_volume(pod: Pod) -> bool:
 
 def tolerates_cordon(pod: Pod) -> bool:
     """Return whether the pod's replacement may be scheduled onto a cordoned node (R1)."""
-    return not pod.is_unmanaged and taint.tolerates_all(pod.spec.tolerations, (taint.CORDON,))
+    return not pod.is_unmanaged and any(
+        taint.tolerates(toleration, taint.CORDON) or taint.tolerates(toleration, taint.DISRUPTED)
+        for toleration in pod.spec.tolerations
+    )

@@ -18,6 +18,7 @@ from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy import karpenter_lease
 from unmoor.runtime.cache.informer import ErrorHandler, Informer, InvalidObjectMessage, ignore_error
 from unmoor.runtime.cache.store import Store
 from unmoor.runtime.leader_election import (
@@ -113,6 +114,8 @@ class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
     settings: Settings = Settings()
     is_observing: bool = False
     api: KarpenterApi = KarpenterApi.V1ALPHA5
+    is_beside: bool = False
+    """Whether Karpenter provisions. Its Lease is then watched instead of those of the nodes."""
 
     @property
     def watched_kinds(self) -> tuple[Resource[Any], ...]:
@@ -205,7 +208,9 @@ class Operator:
                 namespace=self.options.namespace,
                 fields=f"metadata.name={self.options.settings_name}",
             ),
-            "Lease": Query(namespace=names.NODE_LEASES),
+            "Lease": Query(fields=f"metadata.name={karpenter_lease.LEASE_NAME}")
+            if self.options.is_beside
+            else Query(namespace=names.NODE_LEASES),
         }
 
     def _on_leader_change(self, is_leading: bool) -> None:  # noqa: FBT001 - a state, not an option
@@ -249,6 +254,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         has_fencing=ports.fencing is not None,
         has_interruptions=ports.interruptions is not None,
         api=options.api,
+        is_beside=options.is_beside,
     )
 
 

@@ -15,16 +15,18 @@ import msgspec
 from unmoor.analysis.apply import direct_mode, preconditions
 from unmoor.analysis.apply.preconditions import PreconditionError
 from unmoor.analysis.plan.projection import Projection
-from unmoor.analysis.plan.schema import PlanDocument
+from unmoor.analysis.plan.schema import PlanDocument, PlanReplacement
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import Create
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption, MovedOwner
 from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.api import Origin
 from unmoor.model.karpenter.node_claim import NodeClaim
 from unmoor.model.kinds import NODE_CLAIMS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
+from unmoor.policy.beside import permission
 from unmoor.policy.disruption import concurrency, workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
 
@@ -202,12 +204,27 @@ def _start_via_controller(
     view: View, plan: PlanDocument, progress: ApplyProgress, nodes: Sequence[Node], moment: Moment
 ) -> ApplyAction:
     if not progress.is_managed:
-        raise PreconditionError(
-            "unmoor does not manage these nodes; use --mode direct to delete them"
-        )
+        _check_handed_over(view, nodes, plan.commands[progress.command_index].replacements)
     command = preconditions.validate_command(view, plan, progress.command_index, nodes, moment)
     create = record.build_create_effect(view, command, moment)
     return FollowAction(create.ref.name, create)
+
+
+def _check_handed_over(
+    view: View, nodes: Sequence[Node], replacements: Sequence[PlanReplacement]
+) -> None:
+    """Raise PreconditionError unless a controller beside Karpenter may run the command."""
+    pool_names = [node.provisioner_name for node in nodes] + [r.provisioner for r in replacements]
+    for pool in map(view.provisioner, pool_names):
+        if pool is None or pool.origin is not Origin.NODE_POOL:
+            raise PreconditionError(
+                "unmoor does not manage these nodes; use --mode direct to delete them"
+            )
+        if not permission.is_handed_over(pool):
+            raise PreconditionError(
+                f"{pool.display_name} is not handed over: run unmoor adopt {pool.display_ref}, or "
+                "use --mode direct to delete nodes"
+            )
 
 
 def _start_directly(

@@ -84,6 +84,8 @@ class Projection(View):
         """Copy a view; objects are shared, as they are frozen."""
         super().__init__(view.settings, view.identity)
         self._copy_from(view)
+        if view.identity.is_beside:  # Nothing renews the Lease as the simulated time advances.
+            self.settings = msgspec.structs.replace(view.settings, require_karpenter_lease=False)
         self.moment = moment
         self.read_at: Moment = view.read_at if isinstance(view, Projection) else moment
         """The time at which the input cluster was read."""

@@ -28,6 +28,7 @@ from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.names import MANAGED_BY
 
 if TYPE_CHECKING:
+    from unmoor.app.operator.beside import BesideOptions
     from unmoor.app.operator.probes import BoundPorts
     from unmoor.cloud.plugins import CloudFactory
     from unmoor.model.cloudprovider.pricing import PriceBook
@@ -58,6 +59,8 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
 @click.command(
     cls=CliCommand,
     examples=(
+        "unmoor run --mode beside",
+        "unmoor run --mode beside --observe --karpenter-metrics leader",
         "unmoor run --cluster-name shop",
         "unmoor run --cluster-name shop --cloud aws",
         "unmoor run --context kind --cloud simulated --cluster-name shop --log-format text",
@@ -67,6 +70,17 @@ def _validate_cluster_name(_context: click.Context, _option: click.Parameter, va
     ),
 )
 @cluster_options
+@click.option(
+    "--mode",
+    type=click.Choice(("standalone", "beside")),
+    default="standalone",
+    show_default=True,
+    help=(
+        "beside: Karpenter launches and terminates nodes, and unmoor disrupts those of the "
+        "NodePools handed over with `unmoor adopt`. It needs no --cloud, which then only lists "
+        "instance types and prices."
+    ),
+)
 @click.option(
     "--cloud",
     default="none",
@@ -176,10 +190,15 @@ def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
     configure_logging(level=log_level, log_format=log_format)
     prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
     provider = _load_provider(kwargs["cloud"])
-    price_book, price_warning = _load_price_book(kwargs["cloud"], prices, keep_rest=keep_rest)
-    price_book = _load_karpenter_book(kwargs, has_prices=bool(prices)) or price_book
+    beside, price_book, price_warning = None, None, ""
+    if kwargs.pop("mode") == "beside":
+        beside = _build_beside_options(kwargs, prices, keep_rest=keep_rest)
+    else:
+        price_book, price_warning = _load_price_book(kwargs["cloud"], prices, keep_rest=keep_rest)
+        price_book = _load_karpenter_book(kwargs, has_prices=bool(prices)) or price_book
     options = process.RunOptions(
         provider=provider,
+        beside=beside,
         api=KarpenterApi(api) if (api := kwargs.pop("api")) else None,
         price_book=price_book,
         price_warning=price_warning,
@@ -200,6 +219,24 @@ def print_ports(output: str, bound: BoundPorts) -> None:
     else:
         page = "" if bound.ui_port is None else f", page on http://127.0.0.1:{bound.ui_port}/"
         click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}{page}")
+
+
+def _build_beside_options(kwargs: dict[str, Any], prices: str, *, keep_rest: bool) -> BesideOptions:
+    """Check the flags. Metrics are read later, so that unmoor starts while Karpenter is down."""
+    from unmoor.app import karpenter  # noqa: PLC0415 - heavy
+    from unmoor.app.operator.beside import BesideOptions  # noqa: PLC0415 - heavy
+    from unmoor.app.snapshot.instance_types import PriceSource  # noqa: PLC0415 - heavy
+
+    metrics = kwargs.pop("karpenter_metrics")
+    if kwargs["api"] not in {None, "", KarpenterApi.V1}:
+        raise click.UsageError(f"--mode beside needs karpenter.sh/v1: remove --api {kwargs['api']}")
+    if kwargs["fencing"] is not None:
+        raise click.UsageError("--mode beside does not fence nodes: remove --fencing")
+    if metrics and prices:
+        raise click.UsageError("--karpenter-metrics cannot be combined with --prices")
+    if metrics and metrics != karpenter.LEADER:
+        karpenter.describe_url(metrics)
+    return BesideOptions(PriceSource(prices, keep_rest=keep_rest), prices, metrics)
 
 
 def _load_provider(cloud: str) -> CloudFactory | None:

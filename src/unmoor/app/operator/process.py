@@ -19,6 +19,7 @@ from unmoor.app.observability.cloud_metrics import MeteredCloud
 from unmoor.app.observability.logging import LogObserver
 from unmoor.app.observability.metrics import Metrics
 from unmoor.app.observability.pod_startup import PodStartupObserver
+from unmoor.app.operator.beside import BesideOptions, KarpenterCatalog, check_crds, log_handover
 from unmoor.app.operator.probes import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.app.ui.server import serve_ui
 from unmoor.cloud.plugins import CloudContext, CloudFactory
@@ -34,10 +35,16 @@ from unmoor.policy.ownership import check_cluster_name
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.gc_tuning import GcTuner, pause_gc_until_synced
 from unmoor.runtime.leader_election import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
-from unmoor.runtime.operator import OnLeadership, Operator, OperatorOptions, OperatorPorts
+from unmoor.runtime.operator import (
+    WATCHED_KINDS,
+    OnLeadership,
+    Operator,
+    OperatorOptions,
+    OperatorPorts,
+)
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, get_interruptions
 from unmoor.runtime.reconcile.executor import ThreadExecutor
-from unmoor.runtime.reconcile.registry import OBSERVE_MODE_RECONCILERS, RECONCILERS
+from unmoor.runtime.reconcile.registry import select_reconcilers
 from unmoor.runtime.recorder import EventRecorder
 
 REQUIRED_CRDS: tuple[Resource[Any], ...] = (
@@ -77,11 +84,20 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     price_warning: str = ""
     api: KarpenterApi | None = None
     """The version of Karpenter's API. None detects it."""
+    beside: BesideOptions | None = None
+    """Set with ``--mode beside``."""
+    watched: tuple[Resource[Any], ...] = WATCHED_KINDS
+
+    @property
+    def price_source(self) -> str:
+        if self.beside:
+            return self.beside.describe(self.cloud)
+        return self.price_book.full_name if self.price_book else self.cloud
 
     @property
     def replaces_karpenter(self) -> bool:
         """Whether this process does Karpenter's work, so that the two must not run together."""
-        return self.api is KarpenterApi.V1 and not self.observe
+        return self.api is KarpenterApi.V1 and not (self.observe or self.beside)
 
 
 class _LiveSettings:
@@ -115,7 +131,8 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
         recorder = EventRecorder(api, clock, instance=options.identity)
         live = _LiveSettings(initial_settings, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
-        gc_tuner = GcTuner()
+        catalog = options.beside and KarpenterCatalog(api, clock, options.beside, cloud)
+        cloud, gc_tuner = catalog or cloud, GcTuner()
         controller = Operator(
             OperatorPorts(
                 api=api,
@@ -136,6 +153,8 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             ),
             on_lease_problem=log_observer.log_lease_error,
         )
+        if catalog is not None:
+            catalog.attach(controller.store)
         live.view = log_observer.view = controller.store
         log_observer.trace = controller.trace
         _attach_metrics(metrics, controller, clock)
@@ -156,6 +175,10 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
 
 async def _check_cluster(api: Api, clock: Clock, options: RunOptions) -> RunOptions:
     """Return the options with the API version set. Raises Failure if unmoor cannot run here."""
+    if options.beside:
+        unserved = await check_crds(api)
+        watched = tuple(r for r in WATCHED_KINDS if kinds.stored_kind(r.kind) not in unserved)
+        return msgspec.structs.replace(options, api=KarpenterApi.V1, watched=watched)
     version = options.api or await detect_api(api)
     options = msgspec.structs.replace(options, api=version)
     if options.replaces_karpenter:
@@ -175,6 +198,8 @@ def _build_operator_options(options: RunOptions, initial_settings: Settings) -> 
         settings=initial_settings,
         is_observing=options.observe,
         api=options.api,
+        watched=options.watched,
+        is_beside=options.beside is not None,
     )
 
 
@@ -191,8 +216,9 @@ async def _start_ui(
     """Serve the page if ``--ui-port`` is set, and return the ports including its own."""
     if options.ui_port is None:
         return bound
-    prices = options.price_book.full_name if options.price_book else options.cloud
-    port = await stack.enter_async_context(serve_ui(controller, options.ui_port, prices))
+    port = await stack.enter_async_context(
+        serve_ui(controller, options.ui_port, options.price_source)
+    )
     return msgspec.structs.replace(bound, ui_port=port)
 
 
@@ -202,7 +228,7 @@ async def _run_controller(
     notifier: SystemdNotifier,
     options: RunOptions,
 ) -> None:
-    reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
+    reconcilers = select_reconcilers(controller.store.identity)
     try:
         async with asyncio.TaskGroup() as tasks:
             if options.replaces_karpenter:
@@ -244,12 +270,15 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
         cluster=cluster,
         cloud=options.cloud,
         api=str(options.api),
-        prices=options.price_book.full_name if options.price_book else options.cloud,
+        mode="beside" if options.beside else "standalone",
+        prices=options.price_source,
         identity=options.identity,
         lease=f"{options.namespace}/{_lease_name(options)}" if options.has_lease else "none",
     )
     if options.observe:
         log.warning("observe mode: no node, pod or machine is modified", remedy="omit --observe")
+    if options.beside:
+        return
     if not cluster:
         log.warning(
             "no cluster name is set, so no Machine is managed",
@@ -266,6 +295,9 @@ def _log_startup(options: RunOptions, controller: Operator) -> None:
 
 async def _warn_on_unmanaged_claims(controller: Operator, options: RunOptions) -> None:
     await controller.informer.wait_synced()
+    if options.beside:
+        log_handover(controller.store)
+        return
     if problem := check_cluster_name(controller.store):
         log.warning(
             "no Machine has this cluster name",

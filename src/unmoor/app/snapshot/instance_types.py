@@ -36,7 +36,7 @@ from unmoor.model.karpenter.node_template import Subnet
 from unmoor.model.quantity import QuantityError
 
 if TYPE_CHECKING:
-    from unmoor.app.snapshot.sources.cloud import CloudCatalogReader
+    from unmoor.app.snapshot.sources.cloud import CloudCatalogReader, RegionCatalog
 
 FORMAT_HINT = 'expected [{"name", "resources", "offerings": [{"zone", "capacityType", "price"}]}]'
 _Price = Annotated[float, msgspec.Meta(ge=MIN_PRICE_USD_PER_H, le=MAX_PRICE_USD_PER_H)]
@@ -145,7 +145,9 @@ class PriceSource:
         ``cloud`` names the provider whose types and prices replace the bundled catalog.
         ``karpenter_book`` replaces the prices of either.
         """
-        self._karpenter_book = karpenter_book
+        self.karpenter_book = karpenter_book
+        self.listing: RegionCatalog | None = None
+        """The types of a cloud that the caller has connected to itself."""
         text = pricing.read_price_text(spec)
         self._types = read_type_file(spec, text) or ()
         self._uses_catalog = keep_rest or not self._types
@@ -180,8 +182,8 @@ class PriceSource:
         notes: list[str] = []
         zone_ids = _find_zones(nodes, subnets)
         zones = tuple(zone_ids)
-        if self._cloud is not None:
-            listing = self._cloud.read(nodes, progress)
+        listing = self._cloud.read(nodes, progress) if self._cloud else self.listing
+        if listing is not None:
             base, is_simulated = _filter_zones(listing.types, zones), False
             book = self._read_book(base=listing.book)
             is_bundled = listing.book.name == instance_types.list_name()
@@ -191,7 +193,7 @@ class PriceSource:
         else:
             bundled = instance_types.all_ec2_types() if self._uses_catalog else ()
             base = tuple(_map_to_zones(t, zones) for t in bundled)
-        book = self._karpenter_book or book
+        book = self.karpenter_book or book
         if not is_simulated:
             base = _add_node_types(base, nodes, zones)
         by_name = {t.name: t for t in (*book.apply(base), *self._types)}
@@ -218,7 +220,7 @@ class PriceSource:
             notes.append(
                 f"catalog prices are for {catalog_region}, not for {format_names(other_regions)}"
             )
-        if is_bundled or self._cloud is not None:
+        if is_bundled or listing is not None:
             notes += self._windows_notes(nodes, by_name, book)
         name = UNKNOWN if is_unknown else ", otherwise ".join(books)
         return ClusterCatalog(types, name, catalog_region if other_regions else ""), notes

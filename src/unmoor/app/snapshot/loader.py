@@ -30,6 +30,7 @@ from unmoor.model.karpenter.api import KarpenterApi, Origin
 from unmoor.model.moment import Moment, to_utc
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import OperatorIdentity
+from unmoor.policy.beside import permission
 from unmoor.policy.ownership import check_cluster_name, get_scheme
 from unmoor.runtime.cache.store import Store
 
@@ -183,6 +184,9 @@ def _convert(
     if not inventory.objects["Provisioner"]:
         store.identity = msgspec.structs.replace(store.identity, api=KarpenterApi.V1)
     karpenter_v1.convert(inventory, store, types)
+    if any(map(permission.is_handed_over, store.sorted(kinds.NODE_POOLS))):
+        # The controller beside Karpenter sets none, and would reject a plan that relies on them.
+        store.configure(msgspec.structs.replace(store.settings, soft_taints=False))
     return [
         consolidation_hint(p.name)
         for p in store.sorted(kinds.NODE_POOLS)

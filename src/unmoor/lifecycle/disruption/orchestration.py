@@ -9,6 +9,9 @@ The object is created first, so a restart resumes the command. In order:
 5. Set the phase to Deleting, and only then delete the nodes.
 6. Wait until the nodes are gone and the evicted workloads have recovered (R3).
 
+Beside Karpenter, a taint takes the place of the cordon, and in step 5 ``beside/drain.py`` drains
+each node and then deletes its NodeClaim.
+
 A node whose writes the API server keeps rejecting is excluded too, so that it does not block other
 commands. If a replacement fails, no node is deleted. ``cleanup`` rolls back cancelled commands.
 """
@@ -56,6 +59,7 @@ from unmoor.lifecycle.effects import (
     patch_if_unchanged,
     publish,
     publish_all,
+    taint_disrupted,
     uncordon,
 )
 from unmoor.lifecycle.step import Step, join, report_step
@@ -122,7 +126,9 @@ def _reconcile_phase(
 ) -> Step[Memory]:
     match phase:
         case MarkingNodes(nodes):
-            patches = tuple(_cordon_node(n, command) for n in nodes[:MAX_NODE_WRITES_PER_STEP])
+            patches = tuple(
+                _cordon_node(view, n, command) for n in nodes[:MAX_NODE_WRITES_PER_STEP]
+            )
             notices = events.cordon_events(command, nodes[:MAX_NODE_EVENTS])
             return Step(effects=(*patches, *notices), memory=track_writes(phase, memory, moment))
         case AwaitingValidation(since, read_step, message):
@@ -158,7 +164,7 @@ def _reconcile_replacements(
     requeue_at = moment.after(replacements.poll_interval_s(view, command, moment))
     match phase:
         case CreatingReplacements(new):
-            return replacements.create(view, command, new)
+            return replacements.create(view, command, new, moment)
         case RecordingReplacements(created):
             launched = {machine.name: machine.uid for machine in created}
             patch = _patch_status(command, command.phase, moment, launched=launched)
@@ -312,9 +318,12 @@ def _patch_status(
     return patch_if_unchanged(command, body, subresource="status", cause=cause, metrics=metrics)
 
 
-def _cordon_node(node: Node, command: Disruption) -> Patch:
+def _cordon_node(view: View, node: Node, command: Disruption) -> Patch:
     """Cordon the node and set the disruption annotation in one patch (R2)."""
-    return cordon(node, disruption=command.name, cause=f"{command.spec.method}: {command.name}")
+    cause = f"{command.spec.method}: {command.name}"
+    if view.identity.is_beside:
+        return taint_disrupted(node, command.name, cause=cause)
+    return cordon(node, disruption=command.name, cause=cause)
 
 
 def _uncordon_node(node: Node, command: Disruption) -> Patch:
@@ -340,7 +349,7 @@ def _delete_nodes(
 ) -> Step[Memory]:
     by_name = {recorded.name: recorded for recorded in command.spec.nodes}
     effects: list[AnyEffect] = []
-    for node in phase.pending[:MAX_NODE_WRITES_PER_STEP]:
+    for node in () if view.identity.is_beside else phase.pending[:MAX_NODE_WRITES_PER_STEP]:
         effects.append(_delete_effect(node, view.identity.cluster, command))
         effects += events.terminating_events(view, node, by_name[node.name], command)
     verdict = events.progress_verdict(

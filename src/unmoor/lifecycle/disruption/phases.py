@@ -20,6 +20,7 @@ from typing import Any, TypeAlias, assert_never
 import msgspec
 
 from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.beside.drain import check_node
 from unmoor.lifecycle.disruption import events, replacements
 from unmoor.lifecycle.disruption.replacements import (
     AwaitingReplacements,
@@ -34,6 +35,7 @@ from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriorit
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership
 from unmoor.policy.disruption import stall, workload_recovery
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SimulationCache
@@ -178,6 +180,10 @@ Phase: TypeAlias = (
 
 
 def determine_phase(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    if view.identity.is_beside and not command.phase.is_final:
+        nodes = _filter_undeleted(view, stall.list_remaining_nodes(view, command))
+        if kept := tuple(filter(None, (check_node(view, command, n, moment) for n in nodes))):
+            return ExcludingNodes(kept)
     match command.phase:
         case DisruptionPhase.PENDING:
             return _while_pending(view, command, memory, moment)
@@ -193,11 +199,15 @@ def determine_phase(view: View, command: Disruption, memory: Memory, moment: Mom
             assert_never(never)
 
 
+def _filter_undeleted(view: View, nodes: Sequence[Node]) -> tuple[Node, ...]:
+    return tuple(node for node in nodes if not ownership.is_being_removed(view, node))
+
+
 def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
     nodes = stall.list_remaining_nodes(view, command)
-    if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
+    if uncordoned := tuple(node for node in nodes if _was_uncordoned(view, node, command)):
         return NodesUncordoned(uncordoned)
-    remaining = [node for node in nodes if not node.is_deleting]
+    remaining = _filter_undeleted(view, nodes)
     results = [revalidate_node(view, command, node, moment) for node in remaining]
     if blocked := _blocking_verdicts(results) or validation.find_deadlocked_nodes(
         view, command, _candidates(results)
@@ -223,9 +233,9 @@ def _while_launching(view: View, command: Disruption, memory: Memory, moment: Mo
     if not command.nodes:
         return NoCandidatesLeft()
     nodes = stall.list_remaining_nodes(view, command)
-    if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
+    if uncordoned := tuple(node for node in nodes if _was_uncordoned(view, node, command)):
         return NodesUncordoned(uncordoned)
-    remaining = [node for node in nodes if not node.is_deleting]
+    remaining = _filter_undeleted(view, nodes)
     if not remaining:
         # A user deleted all nodes; their pods still need the replacements.
         return Transitioning(DisruptionPhase.DELETING)
@@ -355,21 +365,24 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
 
 
 def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    if command.unreplaced_uids and not command.nodes:
+    is_beside = view.identity.is_beside
+    if (command.unreplaced_uids or is_beside) and not command.nodes:
         return NoCandidatesLeft()
     nodes = stall.list_remaining_nodes(view, command)
     if not nodes:
         return NodesDeleted()
-    remaining = tuple(node for node in nodes if not node.is_deleting)
+    remaining = _filter_undeleted(view, nodes)
     # Every node was cordoned in the Pending phase, so a schedulable one was uncordoned by a user.
-    if uncordoned := tuple(node for node in remaining if not node.is_cordoned):
+    if uncordoned := tuple(node for node in remaining if not _is_cordoned(view, node)):
         if len(remaining) == len(command.nodes):
             return NodesUncordoned(uncordoned)
         return ExcludingNodes(events.partial_cancel_verdicts(command, remaining, uncordoned))  # R65
     verdicts = [check_still_managed(view, command, node) for node in remaining]
     if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
         return ExcludingNodes(blocked)
-    undeleted = tuple(node for node in remaining if node.uid not in memory.writing_uids)
+    undeleted = tuple(
+        node for node in remaining if is_beside or node.uid not in memory.writing_uids
+    )
     if undeleted and (cause := replacements.describe_lost(view, command)):
         return ExcludingNodes(
             tuple(events.replacement_lost_verdict(command, node, cause) for node in undeleted)
@@ -388,7 +401,9 @@ def _exclude_unwritable(
     state = track_writes(phase, memory, moment)
     if moment.mono < state.writing_since + view.settings.timing.rejected_write_timeout_s:
         return phase
-    writes = ((node, view.observation(QueryKind.WRITE, node.uid)) for node in phase.pending)
+    deletes_claims = view.identity.is_beside and isinstance(phase, DeletingNodes)
+    written = ((n, view.machine_for_node(n) if deletes_claims else n) for n in phase.pending)
+    writes = ((node, view.observation(QueryKind.WRITE, obj.uid)) for node, obj in written if obj)
     rejected = tuple(
         events.write_rejected_verdict(command, node, obs.problem)
         for node, obs in writes
@@ -425,9 +440,13 @@ def _while_recovering(view: View, command: Disruption, memory: Memory, moment: M
     return AwaitingRecovery(unrecovered)
 
 
-def _was_uncordoned(node: Node, command: Disruption) -> bool:
+def _is_cordoned(view: View, node: Node) -> bool:
+    return node.has_disrupted_taint if view.identity.is_beside else node.spec.unschedulable
+
+
+def _was_uncordoned(view: View, node: Node, command: Disruption) -> bool:
     """Check for the disruption annotation without a cordon. One patch sets both, so a user
     uncordoned.
     """
     is_marked = node.disruption == command.name
-    return is_marked and not node.is_cordoned and not node.is_deleting
+    return is_marked and not _is_cordoned(view, node) and not node.is_deleting

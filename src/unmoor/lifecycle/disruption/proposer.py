@@ -120,7 +120,7 @@ def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
     Searching before then could let a lower-priority method run first.
     """
     is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
-    writes_conditions = not view.identity.is_observing
+    writes_conditions = not (view.identity.is_observing or view.identity.is_beside)
     if not (is_starting and writes_conditions):
         return False
     is_behind = disruption_conditions.has_stale_conditions(view, moment)

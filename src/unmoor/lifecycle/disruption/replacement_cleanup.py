@@ -66,9 +66,14 @@ def _clean_up_machine(view: View, machine: NodeClaim, moment: Moment) -> Step[An
         return _roll_back(view, machine, cause, moment) if read_step is None else read_step
     if command.is_running:
         return Step()
-    if command.phase is DisruptionPhase.SUCCEEDED:
+    if command.phase is DisruptionPhase.SUCCEEDED and not _blocks_karpenter(view, machine):
         return Step(effects=(_release(machine, f"{command.name} succeeded"),))
     return _roll_back(view, machine, describe_outcome(command), moment)
+
+
+def _blocks_karpenter(view: View, claim: NodeClaim) -> bool:
+    """Karpenter launches nothing for pending pods while any claim has no instance."""
+    return view.identity.is_beside and not claim.provider_id
 
 
 def describe_outcome(command: Disruption) -> str:
@@ -76,7 +81,7 @@ def describe_outcome(command: Disruption) -> str:
 
 
 def _roll_back(view: View, machine: NodeClaim, cause: str, moment: Moment) -> Step[Any]:
-    if use := _describe_use(view, machine, moment):
+    if not _blocks_karpenter(view, machine) and (use := _describe_use(view, machine, moment)):
         return Step(effects=(_release(machine, f"{cause}, and {use}"),))
     for node in view.nodes_by_provider_id(machine.provider_id):
         read = live_reads.list_pods(view, node, Method.LIFECYCLE)

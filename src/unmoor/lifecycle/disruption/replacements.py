@@ -12,12 +12,14 @@ from typing import Any, TypeAlias, assert_never
 import msgspec
 
 from unmoor.engine import node_classes
+from unmoor.lifecycle import live_reads
+from unmoor.lifecycle.beside import claims
 from unmoor.lifecycle.disruption import record
 from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish
 from unmoor.lifecycle.provisioning import create_backoff, exclusions, machine_template
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
-from unmoor.lifecycle.step import Step
+from unmoor.lifecycle.step import Step, join
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
 from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED, LIFECYCLE_CONDITIONS, NodeClaim
@@ -28,6 +30,7 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
+from unmoor.policy.beside import limits
 from unmoor.policy.methods.registry import get_method_spec
 from unmoor.policy.provisioning import reservations
 
@@ -83,7 +86,11 @@ def determine_state(view: View, command: Disruption, moment: Moment) -> Replacem
     if failed := {name: error for name, error in errors.items() if error}:
         return ReplacementsFailed(failed)
     if pending := tuple(replacement for replacement, machine in pairs if machine is None):
-        over_limits = reservations.find_over_limits(view, [n.name for n in command.nodes], pending)
+        over_limits = (
+            limits.find_over_limits(view, pending)
+            if view.identity.is_beside
+            else reservations.find_over_limits(view, [n.name for n in command.nodes], pending)
+        )
         return (
             ReplacementsFailed(over_limits, ExclusionReason.LIMIT_EXCEEDED)
             if over_limits
@@ -109,7 +116,7 @@ def _failure_cause(
         return _create_blocker(view, command, replacement, moment)
     if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
         hint = f"kubectl get events -A --field-selector involvedObject.name={replacement.name}"
-        return f"the Machine was deleted; for the cause, run {hint}"
+        return f"the {view.claim_ref(replacement.name).kind} was deleted; for the cause, run {hint}"
     if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
         return "its node is being deleted"
     if machine.replacement_for != command.name:
@@ -118,7 +125,7 @@ def _failure_cause(
     if drifted is not None and drifted.status == "True":
         # Otherwise the drifted replacement would itself be replaced, in an endless loop.
         return f"it drifted before it was ready: {drifted.reason}: {drifted.message}"
-    return ""
+    return claims.check_launch(view, command, machine, moment) if view.identity.is_beside else ""
 
 
 def describe_lost(view: View, command: Disruption) -> str:
@@ -152,7 +159,8 @@ def _create_blocker(
     hold = exclusions.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
     if hold is not None and not hold.allows_probe:
         return f"{provisioner.display_name} cannot launch machines: {hold.message}"
-    return ""
+    is_beside = view.identity.is_beside
+    return claims.check_creatable(view, command, replacement, provisioner) if is_beside else ""
 
 
 def _create_error(view: View, command: Disruption, provisioner: NodePool) -> str:
@@ -182,12 +190,20 @@ def describe_not_ready(view: View, machine: NodeClaim) -> str:
     return ""
 
 
-def create(view: View, command: Disruption, pending: tuple[ReplacementSpec, ...]) -> Step[Any]:
+def create(
+    view: View, command: Disruption, pending: tuple[ReplacementSpec, ...], moment: Moment
+) -> Step[Any]:
     """Create the missing replacements. Their fixed names make this idempotent."""
     effects: list[AnyEffect] = []
     purpose = MachinePurpose(
         reason=command.action, command=command.name, replaced_types=replaced_types(view, command)
     )
+    if view.identity.is_beside:
+        # After a restart, nothing else has asked for the instance types yet.
+        queries = Step[Any](effects=live_reads.cloud_queries_due(view, moment))
+        return join(
+            queries, claims.create(view, command, pending[:MAX_CREATES_PER_STEP], purpose, moment)
+        )
     for spec in pending[:MAX_CREATES_PER_STEP]:
         pool, planned = (view.provisioner(spec.provisioner), record.to_new_machine(command, spec))
         assert pool is not None, spec.provisioner

@@ -19,6 +19,7 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.quantity import QuantityError
 from unmoor.model.state.snapshot import View
+from unmoor.policy.beside import permission
 from unmoor.policy.provisioning import offerings, pending_pods
 from unmoor.policy.provisioning.unready_nodes import find_overdue_nodes, get_provisioner_backoffs
 
@@ -62,7 +63,9 @@ def _provisioner_holds(
             create_backoff.describe_rejection(backoff), allows_probe=moment.mono >= backoff.until
         )
     for provisioner in view.sorted(NODE_POOLS):
-        if message := _describe_exceeded_limits(provisioner):
+        if message := permission.check_launch(view, provisioner) or _describe_exceeded_limits(
+            provisioner
+        ):
             holds[provisioner.name] = ProvisionerHold(message)
     for name, pause in get_provisioner_backoffs(view, unready_nodes, moment).items():
         holds[name] = ProvisionerHold(f"launches are paused: {pause}")

@@ -273,6 +273,20 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.parse_bool,
         "soft-taint likely next candidates, so that replacement pods avoid them",
     ] = True
+    expiration_lead_time_s: Annotated[
+        float | None,
+        "unmoor.expirationLeadTime",
+        parsers.optional_duration_parser(MIN_INTERVAL_S),
+        "beside Karpenter: replace a node this long before expireAfter, but only in the last "
+        "quarter of its lifetime; off: leave expiration to Karpenter",
+    ] = 2 * HOUR
+    require_karpenter_lease: Annotated[
+        bool,
+        "unmoor.requireKarpenterLease",
+        parsers.parse_bool,
+        "beside Karpenter: disrupt nothing unless its Lease is being renewed; set to false where "
+        "the cloud provider runs Karpenter",
+    ] = True
     simulate_drains: Annotated[
         bool,
         "unmoor.simulateDrains",

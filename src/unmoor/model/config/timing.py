@@ -59,6 +59,17 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     rejected_write_timeout_s: Annotated[
         float, "a command drops a node whose updates the API server has rejected for this long"
     ] = 1 * MINUTE
+    # Beside Karpenter
+    karpenter_launch_timeout_s: Annotated[
+        float, "a replacement that Karpenter has not launched after this long is withdrawn"
+    ] = 45.0
+    karpenter_nomination_ttl_s: Annotated[
+        float,
+        "beside Karpenter, a new node is kept this long for the pods that it was launched for",
+    ] = 20.0
+    node_pool_hash_delay_s: Annotated[
+        float, "no replacement is created for this long after a NodePool's template changes"
+    ] = 5.0
     # Provisioning
     pending_pod_retry_interval_s: Annotated[
         float, "retry interval for a pod that is still pending"

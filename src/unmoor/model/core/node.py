@@ -46,7 +46,15 @@ class Node(Object):
 
     @property
     def is_cordoned(self) -> bool:
-        return self.spec.unschedulable
+        """Whether the node is unschedulable, or has the taint that unmoor uses instead."""
+        return self.spec.unschedulable or self.has_disrupted_taint
+
+    @property
+    def has_disrupted_taint(self) -> bool:
+        return self.has_taint(names.DISRUPTED)
+
+    def has_taint(self, key: str) -> bool:
+        return bool(self.spec.taints) and any(taint.key == key for taint in self.spec.taints)
 
     @property
     def is_ready(self) -> bool:

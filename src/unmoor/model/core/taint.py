@@ -62,6 +62,7 @@ class Toleration(Struct):
 
 CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
 """A pod that tolerates this may be bound to a cordoned node."""
+DISRUPTED = Taint(key=names.DISRUPTED, effect=NO_SCHEDULE)
 SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
 """unmoor's taint on the nodes that it is likely to disrupt next.
 

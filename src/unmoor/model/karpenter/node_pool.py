@@ -87,6 +87,13 @@ class NodePoolStatus(Struct):
     conditions: tuple[Condition, ...] = ()
 
 
+class WrittenTemplate(Struct):
+    """A pool's template as its user wrote it, and since when (monotonic) it has been that way."""
+
+    template: NodeClaimTemplate
+    seen_at: float
+
+
 class NodePool(Object):
     """A NodePool, a Provisioner or a node group. v1 lacks the fields after ``status``."""
 
@@ -103,6 +110,8 @@ class NodePool(Object):
     budgets_error: str = ""
     """Why a Provisioner's budgets annotation cannot be parsed. If set, no node is disrupted."""
     unknown_fields: tuple[str, ...] = ()
+    written: WrittenTemplate | None = None
+    """Set beside Karpenter, where ``spec.template`` has only what the simulation can evaluate."""
 
     @property
     def definition(self) -> tuple[object, ...]:

@@ -48,6 +48,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     of the cloud's provider IDs, such as "aws", or "" without a cloud provider. ``is_observing``
     means that decisions are only reported, not executed. ``namespace`` and ``settings_name`` locate
     the settings ConfigMap. ``api`` is the version of the pools and claims that it watches.
+    ``is_beside`` means that Karpenter launches and terminates the nodes.
     """
 
     cluster: str = ""
@@ -58,6 +59,7 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     has_fencing: bool = False
     has_interruptions: bool = False
     api: KarpenterApi = KarpenterApi.V1ALPHA5
+    is_beside: bool = False
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):

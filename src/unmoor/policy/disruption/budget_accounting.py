@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
+from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import Disruption
 from unmoor.model.formatting import pluralize
@@ -231,6 +232,7 @@ def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
         machine = view.machine_for_node(node)
         is_disrupting = node.is_deleting or (machine is not None and machine.is_deleting)
         is_disrupting = is_disrupting or node.name in ctx.assumed_removed or bool(node.disruption)
+        is_disrupting = is_disrupting or node.has_taint(names.KARPENTER_DISRUPTED)
         is_in_command = bool(running) and node.disruption == running
         if is_disrupting and not is_in_command:
             totals.disrupting[provisioner] += 1

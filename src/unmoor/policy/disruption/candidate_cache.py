@@ -24,6 +24,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
 from unmoor.policy import observe_mode, ownership, pods
+from unmoor.policy.beside.conditions import with_derived_conditions
 from unmoor.policy.disruption import do_not_disrupt
 from unmoor.policy.disruption.types import Candidate
 from unmoor.policy.termination import drain
@@ -102,6 +103,11 @@ class CandidateCache:
                 if machine and is_managed
                 else None
             )
+            if managed is not None and self.view.identity.is_beside:
+                is_empty = not self.get_counted_pods(node.name)
+                managed = with_derived_conditions(
+                    self.view, managed, self.moment, is_empty=is_empty
+                )
             self._machines[node.name] = managed
         return self._machines[node.name]
 

@@ -6,6 +6,7 @@
 | moved pods are unschedulable | the last simulation was wrong, so the next may be too |
 | replacements keep failing | an operator should check (``unmoor.maxConsecutiveFailures``) |
 | the controller just started | its view may be incomplete (``unmoor.startupDelay``) |
+| Karpenter is down, in beside mode | nothing would launch a node for a pod that does not fit |
 
 A running command continues, since its nodes are already cordoned. Manual deletions and cloud
 interruptions are not affected.
@@ -23,6 +24,7 @@ from unmoor.model.formatting import format_names, pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.beside import permission
 from unmoor.policy.disruption import workload_recovery
 
 TOLERATED_NOT_READY = 3
@@ -53,6 +55,9 @@ def evaluate_breakers(
         "moved-pods-pending": _check_unschedulable_pods(view, moment),
         "failed-commands": _check_failed_commands(view),
     }
+    if view.identity.is_beside:
+        problems = filter(None, [permission.check_karpenter(view, moment)])
+        breakers["karpenter-down"] = map(OpenBreaker, problems)
     return {name: next(results, None) for name, results in breakers.items()}
 
 

@@ -16,6 +16,7 @@ from unmoor.engine.scheduling.nodes import OFFERING_KEYS, label_values
 from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import pluralize
+from unmoor.policy.beside import limits
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate
 
@@ -50,8 +51,11 @@ def get_label_values(types: Iterable[InstanceType], key: str) -> set[str]:
 def check_launch_limits(
     ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
 ) -> PoolLimitViolation | None:
+    over_limits = limits.find_over_limits(ctx.view, machines) if ctx.view.identity.is_beside else {}
     for machine in machines:
         pool = machine.provisioner
+        if machine.name in over_limits:
+            return PoolLimitViolation(pool, "limits", over_limits[machine.name])
         if (owner := ctx.view.provisioner(pool)) is None:
             continue
         max_nodes = owner.max_nodes

@@ -10,6 +10,7 @@ from unmoor.model import names
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.node_claim import CLAIM_EXPIRED
 from unmoor.model.moment import Moment
+from unmoor.policy.beside.conditions import EXPIRES_SOON
 from unmoor.policy.disruption import budgets, cost
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import Candidate, Proposal, accept_candidate, reject_candidate
@@ -33,7 +34,8 @@ def propose(ctx: DisruptionContext) -> Proposal:
     """Return a command for all empty expired nodes, else for those expired longest."""
     scan = rolling_replacement.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
     reasons = {
-        candidate.node.uid: (
+        candidate.node.uid: _describe_early_expiry(candidate)
+        or (
             f"older than {candidate.provisioner.terms.expiry} "
             f"({format_duration(_get_candidate_ttl_s(candidate) or 0)})"
         )
@@ -61,9 +63,16 @@ def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
         f"node {node.name} has been expired for {format_duration(expired_s)} "
         f"(its TTL is {format_duration(ttl_s)})"
     )
+    if early := _describe_early_expiry(candidate):
+        message = f"node {node.name} is {early}"
     return accept_candidate(
         candidate, Method.EXPIRATION, Reason.EXPIRED, message, expired_s=expired_s, ttl_s=ttl_s
     )
+
+
+def _describe_early_expiry(candidate: Candidate) -> str:
+    condition = candidate.machine.condition(CLAIM_EXPIRED)
+    return condition.message if condition and condition.reason == EXPIRES_SOON else ""
 
 
 def _get_candidate_ttl_s(candidate: Candidate) -> int | None:

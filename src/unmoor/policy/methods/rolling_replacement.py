@@ -79,7 +79,8 @@ def find_due_nodes(
 def _find_avoided_nodes(
     ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
 ) -> set[str]:
-    is_enabled = ctx.view.settings.soft_taints
+    # Karpenter takes a PreferNoSchedule taint for a hard one, and would launch nodes to avoid it.
+    is_enabled = ctx.view.settings.soft_taints and not ctx.view.identity.is_beside
     return {n.name for n in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
 
 

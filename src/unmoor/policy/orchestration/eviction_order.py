@@ -140,11 +140,16 @@ def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:
         or not _is_largest_first(command)
     ):
         return [], []
-    deleting = {member.name for member in view.nodes_in(command.name) if member.is_deleting}
+    deleting = {member.name for member in view.nodes_in(command.name) if _is_draining(member)}
     order = [ref.name for ref in command.nodes if ref.name in deleting]
     if name not in order:
         return [], []
     return order[: order.index(name)], order[order.index(name) + 1 :]
+
+
+def _is_draining(node: Node) -> bool:
+    """Beside Karpenter, a command drains its nodes before they are deleted."""
+    return node.is_deleting or node.has_disrupted_taint
 
 
 def _list_earlier_pods(view: View, node: Node) -> Iterator[Pod]:
@@ -237,7 +242,7 @@ def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Itera
             yield pod
     is_expected: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
-        for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
+        for pod in filter(_is_workload, view.pods_on(node.name)) if _is_draining(node) else ():
             if pod.created_at >= command.created_at and tolerates_cordon(pod):
                 continue  # It returned to the node, and may do so until the node is gone (R1).
             owner = _get_owner_uid(pod)

@@ -22,7 +22,8 @@ from unmoor.model.core.meta import JSON, Key, Object, without_nulls
 from unmoor.model.karpenter.ignored_fields import (
     with_unknown_fields,
 )
-from unmoor.model.kinds import KINDS, PODS, Resource, stored_kind, to_core
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import KINDS, NODE_POOLS, PODS, Resource, stored_kind, to_core
 from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import DecodeFailure, OperatorIdentity, View, by_kind
 from unmoor.runtime.cache.decode_errors import to_undecodable
@@ -55,6 +56,8 @@ class Store(View):
         self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
     ) -> None:
         super().__init__(settings, identity)
+        self.prepare_pool: Callable[[NodePool], NodePool] | None = None
+        """If set, it converts each NodePool before it is stored, and must accept its own result."""
         self._listeners: list[Listener] = []
         self._observation_listeners: list[Callable[[QueryKind, str], None]] = []
         self._tombstones: OrderedDict[str, float] = OrderedDict()
@@ -163,8 +166,17 @@ class Store(View):
             old = None
         if self._undecodable_at[kind].get(key, math.inf) <= version:
             self._clear_undecodable(kind, key)
+        if self.prepare_pool is not None and kind == NODE_POOLS.kind:
+            obj = self.prepare_pool(obj)
         self._set(kind, key, old, obj)
         self._notify(kind, old, obj)
+
+    def prepare_pools(self) -> None:
+        """Convert the stored NodePools again, after an input of ``prepare_pool`` has changed."""
+        for old in self.sorted(NODE_POOLS):
+            if self.prepare_pool is not None and (new := self.prepare_pool(old)) != old:
+                self._set(NODE_POOLS.kind, old.key, old, new)
+                self._notify(NODE_POOLS.kind, old, new)
 
     def drop(self, resource: Resource[Any], obj: Any) -> None:
         """Apply a deletion; a newer object of the same name stays."""

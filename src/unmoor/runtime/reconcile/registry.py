@@ -14,6 +14,8 @@ from typing import Any
 
 import msgspec
 
+from unmoor.lifecycle.beside import drain as beside_drain
+from unmoor.lifecycle.beside import pools as beside_pools
 from unmoor.lifecycle.disruption import controller as disruption_controller
 from unmoor.lifecycle.disruption import observe_mode, soft_taint
 from unmoor.lifecycle.interruption import controller as interruption_controller
@@ -44,7 +46,7 @@ from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES
 from unmoor.model.state.observations import QueryKind
-from unmoor.model.state.snapshot import View
+from unmoor.model.state.snapshot import OperatorIdentity, View
 from unmoor.policy.orchestration import eviction_order
 from unmoor.runtime.reconcile.reconciler import (
     SINGLETON_KEY,
@@ -161,6 +163,24 @@ def map_attachment_to_deleting_node(
 
 def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
     return sorted(name for name in names if (node := view.node(name)) and node.is_deleting)
+
+
+# Beside Karpenter.
+
+
+def map_tainted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    del view
+    return [node.name for node in (old, new) if node and node.has_disrupted_taint][:1]
+
+
+def map_pod_to_tainted_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    return map_tainted_node(view, None, view.node(new_or_old(old, new).node_name))
+
+
+def map_disruption_to_nodes(
+    view: View, old: Disruption | None, new: Disruption | None
+) -> Iterable[str]:
+    return [node.name for node in view.nodes_in(new_or_old(old, new).name)]
 
 
 # Machines.
@@ -475,6 +495,27 @@ RECONCILERS: tuple[Reconciler, ...] = (
 )
 """Every reconciler, in the order of the controllers reference page."""
 
+BESIDE_RECONCILERS: tuple[Reconciler, ...] = (
+    Reconciler(
+        name="drain",
+        step=beside_drain.reconcile,
+        watches=(
+            WatchSpec("Node", map_tainted_node),
+            WatchSpec("Disruption", map_disruption_to_nodes, at_start=False),
+            WatchSpec("Pod", map_pod_to_tainted_node, at_start=False),
+            WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
+        ),
+    ),
+    Reconciler(
+        name="handover",
+        step=beside_pools.reconcile,
+        watches=(WatchSpec("NodePool", map_provisioner),),
+        resync_s=lambda view: view.settings.timing.resync_interval_s,
+    ),
+    *(entry for entry in RECONCILERS if entry.name in {"deprovisioning", "unreadable", "settings"}),
+)
+"""The reconcilers that run beside Karpenter, which does everything else."""
+
 OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
     msgspec.structs.replace(entry, step=_observe_only(entry.step))
     for entry in RECONCILERS
@@ -490,3 +531,10 @@ OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
     }
 )
 """The reconcilers of observe mode, which never change a node, pod or Machine."""
+
+
+def select_reconcilers(identity: OperatorIdentity) -> tuple[Reconciler, ...]:
+    if not identity.is_observing:
+        return BESIDE_RECONCILERS if identity.is_beside else RECONCILERS
+    beside = {entry.name for entry in BESIDE_RECONCILERS}
+    return tuple(r for r in OBSERVE_MODE_RECONCILERS if r.name in beside or not identity.is_beside)

@@ -1,0 +1,186 @@
+"""The startup checks of ``--mode beside``, and its source of instance types and prices.
+
+Types and NodePools are prepared as for ``unmoor plan``, so the controller and a plan agree. The
+cluster's nodes correct the sizes and labels, and add the types of clouds that have no catalog.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from math import inf
+from typing import Any, NamedTuple, NoReturn
+
+import structlog
+from msgspec.structs import replace
+
+from unmoor.app import karpenter
+from unmoor.app.connect import is_served
+from unmoor.app.errors import Failure
+from unmoor.app.snapshot.conversion import karpenter_v1, node_classes
+from unmoor.app.snapshot.instance_types import ClusterCatalog, PriceSource
+from unmoor.app.snapshot.sources.cloud import RegionCatalog
+from unmoor.app.snapshot.types import Inventory
+from unmoor.kube.client import KubeApi
+from unmoor.model import kinds, names
+from unmoor.model.cloudprovider.types import InstanceType
+from unmoor.model.core.meta import find_condition, with_annotations
+from unmoor.model.formatting import format_names
+from unmoor.model.karpenter.node_claim import READY
+from unmoor.model.karpenter.node_pool import NodePool, WrittenTemplate
+from unmoor.model.state.observations import QueryKind
+from unmoor.model.state.snapshot import View
+from unmoor.policy.beside import permission
+from unmoor.policy.provisioning import offerings
+from unmoor.runtime.cache.store import Store
+from unmoor.runtime.ports import Api, Clock, Cloud, CloudError
+
+log = structlog.get_logger()
+
+
+class BesideOptions(NamedTuple):
+    """The values of ``--prices``, parsed and as given, and of ``--karpenter-metrics``."""
+
+    prices: PriceSource
+    price_spec: str = ""
+    metrics: str = ""
+
+    def describe(self, cloud: str) -> str:
+        if self.metrics:
+            return karpenter.BOOK_NAME
+        return self.price_spec or ("the bundled catalog" if cloud == "none" else cloud)
+
+
+async def check_crds(api: Api) -> set[str]:
+    """Raise Failure if a required kind is not served, and return the optional ones that are not."""
+    for resource in (kinds.NODE_POOLS, kinds.NODE_CLAIMS):
+        if not await is_served(api, resource):
+            raise Failure(
+                f"the API server does not serve {resource.plural}.{resource.api_version}: "
+                "--mode beside needs Karpenter 1.0 or later; check --context"
+            )
+    if not await is_served(api, kinds.DISRUPTIONS):
+        raise Failure(
+            f"the API server does not serve disruptions.{kinds.DISRUPTIONS.api_version}: install "
+            "the CRD with `unmoor crds --mode beside | kubectl apply -f -`"
+        )
+    return set() if await is_served(api, kinds.NODE_CLASSES) else {kinds.NODE_CLASSES.kind}
+
+
+def log_handover(view: View) -> None:
+    if pools := [p.name for p in view.sorted(kinds.NODE_POOLS) if permission.is_handed_over(p)]:
+        log.info("NodePools are handed over", pools=format_names(pools))
+    elif not view.identity.is_observing:
+        log.warning(
+            "no NodePool is handed over yet, so no node is disrupted",
+            remedy="run unmoor adopt nodepool/NAME",
+        )
+
+
+class KarpenterCatalog:
+    """A cloud port that lists instance types and launches nothing. Call ``attach`` first."""
+
+    scheme = "karpenter"
+
+    def __init__(
+        self, api: KubeApi, clock: Clock, options: BesideOptions, cloud: Cloud | None = None
+    ) -> None:
+        """``cloud`` is only asked for its instance types."""
+        self._api, self._clock, self._cloud = api, clock, cloud
+        self._prices, self._metrics = options.prices, options.metrics
+        self._store = Store()
+        self._types: tuple[InstanceType, ...] = ()
+        self._fetched_at = -inf
+        self._seen: set[tuple[str, ...]] = set()
+        self._reported: tuple[str, ...] = ()
+
+    def attach(self, store: Store) -> None:
+        self._store = store
+        store.prepare_pool = self._prepare_pool
+        store.subscribe(self._on_change)
+
+    async def instance_types(self) -> tuple[InstanceType, ...]:
+        now = self._clock.now().mono
+        if now >= self._fetched_at + self._store.settings.timing.instance_types_ttl_s:
+            await self._fetch_prices()
+            self._fetched_at = now
+        catalog, notes = await self._build_catalog()
+        if catalog.types != self._types:  # Caches last as long as the same tuple is returned.
+            self._types = catalog.types
+        self._store.prepare_pools()
+        if self._reported != (catalog.prices, *notes):
+            self._reported = (catalog.prices, *notes)
+            log.info("instance types loaded", types=len(self._types), prices=catalog.prices)
+            for note in notes:
+                log.warning("prices may be inaccurate", problem=note)
+        return self._types
+
+    async def _build_catalog(self) -> tuple[ClusterCatalog, list[str]]:
+        while True:
+            seen, inventory = len(self._seen), self._take_inventory()
+            built = await asyncio.to_thread(
+                self._prices.build_catalog,
+                inventory.sorted(kinds.NODES),
+                is_managed=False,
+                subnets=tuple(node_classes.list_subnets(inventory)),
+            )
+            if seen == len(self._seen):  # Otherwise a new kind of node appeared meanwhile.
+                return built
+
+    async def _fetch_prices(self) -> None:
+        """Read the sources again. If one fails, no other is used in its place."""
+        if self._cloud is not None:
+            if not (listed := await self._cloud.instance_types()):
+                raise CloudError("failed", "--cloud lists no instance types; check the region")
+            self._prices.listing = RegionCatalog(listed, ())
+        try:
+            if self._metrics == karpenter.LEADER:
+                self._prices.karpenter_book = await karpenter.read_leader_prices(
+                    self._api, self._clock
+                )
+            elif self._metrics:
+                self._prices.karpenter_book = await karpenter.read_url_prices(self._metrics)
+        except Failure as error:
+            raise CloudError("failed", error.message) from None
+
+    def _take_inventory(self) -> Inventory:
+        inventory = Inventory()
+        inventory.objects[kinds.NODES.kind] = dict(self._store.all(kinds.NODES).items())
+        classes = dict(self._store.all(kinds.NODE_CLASSES).items())
+        inventory.objects[kinds.NODE_CLASSES.kind] = classes
+        return inventory
+
+    def _prepare_pool(self, pool: NodePool) -> NodePool:
+        """Return the pool as a plan sees it. ``written`` keeps the template for new claims."""
+        template = pool.written.template if pool.written else pool.spec.template
+        known = self._store.provisioner(pool.name)
+        written = known.written if known is not None and known.uid == pool.uid else None
+        if written is None or written.template != template:
+            written = WrittenTemplate(template, self._clock.now().mono)
+        inventory = self._take_inventory()
+        original = replace(pool, spec=replace(pool.spec, template=template))
+        converted = karpenter_v1.convert_node_pool(inventory, original, self._types)
+        converted = node_classes.annotate(inventory, self._store, converted, self._types)
+        imported = {names.NODE_CLASS: converted.metadata.annotations[names.NODE_CLASS]}
+        spec = replace(pool.spec, template=converted.spec.template)
+        return replace(with_annotations(pool, imported), spec=spec, written=written)
+
+    def _on_change(self, kind: str, _old: Any | None, new: Any | None) -> None:
+        """Have the types listed again when a node or node class shows something new."""
+        if new is not None and kind == kinds.NODES.kind and new.is_initialized:
+            keys = (names.NODE_POOL, names.INSTANCE_TYPE, names.ZONE)
+            fact = tuple(new.metadata.labels.get(key, "") for key in keys)
+        elif new is not None and kind == kinds.NODE_CLASSES.kind:
+            ready = find_condition(new.status.conditions, READY)
+            fact = (new.uid, str(new.metadata.generation), str(ready))
+        else:
+            return
+        if fact not in self._seen:
+            self._seen.add(fact)
+            if (listed := offerings.get_observed_types(self._store)) is not None:
+                overdue = replace(listed, at=replace(listed.at, mono=-inf))
+                self._store.record(QueryKind.INSTANCE_TYPES, self.scheme, overdue)
+
+    async def _refuse(self, *_args: object, **_kwargs: object) -> NoReturn:
+        raise CloudError("invalid", "beside Karpenter, unmoor does not manage instances")
+
+    create = get = list = terminate = discover = _refuse

@@ -1,0 +1,1 @@
+"""How a command launches and removes nodes beside Karpenter."""

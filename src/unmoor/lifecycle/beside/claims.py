@@ -1,0 +1,221 @@
+"""Builds the replacement NodeClaims that Karpenter launches, and checks what it made of them.
+
+A claim inherits nothing from its NodePool, so it carries the pool's whole template and Karpenter's
+hash. Karpenter does not know what a claim is meant to save, so it names one capacity type, and only
+the instance types and zones whose prices are known.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from unmoor.engine import node_classes
+from unmoor.engine.results import NewMachine
+from unmoor.engine.scheduling.nodes import available_offerings, pick_label_value
+from unmoor.lifecycle.disruption import record
+from unmoor.lifecycle.effects import Create
+from unmoor.lifecycle.provisioning import machine_template
+from unmoor.lifecycle.provisioning.machine_template import MachinePurpose
+from unmoor.lifecycle.step import Step
+from unmoor.model import names, requirement, resources
+from unmoor.model.cloudprovider.types import InstanceType, price_for_labels
+from unmoor.model.disruption import Disruption, ReplacementSpec
+from unmoor.model.duration import format_duration
+from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.karpenter.node_claim import (
+    CLAIM_LAUNCHED,
+    NodeClaim,
+    NodeClaimRequirement,
+    NodeClaimResources,
+)
+from unmoor.model.karpenter.node_pool import NodePool, node_requirements
+from unmoor.model.moment import Moment
+from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.model.state.snapshot import View
+from unmoor.model.validation import truncate_text
+from unmoor.policy.beside import limits
+from unmoor.policy.disruption.savings import NodePricer
+from unmoor.policy.methods.registry import get_method_spec
+from unmoor.policy.provisioning import offerings
+
+CAPACITY_TYPE_ORDER = (names.RESERVED, names.SPOT, names.ON_DEMAND)
+"""Karpenter's own order of preference."""
+
+
+def create(
+    view: View,
+    command: Disruption,
+    pending: Sequence[ReplacementSpec],
+    purpose: MachinePurpose,
+    moment: Moment,
+) -> Step[Any]:
+    """Create the claims, once Karpenter has had time to hash the current template of each pool."""
+    pools = [pool for spec in pending if (pool := view.provisioner(spec.provisioner))]
+    seen_at = (pool.written.seen_at for pool in pools if pool.written)
+    due_at = max((at + view.settings.timing.node_pool_hash_delay_s for at in seen_at), default=0)
+    if moment.mono < due_at:
+        return Step(wake_at=due_at)
+    fitting, effects = limits.fit_types(view, pending), []
+    for spec, pool in zip(pending, pools, strict=True):
+        planned = record.to_new_machine(command, replace(spec, instance_types=fitting[spec.name]))
+        types = node_classes.resolve_for_pool(view, pool.name)
+        if narrowed := _narrow(planned, pool, types, _list_capacity_types(view, command)):
+            effects.append(_build_create(view, pool, narrowed, types, purpose))
+    return Step(effects=tuple(effects))
+
+
+def check_creatable(view: View, command: Disruption, spec: ReplacementSpec, pool: NodePool) -> str:
+    """Return why the planned claim no longer suits its pool, or ""."""
+    types = node_classes.resolve_for_pool(view, pool.name)
+    planned = record.to_new_machine(command, spec)
+    if not types or _narrow(planned, pool, types, CAPACITY_TYPE_ORDER):
+        return ""
+    return f"{pool.display_name} allows no available offering of its instance types any more"
+
+
+def _list_capacity_types(view: View, command: Disruption) -> Sequence[str]:
+    """Prefer on-demand after a failed replacement, since Karpenter cannot fall back to it."""
+    has_failed = any(
+        node.uid in earlier.unreplaced_uids and earlier.spec.method == command.spec.method
+        for node in command.nodes
+        for earlier in view.disruptions_excluding(node.uid)
+    )
+    is_flexible = has_failed and not _is_cost_driven(command)
+    return CAPACITY_TYPE_ORDER[::-1] if is_flexible else CAPACITY_TYPE_ORDER
+
+
+def _is_cost_driven(command: Disruption) -> bool:
+    method_spec = get_method_spec(command)
+    return method_spec is not None and method_spec.is_cost_driven
+
+
+def _narrow(
+    planned: NewMachine, pool: NodePool, types: Mapping[str, InstanceType], order: Sequence[str]
+) -> NewMachine | None:
+    """Restrict the claim to the offerings of the first capacity type in ``order`` that has any."""
+    allowed = planned.requirements.intersection(node_requirements(pool))
+    if any(req.is_unsatisfiable for req in allowed):
+        return None
+    offered = [
+        (name, offering)
+        for name in planned.instance_types
+        if name in types and allowed.get(names.INSTANCE_TYPE).allows(name)
+        for offering in available_offerings(types[name], allowed)
+    ]
+    for capacity_type in order:
+        if chosen := [(name, o.zone) for name, o in offered if o.capacity_type == capacity_type]:
+            values = {
+                names.CAPACITY_TYPE: [capacity_type],
+                names.INSTANCE_TYPE: [name for name, _ in chosen],
+                names.ZONE: [zone for _, zone in chosen],
+            }
+            only = Requirements.all_of(Requirement.parse(key, IN, v) for key, v in values.items())
+            type_names = tuple(dict.fromkeys(values[names.INSTANCE_TYPE]))
+            return replace(
+                planned, requirements=allowed.intersection(only), instance_types=type_names
+            )
+    return None
+
+
+def _build_create(
+    view: View,
+    pool: NodePool,
+    planned: NewMachine,
+    types: Mapping[str, InstanceType],
+    purpose: MachinePurpose,
+) -> Create:
+    template = pool.written.template if pool.written else pool.spec.template
+    written = replace(pool, spec=replace(pool.spec, template=template))
+    requirements = planned.requirements.intersection(node_requirements(written))
+    labels = (
+        _pick_custom_labels(requirements, types[planned.instance_types[0]]) | written.node_labels
+    )
+    spec = replace(
+        template.spec,
+        requirements=tuple(
+            _to_api(requirements.intersection(Requirements.from_labels(labels)), written)
+        ),
+        resources=NodeClaimResources(dict(resources.render(planned.requests))),
+    )
+    hashes = {key: pool.metadata.annotations[key] for key in names.KARPENTER_POOL_HASHES}
+    annotations = template.metadata.annotations | hashes | purpose.annotations
+    effect = machine_template.create(view, pool, planned, planned.name, types, purpose)
+    # Karpenter adds the finalizer. Without managed-by, no standalone unmoor takes the claim.
+    metadata = {key: effect.body["metadata"][key] for key in ("name", "ownerReferences")}
+    metadata |= {"labels": labels, "annotations": annotations}
+    body = {key: effect.body[key] for key in ("apiVersion", "kind")}
+    return replace(effect, body=body | {"metadata": metadata, "spec": msgspec.to_builtins(spec)})
+
+
+def _pick_custom_labels(requirements: Requirements, example: InstanceType) -> dict[str, str]:
+    """Choose a value for each required label that the cloud does not set.
+
+    A claim's label would override what the cloud reports.
+    """
+    return {
+        req.key: value
+        for req in requirements
+        if not (req.may_be_absent or req.key in example.labels or _is_set_by_cloud(req.key))
+        and (value := pick_label_value(req) if req.is_complement else min(req.values, default=""))
+    }
+
+
+def _is_set_by_cloud(key: str) -> bool:
+    is_provider_key = key.startswith(("karpenter.", names.AUTO_MODE_LABEL_PREFIX))
+    return is_provider_key or key in names.PROVIDER_LABELS or key == names.HOSTNAME
+
+
+def _to_api(requirements: Requirements, pool: NodePool) -> Iterator[NodeClaimRequirement]:
+    """Yield requirements that every v1 CRD accepts, also one without Gte and Lte."""
+    min_values = {
+        names.normalize_label(req.key): req.min_values
+        for req in pool.spec.template.spec.requirements
+    }
+    for part in requirements.to_api():
+        is_karpenters = names.label_domain(part.key) == names.KARPENTER_GROUP
+        is_allowed = not is_karpenters or part.key in {names.CAPACITY_TYPE, names.NODE_POOL}
+        if part.key == names.HOSTNAME or not is_allowed:
+            continue
+        count = min_values.get(part.key)
+        if count and part.operator == IN:
+            count = min(count, len(part.values))
+        if (part.operator, part.values) == (requirement.GREATER, ("-1",)):  # The pool has "Gte 0".
+            yield NodeClaimRequirement(part.key, requirement.EXISTS, (), count)
+        else:
+            yield NodeClaimRequirement(part.key, part.operator, part.values, count)
+
+
+def check_launch(view: View, command: Disruption, claim: NodeClaim, moment: Moment) -> str:
+    """Return why the claim must be withdrawn, or "".
+
+    While any claim is not launched, Karpenter launches nothing for pending pods.
+    """
+    if not claim.is_launched:
+        limit_s = view.settings.timing.karpenter_launch_timeout_s
+        if moment.since_s(claim.metadata.creation_timestamp) < limit_s:
+            return ""
+        launched = claim.condition(CLAIM_LAUNCHED)
+        cause = f" ({launched.reason}: {truncate_text(launched.message)})" if launched else ""
+        return f"Karpenter did not launch it within {format_duration(limit_s)}{cause}"
+    for req in claim.spec.requirements:
+        is_priced = req.key in {names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE}
+        value = claim.metadata.labels.get(req.key)
+        if is_priced and req.operator == IN and value is not None and value not in req.values:
+            return f"Karpenter launched it with {req.key}={value}, which was not requested"
+    return _check_price(view, command) if _is_cost_driven(command) else ""
+
+
+def _check_price(view: View, command: Disruption) -> str:
+    nodes = [node for recorded in command.spec.nodes if (node := view.node(recorded.name))]
+    before, types = NodePricer(view).get_total_price(nodes), offerings.get_types_by_name(view)
+    if before is None or len(nodes) < len(command.spec.nodes):
+        return ""
+    claims = filter(None, (view.machine(spec.name) for spec in command.spec.replacements))
+    after = sum(price_for_labels(types, c.metadata.labels) or 0 for c in claims if c.is_launched)
+    if after < before:
+        return ""
+    return f"as launched it costs {format_usd_per_h(after)}, the nodes {format_usd_per_h(before)}"

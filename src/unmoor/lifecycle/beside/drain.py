@@ -1,0 +1,136 @@
+"""Removes a node beside Karpenter: evicts its pods, and deletes its NodeClaim once they are gone.
+
+Karpenter plans for the pods of a deleting claim by its own rules, and may launch nodes that the
+command does not need. So the deletion comes last, and until then the command can be cancelled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from unmoor.lifecycle.disruption import events, replacements
+from unmoor.lifecycle.effects import Delete, MetricSample, Publish
+from unmoor.lifecycle.step import Step, join
+from unmoor.lifecycle.termination import drain
+from unmoor.lifecycle.termination.eviction import Memory
+from unmoor.model import names
+from unmoor.model.core.node import Node
+from unmoor.model.disruption import Disruption, DisruptionPhase
+from unmoor.model.karpenter.node_claim import NodeClaim
+from unmoor.model.kinds import object_ref
+from unmoor.model.moment import Moment
+from unmoor.model.state.snapshot import View
+from unmoor.policy import ownership, pause, pods
+from unmoor.policy.beside import permission
+from unmoor.policy.disruption import do_not_disrupt
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.methods.registry import get_method
+from unmoor.policy.termination.last_replica import get_draining_command
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+OPTIONS = drain.DrainOptions(method=Method.TERMINATION)
+
+
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Drain the node named ``key``. The orchestrator excludes a node whose drain must stop."""
+    node = view.node(key)
+    command = view.disruption(node.disruption) if node else None
+    if node is None or command is None or not command.is_running:
+        return Step()
+    if ownership.is_being_removed(view, node):
+        return Step(effects=_report_early_deletion(view, command, node, moment))
+    claim = view.machine_for_node(node)
+    is_listed = any(recorded.uid == node.uid for recorded in command.nodes)
+    if claim is None or not is_listed or get_draining_command(view, node) is None:
+        return Step()
+    poll_at = moment.after(view.settings.timing.drain_poll_interval_s)
+    if _must_stop(view, command, node, moment):
+        return Step(memory=memory, wake_at=poll_at)
+    progress = drain.reconcile(view, node, OPTIONS, memory, moment)
+    progress = drain.confirm(view, node, OPTIONS.method, progress, moment)
+    if not progress.is_drained:
+        return progress.step
+    # A finished StatefulSet pod still counts as demand for Karpenter while its object exists.
+    timeouts = pods.get_stuck_timeouts(view)
+    terminating = (p for p in view.pods_on(key) if p.is_deleting and not p.is_daemon_or_static)
+    if any(pod.is_terminal and not timeouts.is_stuck(pod, moment) for pod in terminating):
+        return Step(memory=progress.memory, wake_at=poll_at)
+    return join(progress.step, _delete_claim(view, command, node, claim))
+
+
+def _must_stop(view: View, command: Disruption, node: Node, moment: Moment) -> bool:
+    """Check what the orchestrator checks, since it may be busy with a search."""
+    members = (m for m in view.nodes_in(command.name) if m.name not in command.status.excluded)
+    if not all(m.has_disrupted_taint or ownership.is_being_removed(view, m) for m in members):
+        return True
+    return bool(
+        check_node(view, command, node, moment) or replacements.describe_lost(view, command)
+    )
+
+
+def _delete_claim(view: View, command: Disruption, node: Node, claim: NodeClaim) -> Step[Memory]:
+    labels = {"reason": command.action, "provisioner": claim.provisioner_name}
+    delete = Delete(
+        ref=object_ref(claim),
+        cause=f"{command.name}: {command.spec.reason}",
+        metrics=(MetricSample("machines_terminated", labels),),
+    )
+    recorded = next(recorded for recorded in command.nodes if recorded.uid == node.uid)
+    return Step(effects=(delete, *events.terminating_events(view, node, recorded, command)))
+
+
+def _report_early_deletion(
+    view: View, command: Disruption, node: Node, moment: Moment
+) -> tuple[Publish, ...]:
+    """Report a deletion that cannot be the command's own, because the node was not drained."""
+    left = pods.filter_evictable(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
+    if command.phase is DisruptionPhase.DELETING and all(map(pods.tolerates_cordon, left)):
+        return ()
+    message = (
+        f"node {node.name} was deleted before {command.name} had drained it, for example because "
+        "it expired; Karpenter drains it"
+    )
+    return (Publish(regarding=object_ref(command), reason="DeletedBeforeDrain", message=message),)
+
+
+def check_node(view: View, command: Disruption, node: Node, moment: Moment) -> Verdict | None:
+    """Return why the command must leave a node whose claim it has not deleted yet, or None."""
+    if not view.identity.is_beside:
+        return None
+    cause = next(filter(None, _list_objections(view, command, node, moment)), "")
+    if not cause:
+        return None
+    return Verdict(
+        subject=object_ref(node),
+        method=get_method(command),
+        reason=Reason.VALIDATION_FAILED,
+        message=f"{command.name} keeps node {node.name}: {cause}",
+        evidence={"disruption": command.name},
+        event="DeprovisioningCancelled",
+        is_warning=True,
+        also_publish_on=(object_ref(command),),
+    )
+
+
+def _list_objections(view: View, command: Disruption, node: Node, moment: Moment) -> Iterator[str]:
+    yield permission.check_karpenter(view, moment)
+    pool, claim = view.provisioner(node.provisioner_name), view.machine_for_node(node)
+    if pool is None or pool.is_deleting:
+        yield f"NodePool {node.provisioner_name} was deleted"
+        return
+    if claim is None or not ownership.is_managed_node(view, node):
+        yield "it does not have exactly one NodeClaim of Karpenter's"
+        return
+    if not permission.is_handed_over(pool):
+        yield f"{pool.display_name} is not handed over any more"
+    yield permission.check_disruption(view, pool)
+    if command.phase is not DisruptionPhase.DELETING:
+        return  # Until then, validation checks the rest.
+    yield pause.explain_pause(view, node, pool, moment)
+    if do_not_disrupt.get_node_protection(node, claim):
+        yield f'it has the annotation "{names.DO_NOT_DISRUPT}"'
+    blocking = pods.filter_blocking(view.pods_on(node.name), moment, pods.get_stuck_timeouts(view))
+    candidate = Candidate(node, claim, pool, blocking)
+    for found in do_not_disrupt.find_protected_pods(view, candidate, blocking, moment):
+        if not found.pod.is_deleting:
+            yield f'pod {"/".join(found.pod.key)} has the annotation "{found.annotation}"'

@@ -1,0 +1,1 @@
+"""The rules that apply only beside Karpenter, which launches and terminates the nodes."""

@@ -1,0 +1,117 @@
+"""unmoor disrupts the nodes that real Karpenter launched, and Karpenter launches nothing more."""
+
+import json
+
+import pytest
+
+from tests.support.e2e.beside import find_starting, get_phase, is_drifted, is_tainted
+from tests.support.e2e.karpenter import deployment, node_pool, requirement
+from unmoor.model import names
+from unmoor.sim.node.kubelet import READY, STOP_SECONDS
+
+pytestmark = pytest.mark.timeout(600)
+
+ALL_AT_ONCE = {"budgets": [{"nodes": "100%"}]}
+
+
+def patch(karpenter, kind, name, body):
+    karpenter.plane.kubectl("patch", kind, name, "--type=merge", "--patch", json.dumps(body))
+
+
+def test_it_deletes_and_replaces_nodes_until_the_pool_is_released(karpenter, beside):
+    pool = node_pool("shop", types=["c6a.large", "c6a.2xlarge"], disruption=ALL_AT_ONCE)
+    template = pool["spec"]["template"]
+    template["metadata"]["annotations"] = {"example.com/owner": "shop"}
+    template["spec"]["requirements"] += [
+        requirement("example.com/team", "a", "b"),
+        {"key": "example.com/tier", "operator": "Gte", "values": ["2"]},
+    ]
+    karpenter.create_pool(pool)
+    beside.cli("adopt", "nodepool/shop")
+    karpenter.deploy(deployment("shop", pool="shop", replicas=14))
+    before = karpenter.claims("shop")
+    assert len(before) == beside.count_karpenters_claims("shop") == 2
+
+    karpenter.plane.kubectl("scale", "deployment/shop", "--replicas=2")
+    beside.until("one node", lambda: len(karpenter.claims("shop")) == 1)
+    karpenter.plane.kubectl("scale", "deployment/shop", "--replicas=1")
+    beside.configure({"unmoor.workloadMoveCooldown": "0s"})
+
+    def find_small():
+        claims = karpenter.claims("shop")
+        is_small = [c["metadata"]["labels"].get(names.INSTANCE_TYPE) for c in claims] == [
+            "c6a.large"
+        ]
+        return is_small and claims[0]
+
+    beside.until("one small node", find_small)
+    beside.wait_until_clean("shop")
+    karpenter.wait(
+        "nodeclaims", f"--selector={names.NODE_POOL}=shop", "--for=condition=Consolidatable"
+    )
+    claim = find_small()
+    done = [c for c in beside.commands(before) if get_phase(c) == "Succeeded"]
+    assert [command["spec"]["action"] for command in done] == ["delete", "replace"]
+    assert not is_drifted(claim)
+    assert claim["spec"]["expireAfter"] == "Never"
+    assert claim["metadata"]["annotations"]["example.com/owner"] == "shop"
+    assert names.MANAGED_BY not in claim["metadata"]["annotations"]
+    assert beside.count_karpenters_claims("shop") == 2
+
+    beside.cli("release", "nodepool/shop")
+    karpenter.plane.kubectl("scale", "deployment/shop", "--replicas=0")
+
+    beside.until("consolidation by Karpenter", lambda: not karpenter.claims("shop"))
+    assert beside.commands([claim]) == []
+
+
+def test_it_rolls_drifted_nodes_although_it_is_killed_in_each_phase(karpenter, beside):
+    # Karpenter would launch a node for a StatefulSet's pod that terminates on a deleting claim.
+    workload = deployment("roll", pool="roll", terminationGracePeriodSeconds=600)
+    workload["spec"]["template"]["metadata"]["annotations"] = {STOP_SECONDS: "6000"}
+    workload["spec"]["updateStrategy"] = {"type": "OnDelete"}
+    karpenter.create_pool(node_pool("roll", types=["c6a.large"], disruption=ALL_AT_ONCE))
+    beside.cli("adopt", "nodepool/roll")
+    karpenter.deploy(workload | {"kind": "StatefulSet"})
+    old, kubectl = karpenter.claims("roll"), karpenter.plane.kubectl
+    unready = {"metadata": {"annotations": {READY: "false"}}}
+    patch(karpenter, "statefulset", "roll", {"spec": {"template": unready}})
+    beside.configure({"timing.cordonPropagationDelay": "1h"})
+
+    # Each phase lasts until the test ends it, which it does while unmoor is down.
+    startup = {"startupTaints": [{"key": "starting", "effect": "NoSchedule"}]}
+    patch(karpenter, "nodepool", "roll", {"spec": {"template": {"spec": startup}}})
+    beside.until("taint", lambda: any(map(is_tainted, beside.nodes("roll"))))
+    beside.kill()
+    beside.configure()
+    beside.start()
+
+    [node] = beside.until("replacement", lambda: find_starting(beside, "roll"))
+    beside.wait_for_phase(old, "Launching")
+    beside.kill()
+    kubectl("taint", "node", node, "starting-")
+    beside.start()
+
+    karpenter.wait("pod/roll-0", "--for=jsonpath={.metadata.deletionTimestamp}")
+    beside.wait_for_phase(old, "Deleting")
+    beside.kill()
+    assert not any("deletionTimestamp" in c["metadata"] for c in karpenter.claims("roll"))
+    kubectl("delete", "pod/roll-0", "--force", "--grace-period=0")
+    beside.start()
+
+    beside.wait_for_phase(old, "Settling")
+    beside.kill()
+    kubectl("annotate", "pod/roll-0", f"{READY}-")
+    beside.start()
+    beside.wait_for_phase(old, "Succeeded")
+
+    beside.wait_until_clean("roll")
+    karpenter.wait(
+        "nodeclaims", f"--selector={names.NODE_POOL}=roll", "--for=condition=Consolidatable"
+    )
+    [command], [new] = beside.commands(old), karpenter.claims("roll")
+    assert command["spec"]["method"] == "drift"
+    assert command["status"]["launched"] == {new["metadata"]["name"]: new["metadata"]["uid"]}
+    assert new["spec"]["startupTaints"] == startup["startupTaints"]
+    assert not is_drifted(new)
+    assert beside.count_karpenters_claims("roll") == 1

@@ -1,0 +1,165 @@
+"""Runs `unmoor run --mode beside` next to real Karpenter."""
+
+import json
+import os
+import subprocess
+from contextlib import contextmanager
+
+from tests.support.controlplane import eventually
+from tests.support.e2e.deployment import UNMOOR
+from tests.support.e2e.karpenter import NAMESPACE, Karpenter, conditions
+from unmoor.model import names
+from unmoor.model.config.settings import CONFIG_MAP_NAME
+
+TIMEOUT_S = 150.0
+FAST_SETTINGS = {
+    "timing.disruptionInterval": "1s",
+    "timing.consolidationValidationDelay": "1s",
+    "timing.karpenterNominationTTL": "2s",
+    "timing.nodePoolHashDelay": "2s",
+    "timing.replacementPollInterval": "1s",
+    "timing.maxReplacementPollInterval": "1s",
+    "unmoor.maxConsecutiveFailures": "0",
+}
+
+
+class Beside:
+    """The controller's process, and queries for its effects. ``start`` is its only entry point."""
+
+    def __init__(self, karpenter: Karpenter) -> None:
+        self.karpenter, self.plane = karpenter, karpenter.plane
+        self.kubeconfig = self.plane.kubeconfig
+        """The controller's credentials. Set it before ``start`` to run under another account."""
+        self.log_file = self.plane.directory / "unmoor.log"
+        self.process = None
+
+    def start(self, *args: str) -> None:
+        command = [
+            *(UNMOOR, "run", "--mode=beside", f"--kubeconfig={self.kubeconfig}"),
+            *(f"--namespace={NAMESPACE}", "--identity=unmoor", "--log-format=text"),
+            *("--address=127.0.0.1", "--metrics-port=0", "--health-port=0", *args),
+        ]
+        environment = {**os.environ, "HOME": str(self.plane.directory)}
+        with self.log_file.open("a") as log:
+            self.process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        if self.process is not None:
+            self.process.kill()
+            self.process.wait()
+
+    def restart(self, *args: str) -> None:
+        self.kill()
+        self.start(*args)
+
+    def configure(self, settings=None) -> None:
+        """Replace the settings with the fast ones and these."""
+        config_map = {
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": CONFIG_MAP_NAME, "namespace": NAMESPACE},
+            "data": FAST_SETTINGS | (settings or {}),
+        }
+        file = self.plane.directory / "settings.json"
+        file.write_text(json.dumps(config_map))
+        self.plane.kubectl("apply", f"--filename={file}")
+
+    def cli(self, *args: str) -> str:
+        """Run another command of unmoor as the cluster's administrator, and return its output."""
+        command = [UNMOOR, *args, f"--kubeconfig={self.plane.kubeconfig}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=300)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def until(self, what: str, probe):
+        def checked():
+            assert self.process is None or self.process.poll() in {None, -9}, self.log_tail()
+            return probe()
+
+        try:
+            return eventually(what, checked, timeout_s=TIMEOUT_S)
+        except BaseException as error:
+            error.add_note(self.log_tail())
+            raise
+
+    def log_tail(self) -> str:
+        return self.log_file.read_text()[-6000:] if self.log_file.exists() else ""
+
+    def nodes(self, pool):
+        return self.plane.get("nodes", f"--selector={names.NODE_POOL}={pool}")["items"]
+
+    def commands(self, claims):
+        """Return the Disruptions that remove any of these NodeClaims, oldest first."""
+        uids = {claim["metadata"]["uid"] for claim in claims}
+        found = self.plane.get("disruptions")["items"]
+        own = [d for d in found if uids & {node["machineUID"] for node in d["spec"]["nodes"]}]
+        return sorted(own, key=lambda command: command["metadata"]["creationTimestamp"])
+
+    def wait_for_phase(self, claims, phase: str):
+        """Wait until a Disruption of these NodeClaims is in the phase, and return it."""
+
+        def find():
+            matches = (c for c in self.commands(claims) if get_phase(c) == phase)
+            return next(matches, None)
+
+        return self.until(f"Disruption in phase {phase}", find)
+
+    def wait_until_clean(self, pool) -> None:
+        """Wait until the pool has no taint of unmoor's, and no replacement that awaits cleanup."""
+
+        def is_clean():
+            is_marked = any(is_tainted(node) for node in self.nodes(pool))
+            return not is_marked and not any(
+                names.REPLACEMENT_FOR in claim["metadata"].get("annotations", {})
+                for claim in self.karpenter.claims(pool)
+            )
+
+        self.until("removal of taints and unused replacements", is_clean)
+
+    def wait_for_event(self, name: str, reason: str) -> str:
+        """Return the messages of an object's events with this reason, once there are any."""
+        selector = f"--field-selector=involvedObject.name={name},reason={reason}"
+
+        def read():
+            events = self.plane.get("events", "--all-namespaces", selector)["items"]
+            return "\n".join(event["message"] for event in events)
+
+        return self.until(f"{reason} event of {name}", read)
+
+    def count_karpenters_claims(self, pool) -> int:
+        """Count the NodeClaims that Karpenter itself has ever created in the pool."""
+        lines = self.karpenter.log_file.read_text().splitlines()
+        created = (json.loads(line) for line in lines if '"created nodeclaim"' in line)
+        return sum(entry["NodePool"]["name"] == pool for entry in created)
+
+
+def get_phase(command) -> str:
+    return command.get("status", {}).get("phase", "Pending")
+
+
+def is_tainted(node) -> bool:
+    return any(taint["key"] == names.DISRUPTED for taint in node["spec"].get("taints", ()))
+
+
+def find_starting(beside: Beside, pool) -> list[str]:
+    """Name the pool's registered nodes that a startup taint keeps from being initialized."""
+    labels = {n["metadata"]["name"]: n["metadata"]["labels"] for n in beside.nodes(pool)}
+    return [
+        n for n, own in labels.items() if names.REGISTERED in own and names.INITIALIZED not in own
+    ]
+
+
+def is_drifted(claim) -> bool:
+    return conditions(claim).get("Drifted") == "True"
+
+
+@contextmanager
+def run_beside(karpenter: Karpenter):
+    beside = Beside(karpenter)
+    beside.configure()
+    beside.start()
+    try:
+        yield beside
+    finally:
+        beside.kill()
+    assert "Traceback" not in beside.log_file.read_text(), beside.log_tail()
