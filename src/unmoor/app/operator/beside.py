@@ -6,7 +6,7 @@ cluster's nodes correct the sizes and labels, and add the types of clouds that h
 
 from __future__ import annotations
 
-import asyncio
+from functools import partial
 from math import inf
 from typing import Any, NamedTuple, NoReturn
 
@@ -32,7 +32,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.beside import permission
 from unmoor.policy.provisioning import offerings
 from unmoor.runtime.cache.store import Store
-from unmoor.runtime.ports import Api, Clock, Cloud, CloudError
+from unmoor.runtime.ports import Api, Clock, Cloud, CloudError, Executor
 
 log = structlog.get_logger()
 
@@ -87,14 +87,15 @@ class KarpenterCatalog:
         """``cloud`` is only asked for its instance types."""
         self._api, self._clock, self._cloud = api, clock, cloud
         self._prices, self._metrics = options.prices, options.metrics
-        self._store = Store()
+        self._store: Store
+        self._executor: Executor
         self._types: tuple[InstanceType, ...] = ()
         self._fetched_at = -inf
         self._seen: set[tuple[str, ...]] = set()
         self._reported: tuple[str, ...] = ()
 
-    def attach(self, store: Store) -> None:
-        self._store = store
+    def attach(self, store: Store, executor: Executor) -> None:
+        self._store, self._executor = store, executor
         store.prepare_pool = self._prepare_pool
         store.subscribe(self._on_change)
 
@@ -117,12 +118,13 @@ class KarpenterCatalog:
     async def _build_catalog(self) -> tuple[ClusterCatalog, list[str]]:
         while True:
             seen, inventory = len(self._seen), self._take_inventory()
-            built = await asyncio.to_thread(
+            build = partial(
                 self._prices.build_catalog,
                 inventory.sorted(kinds.NODES),
                 is_managed=False,
                 subnets=tuple(node_classes.list_subnets(inventory)),
             )
+            built = await self._executor.run(build)
             if seen == len(self._seen):  # Otherwise a new kind of node appeared meanwhile.
                 return built
 

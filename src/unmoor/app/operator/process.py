@@ -154,7 +154,7 @@ async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> No
             on_lease_problem=log_observer.log_lease_error,
         )
         if catalog is not None:
-            catalog.attach(controller.store)
+            catalog.attach(controller.store, controller.ports.executor)
         live.view = log_observer.view = controller.store
         log_observer.trace = controller.trace
         _attach_metrics(metrics, controller, clock)
