@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import agent, aws_terminations, catalog, engine, interruption, zone_outage
+from tests.bench import agent, aws_terminations, catalog, engine, interruption, rollout, zone_outage
 from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
 
 CLUSTERS = (100, 300, 1_000)
@@ -290,5 +290,6 @@ BENCHMARKS = (
     interruption.BENCHMARK,
     aws_terminations.BENCHMARK,
     catalog.BENCHMARK,
+    rollout.BENCHMARK,
 )
 """All benchmarks, in the order of docs/performance.md."""

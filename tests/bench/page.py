@@ -47,6 +47,7 @@ KEY_FIGURES = {
     ),
     "interruption": ("flood: time to handle all", "warning to launch, median"),
     "aws-terminations": ("TerminateInstances calls",),
+    "rollout": ("simulated time, canary included", "moves per moved pod"),
     "catalog": ("open pools: ratio",),
 }
 """The figures that the page always shows, by benchmark. It also shows every missed goal."""

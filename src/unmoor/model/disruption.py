@@ -99,6 +99,7 @@ class DisruptionSpec(Struct):
     ``moves``: the pods (``namespace/name``) expected on each ``node/NAME`` or ``machine/NAME``,
     truncated to limit the object's size.
     ``moved_pods``: the number of pods to evict, including those left out of ``moves``.
+    ``revisions``: the template revision of each pool in whose rollout it takes part.
     """
 
     method: str = ""
@@ -114,6 +115,7 @@ class DisruptionSpec(Struct):
     moved_pods: int = 0
     moves: dict[str, tuple[str, ...]] = {}
     moved: tuple[MovedOwner, ...] = ()
+    revisions: dict[str, str] = {}
 
 
 class ExclusionReason(StrEnum):
@@ -184,6 +186,26 @@ class Stall(Struct):
     remaining: int = 0
 
 
+class HealthResult(StrEnum):
+    """What a command of a rollout has shown about a pool's template."""
+
+    HEALTHY = "Healthy"
+    INCONCLUSIVE = "Inconclusive"
+    NODE_NOT_READY = "NodeNotReady"
+    POD_NOT_READY = "PodNotReady"
+
+
+class Health(Struct):
+    """The result of a command for one pool's rollout. It is recorded once."""
+
+    result: HealthResult
+    message: str = ""
+
+    @property
+    def is_failure(self) -> bool:
+        return self.result in {HealthResult.NODE_NOT_READY, HealthResult.POD_NOT_READY}
+
+
 class DisruptionStatus(Struct):
     """The progress of a Disruption.
 
@@ -193,6 +215,8 @@ class DisruptionStatus(Struct):
     ``moved``: the owners of pods that were bound to the nodes between creation and validation.
     ``unschedulable``: the replacement pods that fit on no node, by owner UID.
     ``evict_first``: the owners whose pods must be scheduled before other pods are evicted.
+    ``health``: the result for each pool in ``spec.revisions``, once it is known.
+    ``last_unready_at``: when a new node or a moved pod was last seen unready during the bake time.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
@@ -207,6 +231,8 @@ class DisruptionStatus(Struct):
     finished_at: datetime | None = None
     actual: ActualCosts | None = None
     stalled: Stall | None = None
+    health: dict[str, Health] = {}
+    last_unready_at: datetime | None = None
 
 
 class Disruption(Object):

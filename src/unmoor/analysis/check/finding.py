@@ -59,6 +59,7 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         Severity.WARNING,
         "outside the windows, any number of its nodes may be disrupted at once",
     ),
+    "rollout-halted": (Severity.ERROR, "none of its nodes with pods is replaced or consolidated"),
     "expiry-too-short": (Severity.ERROR, "nodes are replaced continuously, starving other methods"),
     "shutdown-exceeds-limit": (
         Severity.ERROR,

@@ -23,6 +23,7 @@ from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
 from unmoor.policy.disruption import annotation_errors, budgets, cost
 from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.drift import rollout
 
 ASSUMED_LAUNCH_S = 180.0
 """Time for a replacement and its pods to become ready, if the history has no measurement."""
@@ -52,6 +53,14 @@ def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
             message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
             fix = f"allow at least one node in {pool.terms.budgets}, or leave a gap in the schedule"
             yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
+
+
+def check_rollouts(cluster: CheckContext) -> Iterator[Finding]:
+    for pool in cluster.view.sorted(NODE_POOLS):
+        if halt := rollout.find_halt(cluster.view, pool):
+            nodes = (candidate.node.name for candidate in cluster.managed.get(pool.name, ()))
+            name = pool.display_ref
+            yield cluster.make_finding("rollout-halted", name, halt.cause, halt.remedy, nodes)
 
 
 def check_budget_gaps(cluster: CheckContext) -> Iterator[Finding]:

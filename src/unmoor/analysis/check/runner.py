@@ -24,6 +24,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     provisioners.check_launchable,
     provisioners.check_overlap,
     provisioners.check_expiry,
+    provisioners.check_rollouts,
     shutdowns.check_outages,
     shutdowns.check_leftover_pods,
 )

@@ -141,6 +141,10 @@ def _disruption_gates(ctx: DisruptionContext, pool: NodePool) -> Iterator[GateCh
             str(reason),
             gates.get_remedy(reason, pool.terms),
         )
+    if (state := ctx.rollouts.get(pool.name)) and (held := state.rejection):
+        yield GateCheck("rollout", GateResult.REFUSE, held.message, str(held.reason))
+    elif state:
+        yield GateCheck("rollout", GateResult.PASS, f"its next command is a {state.stage}")
     for kind in budgets.REASONS:
         yield replace(gates.build_budget_gate(ctx, pool, kind), name=f"budget {kind}")
 

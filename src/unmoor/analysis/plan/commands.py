@@ -7,6 +7,8 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from math import ceil
 
+from msgspec import UNSET, UnsetType
+
 from unmoor.analysis.plan import schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
@@ -25,6 +27,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.disruption.types import Candidate, Command
+from unmoor.policy.drift import rollout
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.termination import drain, last_replica
 from unmoor.policy.termination.eviction_waves import is_stateful
@@ -86,6 +89,7 @@ def execute_and_describe(
     duration_s = _estimate_duration_s(projection, command, grace_s, budgets)
     duration_s += _estimate_replica_wait_s(projection, tuple(pods_by_node), evicted.values())
     worst_case_saving = compute_saving_usd_per_h(projection, command)
+    stage, bake_s = _get_stage(projection, command)
     launched = projection.execute(command, duration_s)
     old, new = (sum_usd(map(projection.get_price, group)) for group in (nodes, launched.values()))
     saving = None if old is None or new is None else old - new
@@ -105,7 +109,19 @@ def execute_and_describe(
         is_estimate=is_estimate,
         start_seconds=round(start_s),
         duration_seconds=duration_s,
+        stage=stage,
+        bake_seconds=bake_s,
     )
+
+
+def _get_stage(view: Projection, command: Command) -> tuple[str | UnsetType, int | UnsetType]:
+    """Return the command's stage in a rollout, and the bake time that follows it."""
+    pools = filter(None, map(view.provisioner, rollout.get_revisions(view, command)))
+    stages = {s.stage for pool in pools if (s := rollout.get_rollout(view, pool, view.moment))}
+    if rollout.Stage.CANARY in stages:
+        bake_s = ceil(view.settings.drift_bake_time_s) if command.replacements else UNSET
+        return str(rollout.Stage.CANARY), bake_s
+    return (str(rollout.Stage.WAVE) if rollout.Stage.WAVE in stages else UNSET), UNSET
 
 
 def _describe_replacements(

@@ -170,6 +170,9 @@ class Planner:
         self.is_complete = True
         self.verdicts = proposal.verdicts
         self.end_reason = "no further savings"
+        for state in ctx.rollouts.values():
+            if state.rejection:
+                self.end_reason += f" ({state.rejection.message})"
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
@@ -260,6 +263,13 @@ def _get_next_pass_s(
     delays = [float(v.evidence["left_s"]) for v in verdicts if v.reason is Reason.TTL_NOT_EXPIRED]
     if any(verdict.reason is Reason.LOW_SAVINGS_OR_COOLDOWN for verdict in verdicts):
         delays += [(c.until - ctx.moment.wall).total_seconds() for c in get_workload_cooldowns(ctx)]
+    held = (state.rejection for state in ctx.rollouts.values() if state.rejection)
+    bake_ends = (rejection.evidence.get("until") for rejection in held)
+    # The evidence is rounded down to whole seconds.
+    delays += [
+        (datetime.fromisoformat(end) - ctx.moment.wall).total_seconds() + 1
+        for end in filter(None, bake_ends)
+    ]
     if next_ready_s < inf:
         delays.append(next_ready_s)
     poll_s = max(ctx.view.settings.timing.disruption_interval_s, 1.0)

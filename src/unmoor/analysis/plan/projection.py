@@ -38,7 +38,7 @@ from unmoor.model.core.meta import Object, with_meta
 from unmoor.model.core.node import Node, NodeSpec, NodeStatus
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.storage import build_csi_node
-from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus
+from unmoor.model.disruption import Disruption, DisruptionPhase, DisruptionStatus, Health
 from unmoor.model.karpenter.hash import provisioner_hash
 from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.karpenter.node_pool import validate
@@ -49,6 +49,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import job_failure
 from unmoor.policy.disruption.simulation import SimulationCache
 from unmoor.policy.disruption.types import Command
+from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
 from unmoor.policy.ownership import is_managed_machine
 from unmoor.policy.provisioning import offerings
@@ -124,6 +125,10 @@ class Projection(View):
         """Advance the simulated time and update the time-based conditions."""
         self.moment = Moment(self.moment.plus(delay_s), self.moment.after(delay_s))
         self.update_conditions(TIME_BASED_CONDITIONS)
+        for command, pool, health in [*rollout.judge_open_commands(self, self.moment)]:
+            if isinstance(health, Health) and (latest := self.disruption(command.name)):
+                status = replace(latest.status, health=latest.status.health | {pool: health})
+                self.put(replace(latest, status=status))
 
     def update_conditions(
         self, sources: Iterable[Callable[..., disruption_conditions.ConditionResult]]
@@ -179,6 +184,10 @@ class Projection(View):
             if provisioner.status.resources:  # now stale; the scheduler computes usage itself
                 self.put(replace(provisioner, status=replace(provisioner.status, resources={})))
         self.advance_time(duration_s)
+        if disruption.spec.revisions:  # A rollout judges the replacements, so it must find them.
+            pairs = zip(disruption.spec.replacements, launched.values(), strict=True)
+            renamed = tuple(replace(spec, name=node.name) for spec, node in pairs)
+            disruption = replace(disruption, spec=replace(disruption.spec, replacements=renamed))
         self._mark_succeeded(disruption)
         return launched
 
@@ -188,7 +197,7 @@ class Projection(View):
 
     def _mark_succeeded(self, command: Disruption) -> None:
         status = DisruptionStatus(phase=DisruptionPhase.SUCCEEDED, finished_at=self.moment.wall)
-        self.put(replace(command, status=status))
+        self.put(replace(command, status=replace(status, health=command.status.health)))
 
     def _finish_running(self) -> None:
         """Treat the nodes of running commands as deleted, so that their pods are placed first."""

@@ -119,6 +119,9 @@ class PlanCommand(ReportStruct):
 
     savingPerHour prices replacements at their cheapest offering. savingAtDearestPerHour uses their
     most expensive zone, as the controller does when it decides and records a command.
+
+    stage is set in a rollout: canary or wave. A canary that launches a node is followed by a wait
+    of bakeSeconds.
     """
 
     method: str
@@ -140,6 +143,8 @@ class PlanCommand(ReportStruct):
     )
     reserved: tuple[PlanBinding, ...] = ()
     evict_first: tuple[EvictionPriority, ...] = ()
+    stage: str | msgspec.UnsetType = msgspec.UNSET
+    bake_seconds: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class PlanTotals(ReportStruct):

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from unmoor.analysis.plan.projection import Projection
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.machine import disruption_conditions
-from unmoor.model import duration, kinds
+from unmoor.model import duration, kinds, names
 from unmoor.model.cluster import ConfigMap
 from unmoor.model.config import aliases, settings
 from unmoor.model.core.meta import ObjectMeta
@@ -32,6 +32,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339, to_utc
+from unmoor.policy.drift import rollout
 from unmoor.policy.drift.static import get_template_name, is_drift_enabled
 from unmoor.policy.termination import drain
 
@@ -266,6 +267,10 @@ def set_image(projection: Projection, text: str) -> list[str]:
     condition = conditions.true(CLAIM_DRIFTED, DriftReason.IMAGE, f"image -> {image}")
     drifted, exempt = [disruption_conditions.ConditionResult(CLAIM_DRIFTED, condition)], 0
     for name in (name for name, used in template_names.items() if template in {"", used}):
+        if (pool := projection.provisioner(name)) is not None:
+            # The image is a new revision, to which earlier results do not apply.
+            for latest in rollout.list_history(projection, pool)[:1]:
+                projection.annotate(pool, {names.RESUME_ROLLOUT: latest.name})
         for machine in projection.list_original_machines(name):
             if is_drift_enabled(projection.settings, machine):
                 projection.set_conditions(machine, drifted)

@@ -242,6 +242,12 @@ UNMOOR_METRICS = (
         "Disruptions whose drain makes no progress, by the kind of blocker.",
         "blocker",
     ),
+    _gauge(
+        "deprovisioning_rollout_halted",
+        "1 while a pool's rollout is halted, by reason: `NodeNotReady` or `PodNotReady`.",
+        "provisioner",
+        "reason",
+    ),
     _counter(
         "moved_pods_landed_total",
         "Pods moved by finished commands, by destination: the planned node (`planned`), a likely "

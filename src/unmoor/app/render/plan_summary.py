@@ -281,13 +281,19 @@ def describe_action(command: PlanCommand) -> str:
     """Describe a command without naming its nodes."""
     nodes, new = pluralize(len(command.nodes), "node"), len(command.replacements)
     change = f"replace {nodes} with {pluralize(new, 'new node')}" if new else f"delete {nodes}"
-    return f"{command.method}: {change}{' (estimate)' * command.is_estimate}"
+    stage = f" {command.stage}" if command.stage else ""
+    return f"{command.method}{stage}: {change}{' (estimate)' * command.is_estimate}"
 
 
 def describe_start(command: PlanCommand) -> str:
     return (
         f"after {format_approx_duration(command.start_seconds)}" if command.start_seconds else "now"
     )
+
+
+def describe_bake(command: PlanCommand) -> str:
+    bake_s = command.bake_seconds
+    return f", then bakes for {format_approx_duration(bake_s)}" if bake_s else ""
 
 
 def describe_command(
@@ -304,7 +310,7 @@ def describe_command(
             "time",
             (
                 f"starts {describe_start(command)}, takes "
-                f"{format_approx_duration(command.duration_seconds)}"
+                f"{format_approx_duration(command.duration_seconds)}{describe_bake(command)}"
             ),
         ),
         ("disrupts", cost),

@@ -214,6 +214,8 @@ def _print_rollouts(out: _Printer, plan: PlanDocument) -> None:
         out.heading(f"{label}, in order")
         for command in out.truncate(commands, MAX_LISTED, "command"):
             nodes = plan_summary.join_names(command.nodes, out.limit(MAX_NOTES))
+            if command.stage:
+                nodes = f"{command.stage}: {nodes}{plan_summary.describe_bake(command)}"
             out.rows([(plan_summary.describe_start(command), nodes)], 2, 25)
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.disruption import cleanup, events, orchestration, phases, proposer
+from unmoor.lifecycle.disruption import cleanup, events, orchestration, phases, proposer, rollout
 from unmoor.lifecycle.effects import MetricSample
 from unmoor.lifecycle.step import MAX_EFFECTS, Step, join, report_step
 from unmoor.model.disruption import Disruption, StallReason
@@ -67,6 +67,7 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     running = concurrency.list_running(view)
     metrics = (*pause_gauges(view, moment), *command_gauges(running))
     step: Step[Any] = join(cleanup.clean_up(view, moment), Step(metrics=metrics))
+    step = join(step, rollout.reconcile(view, moment))
     commands = [] if view.identity.is_observing else running
     memories: dict[str, phases.Memory] = {}
     for command in commands:

@@ -69,6 +69,8 @@ from unmoor.model.disruption import (
     Disruption,
     DisruptionPhase,
     ExclusionReason,
+    Health,
+    HealthResult,
     MovedOwner,
     NodeExclusion,
 )
@@ -92,6 +94,7 @@ _STATUS_FIELDS = {
     "unschedulable": "homeless",
     "moved": "moved",
     "actual": "actual",
+    "health": "health",
     "evict_first": "evictFirst",
 }
 
@@ -285,12 +288,18 @@ def _fail(
 ) -> Step[Memory]:
     errors = failed.errors
     verdict = events.replacement_failed_verdict(command, errors)
+    health = {
+        r.provisioner: Health(HealthResult.NODE_NOT_READY, f"{r.name} was {errors[r.name]}")
+        for r in command.spec.replacements
+        if failed.never_ready and r.name in errors and r.provisioner in command.spec.revisions
+    }
     patch = _patch_status(
         command,
         DisruptionPhase.CANCELLED,
         moment,
         message=verdict.message,
         excluded=_exclude_all(command, verdict, failed.reason),
+        health=health,
         metrics=(
             replacements.wait_time_metric(command, moment),
             replacements.failure_metric(command, len(errors)),

@@ -29,6 +29,7 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
 from unmoor.policy.disruption import concurrency, workload_recovery
 from unmoor.policy.disruption.types import Command
+from unmoor.policy.drift import rollout
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 from unmoor.policy.provisioning.reservations import MACHINE_PREFIX
 
@@ -62,6 +63,7 @@ def build_create_effect(view: View, command: Command, moment: Moment) -> Create:
         saving_per_hour=_format_signed(command.saving_usd_per_h),
         moved_pods=len(command.plan.placements),
         moves=_moves(view, command.plan, renamed),
+        revisions={} if is_observed else rollout.get_revisions(view, command),
         moved=()
         if is_observed
         else workload_recovery.record_baseline(view, command.nodes, moment)[:MAX_TRACKED_WORKLOADS],

@@ -42,10 +42,12 @@ class ReplacementsFailed(msgspec.Struct, frozen=True):
     """Some replacements failed.
 
     ``errors`` maps each one's name to its error. ``reason`` is recorded in the Disruption's status.
+    ``never_ready``: they exist but timed out, which points to the template rather than to capacity.
     """
 
     errors: dict[str, str]
     reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED
+    never_ready: bool = False
 
 
 class CreatingReplacements(msgspec.Struct, frozen=True):
@@ -288,5 +290,6 @@ def fail_on_timeout(
         case never:
             assert_never(never)
     return ReplacementsFailed(
-        {name: f"not ready after {limit_s:g}s: {error}" for name, error in errors.items()}
+        {name: f"not ready after {limit_s:g}s: {error}" for name, error in errors.items()},
+        never_ready=isinstance(state, AwaitingReplacements),
     )

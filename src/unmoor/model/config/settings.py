@@ -267,6 +267,19 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.parse_ratio,
         "drift is on hold while a larger fraction of a Provisioner's nodes has drifted; 1: off",
     ] = 1.0
+    drift_canary: Annotated[
+        bool | None,
+        "unmoor.driftCanary",
+        parsers.parse_bool,
+        "start drift with one node, and halt it if new nodes or their pods are not ready; unset: "
+        "on for NodePools, off for Provisioners",
+    ] = None
+    drift_bake_time_s: Annotated[
+        float,
+        "unmoor.driftBakeTime",
+        parsers.duration_parser(0.0),
+        "how long a canary node and its pods must stay ready before drift uses the whole budget",
+    ] = 3 * MINUTE
     soft_taints: Annotated[
         bool,
         "unmoor.softTaints",

@@ -9,7 +9,7 @@ from __future__ import annotations
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds import karpenter_v1, schema, validation_rules
-from unmoor.model.disruption import DisruptionPhase, ExclusionReason, StallReason
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason, HealthResult, StallReason
 from unmoor.model.karpenter.node_pool import ACTIVE, MAX_TTL_S
 
 KARPENTER_APIS = ("v1alpha5", "v1")
@@ -206,6 +206,18 @@ def _disruption_spec() -> JSON:
             _owner_schema(ready=schema.integer()),
             "Owners of the pods to evict, with their number of ready pods.",
         ),
+        revisions=schema.map_type(
+            schema.string(), "Template revision of each pool in whose rollout it takes part."
+        ),
+    )
+
+
+def _health_schema() -> JSON:
+    return schema.object_type(
+        required=("result",),
+        result=schema.string("Whether the new nodes and the moved pods stayed ready.")
+        | {"enum": [result.value for result in HealthResult]},
+        message=schema.string("Human-readable explanation."),
     )
 
 
@@ -245,6 +257,8 @@ def _disruption_status() -> JSON:
             "Owners whose pods are evicted first, in ascending order of turn.",
         ),
         actual=actual,
+        lastUnreadyAt=schema.time("When the bake time last began again."),
+        health=schema.map_type(_health_schema(), "Results for the rollouts, by pool."),
         stalled=schema.object_type(
             "Set while the drain makes no progress. Other commands may start meanwhile.",
             required=("reason",),

@@ -21,7 +21,7 @@ from unmoor.policy import pause
 from unmoor.policy.disruption import budgets
 
 _ANNOTATION_PREFIX = "unmoor.dev/"
-KNOWN_ANNOTATIONS = (names.BUDGETS, names.OBSERVE, names.PAUSED)
+KNOWN_ANNOTATIONS = (names.BUDGETS, names.OBSERVE, names.PAUSED, names.RESUME_ROLLOUT)
 
 
 def validate_annotations(provisioner: NodePool) -> tuple[FieldError, ...]:

@@ -12,6 +12,7 @@ from itertools import takewhile
 from unmoor.model.config.timing import Timing
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment, add_seconds, exponential_delay_s, rfc3339
 from unmoor.policy.disruption.context import DisruptionContext
@@ -79,7 +80,23 @@ def _list_consecutive_failures(ctx: DisruptionContext, provisioner: str) -> Sequ
 def check_backoff(
     ctx: DisruptionContext, removal: Removal, method: Method
 ) -> RemovalRejection | None:
-    return check_launch_backoff(ctx, removal) or check_validation_backoff(ctx, removal, method)
+    return (
+        _check_rollouts(ctx, removal)
+        or check_launch_backoff(ctx, removal)
+        or check_validation_backoff(ctx, removal, method)
+    )
+
+
+def _check_rollouts(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    """Reject a removal that moves pods to a template whose rollout waits or is halted."""
+    held = {name: state.rejection for name, state in ctx.rollouts.items() if state.rejection}
+    if not held:
+        return None
+    nodes = filter(None, map(ctx.view.node, removal.plan.placements.values()))
+    claims = filter(None, map(ctx.view.machine_for_node, nodes))
+    pools = {claim.provisioner_name for claim in claims if not claim.has(CLAIM_DRIFTED)}
+    pools |= {machine.provisioner for machine in removal.plan.machines}
+    return next((rejection for name, rejection in held.items() if name in pools), None)
 
 
 def check_validation_backoff(

@@ -2,7 +2,7 @@
 
 It also filters candidates by observe mode: a disruption pass covers either the nodes that are
 really disrupted or those that are only observed, never both. Nodes that a running command claims
-are filtered too.
+are filtered too, as are nodes with pods while their pool's rollout waits or is halted.
 
 A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
 NotReady consume them, whatever the cause. The concurrency limits in the settings count the same
@@ -197,10 +197,23 @@ def _filter_available(
     excluded = {
         c.node.uid: verdict
         for c in ordered
-        if (verdict := _check_mode(ctx, scan, c) or ctx.claims.check(c, scan.method))
+        if (
+            verdict := _check_mode(ctx, scan, c)
+            or _check_rollout(ctx, scan, c)
+            or ctx.claims.check(c, scan.method)
+        )
     }
     eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
     return scan.with_verdicts(excluded) if excluded else scan, eligible
+
+
+def _check_rollout(
+    ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
+) -> Verdict | None:
+    state = ctx.rollouts.get(candidate.provisioner.name) if candidate.pods else None
+    if state is None or (held := state.rejection) is None:
+        return None
+    return reject_candidate(candidate, scan.method, held.reason, held.message, **held.evidence)
 
 
 def _check_mode(

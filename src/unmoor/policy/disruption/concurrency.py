@@ -158,6 +158,8 @@ class CommandClaims:
 
 def _list_claims(view: View, command: Disruption, moment: Moment) -> Iterator[tuple[str, str]]:
     yield from (("Node", node.name) for node in command.nodes)
+    if any(health.is_failure for health in command.status.health.values()):
+        return  # Its workloads recover only if another command replaces its new nodes.
     yield from (("Target", name) for name in reservations.list_replacement_nodes(view, command))
     if stalled := command.stall:
         if stalled.reason is StallReason.FINALIZER:

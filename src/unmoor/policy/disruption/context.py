@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from unmoor.engine.cluster_state import Exclusions
 from unmoor.engine.kube_scheduler.cache import SchedulerPodCache
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption import concurrency
@@ -24,6 +24,7 @@ from unmoor.policy.disruption.simulation import (
     SimulationCache,
     compute_throttle,
 )
+from unmoor.policy.drift import rollout
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 
 if TYPE_CHECKING:
@@ -93,6 +94,13 @@ class DisruptionContext:
     @cached_property
     def claims(self) -> concurrency.CommandClaims:
         return concurrency.CommandClaims(self.view, self.other_commands, self.moment)
+
+    @cached_property
+    def rollouts(self) -> dict[str, rollout.Rollout]:
+        """The rollouts in progress, by pool."""
+        pools = self.view.sorted(NODE_POOLS)
+        found = {pool.name: rollout.get_rollout(self.view, pool, self.moment) for pool in pools}
+        return {name: state for name, state in found.items() if state}
 
     def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
         """Return why the outcome's pods are unschedulable.

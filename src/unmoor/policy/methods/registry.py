@@ -29,6 +29,7 @@ from unmoor.policy.disruption.types import (
     Proposal,
     reject_candidate,
 )
+from unmoor.policy.drift import rollout
 from unmoor.policy.methods import drift, emptiness, expiration
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -169,6 +170,10 @@ def revalidate_node(
     )
     if result.candidate is None or disruption.is_observed:
         return result
+    if result.candidate.pods and (halt := rollout.find_halt(view, result.candidate.provisioner)):
+        return CandidateResult(
+            reject_candidate(result.candidate, spec.method, Reason.ROLLOUT_HALTED, halt.cause)
+        )
     if reason := observe_mode.get_observe_reason(view, spec.method, result.candidate.provisioner):
         message = f"it is now in observe mode: {reason}"
         return CandidateResult(

@@ -45,6 +45,7 @@ from unmoor.policy.disruption.types import (
     build_blocked_verdict,
     build_proposal,
 )
+from unmoor.policy.drift import rollout
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -157,7 +158,7 @@ def propose(
     reasons: Mapping[str, str],
 ) -> Proposal:
     """Return the next command. ``reasons`` holds the command reason by node UID."""
-    ordered = sorted(scan.candidates, key=lambda c: get_sort_key(c.node, c.machine, spec))
+    ordered = _sort_candidates(ctx, spec, scan.candidates)
     empties = [c for c in ordered if not (c.pods or c.provisioner.is_static)]
     scan, empty = budget_accounting.select_within_budgets(ctx, scan, empties, spec.budget_reason)
     if empty:
@@ -190,6 +191,21 @@ def propose(
         reason = format_reason(reasons[candidate.node.uid], work)
         return build_proposal(scan.with_verdicts(rejections), batch, reason, chosen.plan)
     return build_proposal(scan.with_verdicts(rejections), (), "")
+
+
+def _sort_candidates(
+    ctx: DisruptionContext, spec: RollingMethod, unsorted: Sequence[Candidate]
+) -> list[Candidate]:
+    """Put the nodes of a template that halted a rollout first, then those that waited longest."""
+    pools = {candidate.provisioner.name: candidate.provisioner for candidate in unsorted}
+    bad_since = {name: rollout.get_bad_template_time(ctx.view, p) for name, p in pools.items()}
+
+    def is_bad(candidate: Candidate) -> bool:
+        since = bad_since[candidate.provisioner.name]
+        created_at = candidate.machine.metadata.creation_timestamp
+        return bool(since and created_at and created_at >= since)
+
+    return sorted(unsorted, key=lambda c: (not is_bad(c), get_sort_key(c.node, c.machine, spec)))
 
 
 def _choose_outcome(
@@ -253,13 +269,15 @@ def _select_batch(
     """Return the first node, and the later ones of its pool that may be replaced with it.
 
     They must have the same cause, since a command records only one (R54). Without a budget nothing
-    says how many nodes may be down at once, so the first node stays alone.
+    says how many nodes may be down at once, so the first node stays alone. So does a canary.
     """
     first, simulation = ordered[0], ctx.simulation
     if simulation is None or not concurrency.allows_concurrency(ctx.view, first.provisioner):
         return [first]
     if first.provisioner.is_static:
         return [first]  # Each node needs a replacement of its own.
+    if (state := ctx.rollouts.get(first.provisioner.name)) and state.stage is rollout.Stage.CANARY:
+        return [first]
     allowed = budget_accounting.get_allowed_disruptions(ctx, [first], lambda _: spec.budget_reason)
 
     def get_cause(candidate: Candidate) -> tuple[str, str]:

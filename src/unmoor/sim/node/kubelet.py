@@ -7,7 +7,7 @@ simply stops being renewed. As with a real kubelet, a deleted Node is not regist
 
 Pod annotations under ``sim.unmoor.dev/``: ``stop-seconds`` (time to exit after SIGTERM),
 ``run-seconds`` (time until the containers exit), ``exit-code``, and ``ready`` ("false" means never
-ready). Graceful node shutdown is in ``host``.
+ready; as a node label, it applies to all pods there). Graceful node shutdown is in ``host``.
 """
 
 from __future__ import annotations
@@ -319,12 +319,17 @@ class HollowKubelets(SimController):
         due = bound_at + self.ctx.random_delay_s("start", pod.uid, self.delays.start_s)
         if moment.mono < due:
             return due
-        is_ready = pod.metadata.annotations.get(READY) != "false"
+        is_ready = self._can_be_ready(pod)
         body = kubelet_status.running_pod_status(
             pod, kubelet_status.fake_pod_ip(pod), moment.wall, is_ready=is_ready
         )
         await self.ctx.patch(pod, body, how="strategic", subresource="status")
         return None
+
+    def _can_be_ready(self, pod: Pod) -> bool:
+        node = self.store.node(pod.node_name)
+        on_node = node.metadata.labels.get(READY) if node else None
+        return "false" not in {pod.metadata.annotations.get(READY), on_node}
 
     async def _sync_running_pod(self, pod: Pod, moment: Moment) -> float | None:
         run_s = _numeric_annotation(pod, RUN_SECONDS)
@@ -336,7 +341,7 @@ class HollowKubelets(SimController):
                 pod, int(_numeric_annotation(pod, EXIT_CODE) or 0), moment.wall
             )
             await self.ctx.patch(pod, body, how="strategic", subresource="status")
-        elif not pod.is_ready and pod.metadata.annotations.get(READY) != "false":
+        elif not pod.is_ready and self._can_be_ready(pod):
             body = kubelet_status.pod_ready_patch(moment.wall)
             await self.ctx.patch(pod, body, how="strategic", subresource="status")
         return None

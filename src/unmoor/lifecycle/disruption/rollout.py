@@ -1,0 +1,64 @@
+"""Records the result of each command of a rollout, and reports halted rollouts.
+
+A result is recorded once. A halt therefore outlasts the pods that caused it, and a later outage of
+a workload does not count against a template that has passed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
+from unmoor.lifecycle.step import Step, join, report_step
+from unmoor.model.disruption import Health, HealthResult
+from unmoor.model.kinds import NODE_POOLS, object_ref
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.drift import rollout
+from unmoor.policy.verdict import Method, Reason, Verdict
+
+METRIC = "deprovisioning_rollout_halted"
+MAX_RESULTS_PER_STEP = 100
+UNREADY_RECORD_INTERVAL_S = 10.0
+
+
+def _record_results(view: View, moment: Moment) -> Iterator[Patch]:
+    for command, pool, result in rollout.judge_open_commands(view, moment):
+        if isinstance(result, Health):
+            status: dict[str, Any] = {"health": {pool: msgspec.to_builtins(result)}}
+        elif result.restarts_bake and not moment.is_recent(
+            command.status.last_unready_at, UNREADY_RECORD_INTERVAL_S
+        ):
+            status = {"lastUnreadyAt": rfc3339(moment.wall)}
+        else:
+            continue
+        body = {"status": status}
+        yield patch_if_unchanged(command, body, subresource="status", cause=result.message)
+
+
+def reconcile(view: View, moment: Moment) -> Step[Any]:
+    patches = [] if view.identity.is_observing else [*_record_results(view, moment)]
+    metrics, verdicts = [MetricSample(METRIC, value=None)], []  # Drops those of deleted pools.
+    for pool in view.sorted(NODE_POOLS):
+        halt = rollout.find_halt(view, pool)
+        for cause in (HealthResult.NODE_NOT_READY, HealthResult.POD_NOT_READY):
+            is_cause = halt is not None and halt.health.result is cause
+            labels = {"provisioner": pool.name, "reason": str(cause)}
+            metrics.append(MetricSample(METRIC, labels, float(is_cause)))
+        if halt is not None:
+            verdicts.append(
+                Verdict(
+                    subject=object_ref(pool),
+                    method=Method.DRIFT,
+                    reason=Reason.ROLLOUT_HALTED,
+                    message=halt.rejection.message,
+                    evidence={"disruption": halt.command},
+                    event="RolloutHalted",
+                    is_warning=True,
+                )
+            )
+    step = Step[Any](effects=tuple(patches[:MAX_RESULTS_PER_STEP]), metrics=tuple(metrics))
+    return join(step, report_step(*verdicts))

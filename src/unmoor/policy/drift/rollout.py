@@ -1,0 +1,208 @@
+"""Derives the stage of a pool's rollout from its Disruptions.
+
+A rollout replaces a pool's drifted nodes with nodes of its current template. While a pool has
+drifted nodes, every command that moves pods from it or launches into it records the template's
+revision, whatever its method. The latest commands with the current revision decide the stage, so
+any change of the template starts again with a canary.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from enum import StrEnum
+from itertools import takewhile
+from typing import NamedTuple
+
+from unmoor.model import names
+from unmoor.model.disruption import Disruption, Health, HealthResult
+from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.discovery import get_selectors
+from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
+from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
+from unmoor.model.karpenter.node_pool import NodePool
+from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
+from unmoor.model.moment import Moment, rfc3339
+from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.types import Command, RemovalRejection
+from unmoor.policy.drift.rollout_health import Undecided, judge
+from unmoor.policy.drift.static import get_node_template
+from unmoor.policy.verdict import Reason
+
+REVISION_CHARS = 16
+_KARPENTER_POOL_HASH = "karpenter.sh/nodepool-hash"
+_KARPENTER_CLASS_HASH = "karpenter.k8s.aws/ec2nodeclass-hash"
+
+
+class Stage(StrEnum):
+    """How many of a pool's nodes with pods may be replaced."""
+
+    CANARY = "canary"
+    """One, since no command has shown yet that the template works."""
+    WAITING = "waiting"
+    """None, until a command can be judged."""
+    WAVE = "wave"
+    """As many as the budget allows."""
+    HALTED = "halted"
+    """None, until the template changes or a user resumes the rollout."""
+
+
+class Halt(NamedTuple):
+    """The failed command that halts a rollout, and how to go on."""
+
+    command: str
+    health: Health
+    cause: str
+    remedy: str
+
+    @property
+    def rejection(self) -> RemovalRejection:
+        message = f"{self.cause}; {self.remedy}"
+        return RemovalRejection(Reason.ROLLOUT_HALTED, message, {"disruption": self.command})
+
+
+class Rollout(NamedTuple):
+    """A pool's stage. ``rejection`` is set in the stages in which no pod may be moved."""
+
+    stage: Stage
+    rejection: RemovalRejection | None = None
+
+
+def has_canary(view: View, pool: NodePool) -> bool:
+    is_enabled = view.settings.drift_canary
+    return pool.origin is Origin.NODE_POOL if is_enabled is None else is_enabled
+
+
+def _is_rolling_out(view: View, pool: NodePool) -> bool:
+    claims = view.machines_launched_by(pool.name)
+    return has_canary(view, pool) and any(c.has(CLAIM_DRIFTED) for c in claims)
+
+
+def get_revision(view: View, pool: NodePool) -> str:
+    """Return a digest of all that can drift the pool's nodes.
+
+    Karpenter's own hashes are included, since they cover fields that unmoor does not read.
+    """
+    requirements = pool.spec.template.spec.requirements
+    parts = [provisioner_hash(pool), pool.metadata.annotations.get(_KARPENTER_POOL_HASH, "")]
+    parts += sorted(f"{r.key} {r.operator} {sorted(r.values)}" for r in requirements)
+    if (node_class := get_node_template(view, pool)) is not None:
+        status = node_class.status
+        parts += (node_class_hash(node_class), get_selectors(node_class).subject)
+        parts.append(node_class.metadata.annotations.get(_KARPENTER_CLASS_HASH, ""))
+        parts += sorted(image.id for image in status.amis or ())
+        parts += sorted(subnet.id for subnet in status.subnets or ())
+        parts += sorted(group.id for group in status.security_groups or ())
+    return hashlib.sha256("\n".join(parts).encode()).hexdigest()[:REVISION_CHARS]
+
+
+def get_revisions(view: View, command: Command) -> dict[str, str]:
+    """Return the revisions that a new command records, by pool."""
+    nodes = (view.node(node.name) for node in command.nodes if command.plan.placements)
+    involved = {node.provisioner_name for node in nodes if node}
+    involved |= {machine.provisioner for machine in command.replacements}
+    pools = filter(None, map(view.provisioner, sorted(involved)))
+    return {pool.name: get_revision(view, pool) for pool in pools if _is_rolling_out(view, pool)}
+
+
+def list_history(view: View, pool: NodePool) -> list[Disruption]:
+    """Return the commands of all of the pool's rollouts, newest first."""
+    commands = view.sorted(DISRUPTIONS) if has_canary(view, pool) else ()
+    recorded = (c for c in commands if pool.name in c.spec.revisions and not c.is_observed)
+    return sorted(recorded, key=lambda command: command.sort_key, reverse=True)
+
+
+def _list_current(view: View, pool: NodePool) -> list[Disruption]:
+    """Return the commands since the template changed or a user resumed, newest first."""
+    if not (history := list_history(view, pool)):
+        return []
+    revision = get_revision(view, pool)
+    resumed = pool.metadata.annotations.get(names.RESUME_ROLLOUT)
+    return [
+        *takewhile(lambda c: c.spec.revisions[pool.name] == revision and c.name != resumed, history)
+    ]
+
+
+def _find_failure(commands: Iterable[Disruption], pool: NodePool) -> Disruption | None:
+    results = ((command, command.status.health.get(pool.name)) for command in commands)
+    return next((command for command, health in results if health and health.is_failure), None)
+
+
+def find_halt(view: View, pool: NodePool) -> Halt | None:
+    current = _list_current(view, pool)
+    if (failed := _find_failure(current, pool)) is None:
+        return None
+    health = failed.status.health[pool.name]
+    cause = f"the rollout of {pool.display_name} is halted after {failed.name}: {health.message}"
+    remedy = (
+        f"fix the template, or try again with kubectl annotate --overwrite {pool.display_ref} "
+        f"{names.RESUME_ROLLOUT}={current[0].name}"
+    )
+    return Halt(failed.name, health, cause, remedy)
+
+
+def get_rollout(view: View, pool: NodePool, moment: Moment) -> Rollout | None:
+    """Return the pool's rollout, or None if it has none or does not use canaries."""
+    if halt := find_halt(view, pool):
+        return Rollout(Stage.HALTED, halt.rejection)
+    if not _is_rolling_out(view, pool):
+        return None
+    results = {c.name: judge(view, c, pool.name, moment) for c in _list_current(view, pool)}
+    is_proven = any(map(_is_healthy, results.values()))
+    for name, result in results.items():
+        if isinstance(result, Undecided):
+            is_blocking, until = result.is_overdue or not is_proven, result.until
+        else:
+            is_blocking, until = result.is_failure, None  # The failure is about to be recorded.
+        if is_blocking:
+            subject = "its last wave" if is_proven else "its canary"
+            message = f"the rollout of {pool.display_name} waits for {subject}: {result.message}"
+            evidence = {"disruption": name} | ({"until": rfc3339(until)} if until else {})
+            rejection = RemovalRejection(Reason.ROLLOUT_WAITING, message, evidence)
+            return Rollout(Stage.WAITING, rejection)
+    return Rollout(Stage.WAVE if is_proven else Stage.CANARY)
+
+
+def _is_healthy(result: Health | Undecided | None) -> bool:
+    return isinstance(result, Health) and result.result is HealthResult.HEALTHY
+
+
+def judge_open_commands(
+    view: View, moment: Moment
+) -> Iterator[tuple[Disruption, str, Health | Undecided]]:
+    """Yield each command that has no recorded result for a pool, the pool and the result so far."""
+    for pool in view.sorted(NODE_POOLS):
+        for command in _list_current(view, pool):
+            if pool.name not in command.status.health:
+                yield command, pool.name, judge(view, command, pool.name, moment)
+
+
+def _find_bad_start(history: list[Disruption], pool: NodePool) -> Disruption | None:
+    """Return the first command of the latest revision that failed."""
+    if (failed := _find_failure(history, pool)) is None:
+        return None
+    revision, older = failed.spec.revisions[pool.name], history[history.index(failed) :]
+    return [*takewhile(lambda c: c.spec.revisions[pool.name] == revision, older)][-1]
+
+
+def get_bad_template_time(view: View, pool: NodePool) -> datetime | None:
+    """Return when the latest failed rollout began. Newer drifted nodes have its template."""
+    first = _find_bad_start(list_history(view, pool), pool)
+    return first.metadata.creation_timestamp if first else None
+
+
+def find_needed_history(view: View) -> Iterator[str]:
+    """Name the few commands that the stages depend on, so that they are not pruned."""
+    for pool in view.sorted(NODE_POOLS):
+        history, current = list_history(view, pool), _list_current(view, pool)
+        healthy = (c for c in current if _is_healthy(c.status.health.get(pool.name)))
+        needed = (
+            *(command for command in current if pool.name not in command.status.health),
+            *history[:1],
+            *history[len(current) :][:1],  # It separates the current commands from older ones.
+            next(healthy, None),
+            _find_failure(history, pool),
+            _find_bad_start(history, pool),
+        )
+        yield from (command.name for command in needed if command)

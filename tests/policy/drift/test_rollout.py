@@ -1,0 +1,159 @@
+"""The stage of a rollout, as derived from Disruptions, nodes and pods."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.builders import at, condition, disruption, replace_fields
+from tests.support.policy.priced_cluster import consolidating_pool, make_context, node, pod
+from tests.support.policy.rolling_replacement import due_node
+from unmoor.lifecycle.disruption import cleanup
+from unmoor.lifecycle.disruption import rollout as rollout_controller
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.core.meta import with_meta
+from unmoor.model.disruption import (
+    DisruptionPhase,
+    Health,
+    HealthResult,
+    MovedOwner,
+    ReplacementSpec,
+    Stall,
+    StallReason,
+)
+from unmoor.policy.drift import rollout
+from unmoor.policy.drift.rollout import Stage
+from unmoor.policy.methods import registry
+from unmoor.policy.verdict import Method, Reason
+
+ON = Settings(drift_canary=True, disruption_history_limit=0, workload_move_cooldown_s=0)
+POOL = consolidating_pool()
+REVISION = rollout.get_revision(make_context(POOL).view, POOL)
+OLD = (*due_node("old", Method.DRIFT), pod("api-1", "old"))
+PASSED, FAILED = HealthResult.HEALTHY, HealthResult.POD_NOT_READY
+
+
+def web(*, is_ready=True, age_s=30):
+    ready = condition("Ready", str(is_ready))
+    moved = replace_fields(pod("web-1", "new"), status__conditions=(ready,))
+    return with_meta(moved, creation_timestamp=at(-age_s))
+
+
+def command(name="c", ended_s=10, result=None, revision=REVISION, ready=1, **fields):
+    """A command that moved ``web`` to node ``new``, and ended ``ended_s`` ago."""
+    owner = MovedOwner("Custom", "shop", "web", web().metadata.controller.uid, ready)
+    defaults = {
+        "metadata__creation_timestamp": at(-ended_s - 1000),
+        "spec__revisions": {"default": revision},
+        "spec__replacements": (ReplacementSpec("m-new", "default"),),
+        "spec__moved": (owner,),
+        "status__finished_at": at(-ended_s),
+        "status__health": {"default": Health(result, "why")} if result else {},
+    }
+    base = disruption(name, method="drift", phase=DisruptionPhase.SUCCEEDED)
+    return replace_fields(base, **defaults | fields)
+
+
+def context(*objects, pool=POOL, settings=ON):
+    return make_context(pool, OLD, node("new"), *objects, settings=settings)
+
+
+RUNNING = {"status__phase": DisruptionPhase.DELETING, "status__finished_at": None}
+STALLED = RUNNING | {"status__stalled": Stall(StallReason.PDB, since=at(-200))}
+STAGES = {
+    "no history": ([], Stage.CANARY),
+    "running": ([command(**RUNNING), web()], Stage.WAITING),
+    "baking": ([command(), web()], Stage.WAITING),
+    "baked": ([command(ended_s=180), web()], Stage.WAVE),
+    "baked while stalled": ([command(**STALLED), web()], Stage.WAVE),
+    "recently unready": (
+        [command(ended_s=180, status__last_unready_at=at(-20)), web()],
+        Stage.WAITING,
+    ),
+    "launched nothing": ([command(ended_s=180, spec__replacements=()), web()], Stage.CANARY),
+    "no pod landed": ([command(ended_s=180)], Stage.CANARY),
+    "passed on another template": ([command(result=PASSED, revision="x")], Stage.CANARY),
+    "passed before a rollback": (
+        [command("a", 99, PASSED), command("b", result=FAILED, revision="x")],
+        Stage.CANARY,
+    ),
+    "an outage after it passed": ([command(result=PASSED), web(is_ready=False)], Stage.WAVE),
+    "a wave's pod is starting": (
+        [command("a", 99, PASSED), command(**RUNNING), web(is_ready=False)],
+        Stage.WAVE,
+    ),
+    "a wave's pod is overdue": (
+        [command("a", 99, PASSED), command(**RUNNING), web(is_ready=False, age_s=180)],
+        Stage.WAITING,
+    ),
+    "a wave failed": ([command("a", 99, PASSED), command(result=FAILED)], Stage.HALTED),
+}
+
+
+@pytest.mark.parametrize(("objects", "stage"), STAGES.values(), ids=STAGES)
+def test_stage(objects, stage):
+    assert context(*objects).rollouts["default"].stage is stage
+
+
+@pytest.mark.parametrize(
+    ("running", "age_s", "recorded"),
+    [
+        (command(**RUNNING), 599, []),
+        (command(**RUNNING), 600, ["PodNotReady"]),
+        (command(ready=0, **RUNNING), 600, []),
+        (command(ended_s=700), 800, ["lastUnreadyAt"]),
+        (command(ended_s=780), 800, ["PodNotReady"]),
+    ],
+)
+def test_an_unready_pod_fails_the_command_in_time_if_it_was_ready_before(running, age_s, recorded):
+    ctx = context(running, web(is_ready=False, age_s=age_s))
+    patches = [e.body["status"] for e in rollout_controller.reconcile(ctx.view, ctx.moment).effects]
+    found = [p["health"]["default"]["result"] if "health" in p else next(iter(p)) for p in patches]
+    assert found == recorded
+
+
+def test_provisioners_have_no_rollout_by_default():
+    assert context(command(result=FAILED), settings=Settings()).rollouts == {}
+
+
+@pytest.mark.parametrize(
+    ("annotations", "stage"),
+    [
+        ({names.RESUME_ROLLOUT: "c"}, Stage.CANARY),
+        ({names.RESUME_ROLLOUT: "true"}, Stage.HALTED),
+        ({"karpenter.sh/nodepool-hash": "2"}, Stage.CANARY),
+    ],
+)
+def test_what_ends_a_halt(annotations, stage):
+    pool = with_meta(POOL, annotations=annotations)
+    assert context(command(result=FAILED), pool=pool).rollouts["default"].stage is stage
+
+
+@pytest.mark.parametrize("method", ["drift", "consolidation"])
+def test_a_halt_stops_each_method(method):
+    assert registry.propose(context(web()), [method]).command is not None
+    proposal = registry.propose(context(web(), command(result=FAILED)), [method])
+    assert proposal.command is None
+    assert Reason.ROLLOUT_HALTED in {verdict.reason for verdict in proposal.verdicts}
+
+
+def test_pods_of_another_pool_do_not_move_to_a_halted_template():
+    other = (consolidating_pool("other"), node("b", provisioner="other"), pod("db-1", "b"))
+    objects = (POOL, node("new"), web(), *other, command(result=FAILED))
+    proposal = registry.propose(make_context(*objects, settings=ON))
+    reasons = {v.reason for v in proposal.verdicts if v.subject.name == "b"}
+    assert proposal.command is None
+    assert Reason.ROLLOUT_HALTED in reasons
+
+
+def test_a_halt_excludes_the_nodes_of_a_command_that_has_not_drained_yet():
+    ctx = context(command(result=FAILED))
+    pending = disruption("next", nodes=("old",), method="drift")
+    result = registry.revalidate_node(ctx.view, pending, ctx.view.node("old"), ctx.moment)
+    assert result.verdict.reason is Reason.ROLLOUT_HALTED
+
+
+def test_pruning_keeps_only_what_the_stage_depends_on():
+    history = [command(name, 9000 - age, PASSED) for age, name in enumerate("abc")]
+    ctx = context(*history)
+    assert [c.name for c in cleanup.find_prunable(ctx.view, ctx.moment)] == ["a", "b"]

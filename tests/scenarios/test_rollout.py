@@ -1,0 +1,245 @@
+"""Rollouts of a NodePool in virtual time: the canary, halts, and how they end."""
+
+from contextlib import asynccontextmanager
+
+import msgspec
+import pytest
+
+from tests.support.model import v1_manifests
+from tests.support.scenarios import objects
+from tests.support.scenarios.cluster import ScenarioCluster
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
+from unmoor.analysis.check.runner import run_checks
+from unmoor.analysis.explain.provisioner import explain_provisioner
+from unmoor.cloud.catalog.instance_types import ec2_types
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.lifecycle.disruption import rollout as rollout_controller
+from unmoor.model import kinds, names
+from unmoor.model.disruption import Disruption
+from unmoor.policy.drift import rollout
+from unmoor.policy.drift.rollout import Stage
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.sim.apiserver import ServerFeatures
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.node.kubelet import READY
+from unmoor.sim.virtual_time import run
+
+pytestmark = pytest.mark.slow
+
+POOL, REPLICAS, BAKE_S, TIMEOUT_S = "shop", 5, 60, 120
+SETTINGS = {
+    "unmoor__driftBakeTime": f"{BAKE_S}s",
+    "unmoor__disruptionHistoryLimit": "0",
+    "unmoor__workloadMoveCooldown": "0s",
+    "timing__workloadRecoveryTimeout": f"{TIMEOUT_S}s",
+    "timing__replacementTimeout": f"{TIMEOUT_S}s",
+}
+CRASHING = {"labels": {READY: "false"}}
+NEVER_READY = {"taints": [{"key": "example.com/booting", "effect": "NoSchedule"}]}
+
+
+class Fleet:
+    """A NodePool with one pod on each node, and a budget of two nodes."""
+
+    def __init__(self, env, cluster):
+        self.env, self.cluster = env, cluster
+        self.commands = {}
+        env.server.observers.append(self._record)
+
+    def _record(self, resource, write):
+        if resource.kind == "Disruption":
+            command = msgspec.convert(write.obj, Disruption)
+            self.commands[command.uid] = command
+
+    @property
+    def store(self):
+        return self.cluster.unmoor.controller.store
+
+    @property
+    def sizes(self):
+        return [len(command.spec.nodes) for command in self.commands.values()]
+
+    @property
+    def nodes(self):
+        return {node.name for node in self.store.sorted(kinds.NODES)}
+
+    @property
+    def stage(self):
+        pool = self.store.provisioner(POOL)
+        state = rollout.get_rollout(self.store, pool, self.env.clock.now())
+        return state and state.stage
+
+    async def patch(self, body):
+        await self.env.api.patch(kinds.NODE_POOLS.ref(POOL), body)
+
+    async def edit(self, edition, labels=(), taints=()):
+        metadata = {"labels": {"edition": edition, READY: None} | dict(labels)}
+        template = {"metadata": metadata, "spec": {"startupTaints": list(taints)}}
+        await self.patch({"spec": {"template": template}})
+
+    async def wait(self, is_done, within_s=1200):
+        for _ in range(within_s):
+            if is_done():
+                return
+            await self.env.clock.sleep(1)
+            self.cluster.unmoor.raise_if_crashed()
+        raise AssertionError((self.stage, [c.status for c in self.commands.values()]))
+
+    async def wait_until_rolled(self, edition):
+        def get_editions():
+            return [n.metadata.labels.get("edition") for n in self.store.sorted(kinds.NODES)]
+
+        await self.wait(lambda: get_editions() == [edition] * REPLICAS)
+        await self.cluster.wait_for_pods(POOL, "web", REPLICAS)
+
+    async def restart(self):
+        await self.cluster.unmoor.kill()
+        await self.cluster.unmoor.start()
+        await self.env.clock.sleep(1)
+
+    async def halt(self, **template):
+        await self.edit("bad", **template)
+        await self.wait(lambda: self.stage is Stage.HALTED)
+        return await self.cluster.eventually(
+            "the event", lambda: self.cluster.events("RolloutHalted", POOL)
+        )
+
+
+@asynccontextmanager
+async def running_fleet():
+    types = {t.name: t for t in ec2_types() if t.name == "m5.large"}
+    async with Environment(
+        0,
+        cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
+        types=types,
+        delays=FAST_DELAYS,
+        manners=ServerFeatures(karpenter_api="v1"),
+    ) as env:
+        unmoor = ControllerProcess(env, OperatorOptions(namespace=NAMESPACE, lease=None))
+        cluster = ScenarioCluster(env.api, env.clock, env.cloud, unmoor, None)
+        pool = v1_manifests.node_pool(POOL, disruption={"budgets": [{"nodes": "2"}]})
+        pool["spec"]["disruption"]["consolidateAfter"] = "0s"
+        ref, web = objects.deployment("web", namespace=POOL, replicas=REPLICAS)
+        container = {"name": "web", "image": "web", "resources": {"requests": {"cpu": "1500m"}}}
+        web["spec"]["template"]["spec"] = {"containers": [container]}
+        await cluster.apply(
+            objects.namespace(NAMESPACE),
+            objects.settings(NAMESPACE, **SETTINGS),
+            objects.namespace(POOL),
+            (kinds.NODE_CLASSES.ref("default"), v1_manifests.ec2_node_class()),
+            (kinds.NODE_POOLS.ref(POOL), pool),
+            (ref, web),
+        )
+        await unmoor.start()
+        await cluster.wait_for_pods(POOL, "web", REPLICAS)
+        await env.clock.sleep(30)
+        try:
+            yield Fleet(env, cluster)
+        finally:
+            await unmoor.stop()
+
+
+def scenario(test):
+    async def with_fleet():
+        async with running_fleet() as fleet:
+            await test(fleet)
+
+    return lambda: run(with_fleet())
+
+
+@scenario
+async def test_a_canary_bakes_before_the_waves_despite_restarts(fleet):
+    await fleet.edit("2")
+    for is_reached in (
+        lambda: fleet.sizes,
+        lambda: not any(c.is_running for c in fleet.commands.values()),
+        lambda: fleet.stage is Stage.WAVE,
+    ):
+        await fleet.wait(is_reached)
+        await fleet.restart()
+    await fleet.wait_until_rolled("2")
+
+    canary, wave, _ = fleet.commands.values()
+    assert fleet.sizes == [1, 2, 2]
+    assert (wave.metadata.creation_timestamp - canary.status.finished_at).seconds >= BAKE_S
+
+
+@scenario
+async def test_nodes_that_never_become_ready_halt_until_the_template_is_fixed(fleet):
+    old = fleet.nodes
+    [event] = await fleet.halt(**NEVER_READY)
+    await fleet.restart()
+    await fleet.env.clock.sleep(600)
+
+    assert "not ready after 120s" in event
+    assert (fleet.stage, fleet.sizes, fleet.nodes) == (Stage.HALTED, [1], old)
+    await fleet.edit("3")
+    await fleet.wait_until_rolled("3")
+    assert fleet.sizes == [1, 1, 2, 2]
+
+
+@scenario
+async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(fleet):
+    old = fleet.nodes
+    [event] = await fleet.halt(**CRASHING)
+    [bad] = fleet.nodes - old
+    await fleet.patch({"spec": {"template": {"spec": {"expireAfter": "1s"}}}})
+    await fleet.env.clock.sleep(120)
+
+    assert f"is not ready on the new node {bad}; fix the template" in event
+    view, now = fleet.store.freeze(), fleet.env.clock.now()
+    assert "rollout-halted" in {finding.rule for finding in run_checks(view, now)}
+    explanation = explain_provisioner(view, now, view.provisioner(POOL))
+    assert event in [gate.message for gate in explanation.because]
+    samples = rollout_controller.reconcile(view, now).metrics
+    assert [s.labels["reason"] for s in samples if s.value] == ["PodNotReady"]
+    assert fleet.sizes == [1]
+
+    await fleet.edit("3")
+    await fleet.patch({"spec": {"template": {"spec": {"expireAfter": "Never"}}}})
+    await fleet.wait_until_rolled("3")
+    assert [node.name for node in [*fleet.commands.values()][1].nodes] == [bad]
+
+
+@scenario
+async def test_a_fix_that_is_broken_too_halts_again(fleet):
+    await fleet.halt(**CRASHING)
+    await fleet.edit("3", **CRASHING)
+    await fleet.wait(lambda: len(fleet.sizes) == 2 and fleet.stage is Stage.HALTED)
+
+    assert fleet.sizes == [1, 1]
+
+
+@scenario
+async def test_a_fix_repairs_a_workload_whose_pdb_is_used_up(fleet):
+    await fleet.cluster.apply(objects.pdb("web", namespace=POOL, app="web", maxUnavailable=1))
+    await fleet.cluster.wait_for_pdb(POOL, "web")
+    await fleet.halt(**CRASHING)
+    await fleet.edit("3")
+    await fleet.wait_until_rolled("3")
+
+
+@scenario
+async def test_the_annotation_in_the_event_resumes_with_a_new_canary(fleet):
+    old = fleet.nodes
+    [event] = await fleet.halt(**NEVER_READY)
+    key, _, value = event.split()[-1].partition("=")
+    await fleet.patch({"metadata": {"annotations": {key: value}}})
+    await fleet.wait(lambda: len(fleet.sizes) == 2 and fleet.stage is Stage.HALTED)
+
+    assert (key, fleet.sizes) == (names.RESUME_ROLLOUT, [1, 1])
+    assert old <= fleet.nodes
+
+
+@scenario
+async def test_a_passed_canary_counts_when_a_budget_window_opens_again(fleet):
+    await fleet.edit("2")
+    await fleet.wait(lambda: any(c.phase.is_final for c in fleet.commands.values()))
+    await fleet.patch({"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
+    await fleet.env.clock.sleep(600)
+
+    assert (fleet.stage, fleet.sizes) == (Stage.WAVE, [1])
+    assert not any(node.is_cordoned for node in fleet.store.sorted(kinds.NODES))
+    await fleet.patch({"spec": {"disruption": {"budgets": [{"nodes": "2"}]}}})
+    await fleet.wait_until_rolled("2")
+    assert fleet.sizes == [1, 2, 2]
