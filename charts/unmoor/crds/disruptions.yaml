@@ -176,6 +176,12 @@ spec:
                   - name
                   type: object
                 type: array
+              revisions:
+                additionalProperties:
+                  type: string
+                description: Template revision of each pool in whose rollout it takes
+                  part.
+                type: object
               savingPerHour:
                 description: Expected savings in USD per hour; empty if unknown.
                 type: string
@@ -256,11 +262,35 @@ spec:
                 description: When it finished.
                 format: date-time
                 type: string
+              health:
+                additionalProperties:
+                  properties:
+                    message:
+                      description: Human-readable explanation.
+                      type: string
+                    result:
+                      description: Whether the new nodes and the moved pods stayed
+                        ready.
+                      enum:
+                      - Healthy
+                      - Inconclusive
+                      - NodeNotReady
+                      - PodNotReady
+                      type: string
+                  required:
+                  - result
+                  type: object
+                description: Results for the rollouts, by pool.
+                type: object
               homeless:
                 additionalProperties:
                   type: string
                 description: Unschedulable replacement pods, by owner UID.
                 type: object
+              lastUnreadyAt:
+                description: When the bake time last began again.
+                format: date-time
+                type: string
               launched:
                 additionalProperties:
                   type: string

@@ -72,6 +72,7 @@ def test_eligible_metric_is_emitted_only_between_commands() -> None:
         "deprovisioning_paused",
         "deprovisioning_running_commands",
         "deprovisioning_stalled_commands",
+        "deprovisioning_rollout_halted",
     }
 
 
