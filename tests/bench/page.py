@@ -93,6 +93,10 @@ MISS_REASONS = {
         "end-to-end",
         "recorded cluster, unmoor: unplanned machines",
     ): "not traced; the plan fills 99 % of the remaining CPU",
+    (
+        "rollout",
+        "moves per moved pod",
+    ): "the scheduler spreads pods over the new nodes, so a few large ones fit only on old nodes",
     ("planning", "explain a node that needs a simulation"): "the engine first indexes every pod",
     (
         "planning",

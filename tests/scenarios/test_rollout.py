@@ -16,8 +16,8 @@ from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.disruption import rollout as rollout_controller
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
-from unmoor.policy.drift import rollout
-from unmoor.policy.drift.rollout import Stage
+from unmoor.policy.disruption import rollout
+from unmoor.policy.disruption.rollout import Stage
 from unmoor.runtime.operator import OperatorOptions
 from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.environment import ControllerProcess, Environment
@@ -69,6 +69,9 @@ class Fleet:
         state = rollout.get_rollout(self.store, pool, self.env.clock.now())
         return state and state.stage
 
+    async def idle(self, delay_s):
+        await self.env.clock.sleep(delay_s)
+
     async def patch(self, body):
         await self.env.api.patch(kinds.NODE_POOLS.ref(POOL), body)
 
@@ -81,7 +84,7 @@ class Fleet:
         for _ in range(within_s):
             if is_done():
                 return
-            await self.env.clock.sleep(1)
+            await self.idle(1)
             self.cluster.unmoor.raise_if_crashed()
         raise AssertionError((self.stage, [c.status for c in self.commands.values()]))
 
@@ -95,7 +98,7 @@ class Fleet:
     async def restart(self):
         await self.cluster.unmoor.kill()
         await self.cluster.unmoor.start()
-        await self.env.clock.sleep(1)
+        await self.idle(1)
 
     async def halt(self, **template):
         await self.edit("bad", **template)
@@ -169,7 +172,7 @@ async def test_nodes_that_never_become_ready_halt_until_the_template_is_fixed(fl
     old = fleet.nodes
     [event] = await fleet.halt(**NEVER_READY)
     await fleet.restart()
-    await fleet.env.clock.sleep(600)
+    await fleet.idle(600)
 
     assert "not ready after 120s" in event
     assert (fleet.stage, fleet.sizes, fleet.nodes) == (Stage.HALTED, [1], old)
@@ -184,7 +187,7 @@ async def test_crashing_pods_halt_every_method_and_their_node_is_replaced_first(
     [event] = await fleet.halt(**CRASHING)
     [bad] = fleet.nodes - old
     await fleet.patch({"spec": {"template": {"spec": {"expireAfter": "1s"}}}})
-    await fleet.env.clock.sleep(120)
+    await fleet.idle(120)
 
     assert f"is not ready on the new node {bad}; fix the template" in event
     view, now = fleet.store.freeze(), fleet.env.clock.now()
@@ -236,7 +239,7 @@ async def test_a_passed_canary_counts_when_a_budget_window_opens_again(fleet):
     await fleet.edit("2")
     await fleet.wait(lambda: any(c.phase.is_final for c in fleet.commands.values()))
     await fleet.patch({"spec": {"disruption": {"budgets": [{"nodes": "0"}]}}})
-    await fleet.env.clock.sleep(600)
+    await fleet.idle(600)
 
     assert (fleet.stage, fleet.sizes) == (Stage.WAVE, [1])
     assert not any(node.is_cordoned for node in fleet.store.sorted(kinds.NODES))

@@ -213,7 +213,8 @@ def test_every_setting_has_a_unique_key_a_description_and_a_parsable_default() -
     for setting in settings.SETTINGS:
         assert setting.description
         text = setting.default_text()
-        if setting.key != "featureGates.driftEnabled":  # unset is a state of its own
+        # For these keys, unset is a state of its own.
+        if setting.key not in {"featureGates.driftEnabled", "unmoor.driftCanary"}:
             assert setting.value(read({setting.key: text})) == setting.value(DEFAULTS)
     fields = {*Settings.__struct_fields__, *AWSSettings.__struct_fields__}
     attributes = {setting.attribute for setting in settings.SETTINGS}

@@ -21,9 +21,8 @@ from unmoor.model.karpenter.node_pool import validate
 from unmoor.model.kinds import NODE_POOLS
 from unmoor.model.moment import rfc3339
 from unmoor.model.requirement import Requirements
-from unmoor.policy.disruption import annotation_errors, budgets, cost
+from unmoor.policy.disruption import annotation_errors, budgets, cost, rollout
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.drift import rollout
 
 ASSUMED_LAUNCH_S = 180.0
 """Time for a replacement and its pods to become ready, if the history has no measurement."""

@@ -22,12 +22,11 @@ from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.policy import pods
-from unmoor.policy.disruption import budget_accounting, job_failure, pdb_deadlock
+from unmoor.policy.disruption import budget_accounting, job_failure, pdb_deadlock, rollout
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
 from unmoor.policy.disruption.types import Candidate, Command
-from unmoor.policy.drift import rollout
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.termination import drain, last_replica
 from unmoor.policy.termination.eviction_waves import is_stateful

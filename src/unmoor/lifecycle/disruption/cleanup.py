@@ -21,9 +21,8 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import backoff
+from unmoor.policy.disruption import backoff, rollout
 from unmoor.policy.disruption.circuit_breakers import list_recent_failures
-from unmoor.policy.drift import rollout
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 100

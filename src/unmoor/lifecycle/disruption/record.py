@@ -27,9 +27,8 @@ from unmoor.model.moment import Moment
 from unmoor.model.requirement import Requirements
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode
-from unmoor.policy.disruption import concurrency, workload_recovery
+from unmoor.policy.disruption import concurrency, rollout, workload_recovery
 from unmoor.policy.disruption.types import Command
-from unmoor.policy.drift import rollout
 from unmoor.policy.orchestration.placement_accuracy import NODE_PREFIX
 from unmoor.policy.provisioning.reservations import MACHINE_PREFIX
 

@@ -17,7 +17,7 @@ from unmoor.model.disruption import Health, HealthResult
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
-from unmoor.policy.drift import rollout
+from unmoor.policy.disruption import rollout
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METRIC = "deprovisioning_rollout_halted"
@@ -52,7 +52,7 @@ def reconcile(view: View, moment: Moment) -> Step[Any]:
             verdicts.append(
                 Verdict(
                     subject=object_ref(pool),
-                    method=Method.DRIFT,
+                    method=Method.LIFECYCLE,
                     reason=Reason.ROLLOUT_HALTED,
                     message=halt.rejection.message,
                     evidence={"disruption": halt.command},

@@ -16,7 +16,7 @@ from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODE_POOLS, NODES
 from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import concurrency
+from unmoor.policy.disruption import concurrency, rollout
 from unmoor.policy.disruption.candidate_cache import CandidateCache
 from unmoor.policy.disruption.simulation import (
     SchedulingOutcome,
@@ -24,7 +24,6 @@ from unmoor.policy.disruption.simulation import (
     SimulationCache,
     compute_throttle,
 )
-from unmoor.policy.drift import rollout
 from unmoor.policy.provisioning import offerings, pending_pods, reservations
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from unmoor.model.moment import Moment
 from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, ownership
 from unmoor.policy.consolidation import method as consolidation_method
-from unmoor.policy.disruption import budget_accounting, budgets, candidates, savings
+from unmoor.policy.disruption import budget_accounting, budgets, candidates, rollout, savings
 from unmoor.policy.disruption.candidates import ShouldDisrupt
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.types import (
@@ -29,7 +29,6 @@ from unmoor.policy.disruption.types import (
     Proposal,
     reject_candidate,
 )
-from unmoor.policy.drift import rollout
 from unmoor.policy.methods import drift, emptiness, expiration
 from unmoor.policy.methods.rolling_replacement import RollingMethod
 from unmoor.policy.verdict import Method, Reason, Verdict

@@ -32,6 +32,7 @@ from unmoor.policy.disruption import (
     concurrency,
     pdb_deadlock,
     pool_limits,
+    rollout,
 )
 from unmoor.policy.disruption.backoff import check_backoff
 from unmoor.policy.disruption.context import DisruptionContext
@@ -45,7 +46,6 @@ from unmoor.policy.disruption.types import (
     build_blocked_verdict,
     build_proposal,
 )
-from unmoor.policy.drift import rollout
 from unmoor.policy.methods import static_replacement
 from unmoor.policy.rescheduling.prediction import HELD_NODE, Drain, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict

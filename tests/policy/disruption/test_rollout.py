@@ -21,8 +21,8 @@ from unmoor.model.disruption import (
     Stall,
     StallReason,
 )
-from unmoor.policy.drift import rollout
-from unmoor.policy.drift.rollout import Stage
+from unmoor.policy.disruption import rollout
+from unmoor.policy.disruption.rollout import Stage
 from unmoor.policy.methods import registry
 from unmoor.policy.verdict import Method, Reason
 

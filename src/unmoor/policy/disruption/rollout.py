@@ -25,8 +25,8 @@ from unmoor.model.karpenter.node_pool import NodePool
 from unmoor.model.kinds import DISRUPTIONS, NODE_POOLS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.rollout_health import Undecided, judge
 from unmoor.policy.disruption.types import Command, RemovalRejection
-from unmoor.policy.drift.rollout_health import Undecided, judge
 from unmoor.policy.drift.static import get_node_template
 from unmoor.policy.verdict import Reason
 
