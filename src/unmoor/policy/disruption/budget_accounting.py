@@ -210,7 +210,8 @@ def _filter_available(
 def _check_rollout(
     ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
 ) -> Verdict | None:
-    state = ctx.rollouts.get(candidate.provisioner.name) if candidate.pods else None
+    needs_capacity = candidate.pods or candidate.provisioner.is_static
+    state = ctx.rollouts.get(candidate.provisioner.name) if needs_capacity else None
     if state is None or (held := state.rejection) is None:
         return None
     return reject_candidate(candidate, scan.method, held.reason, held.message, **held.evidence)
