@@ -294,7 +294,33 @@ def with_digest(plan: PlanDocument) -> PlanDocument:
 
     The digest detects edits and corruption. It is not a signature.
     """
+    return replace(plan, digest=_compute_digest(_normalize(plan)))
+
+
+def matches_digest(plan: PlanDocument, document: object) -> bool:
+    """Check the digest of a plan that was decoded from ``document``.
+
+    An older release wrote no fields that were added later, so its digest does not cover their
+    defaults.
+    """
+    fields = _normalize(plan)
+    return plan.digest in map(_compute_digest, (fields, _select_present(fields, document)))
+
+
+def _normalize(plan: PlanDocument) -> object:
     # Decoding turns 0 into 0.0 in float fields, as it will for the reader.
     copy = msgspec.json.decode(msgspec.json.encode(replace(plan, digest="")), type=PlanDocument)
-    text = msgspec.json.encode(copy, order="sorted")
-    return replace(plan, digest=f"sha256:{hashlib.sha256(text).hexdigest()}")
+    return msgspec.to_builtins(copy)
+
+
+def _compute_digest(fields: object) -> str:
+    return f"sha256:{hashlib.sha256(msgspec.json.encode(fields, order='sorted')).hexdigest()}"
+
+
+def _select_present(value: object, document: object) -> object:
+    """Return ``value`` without the keys that ``document`` lacks, at any depth."""
+    if isinstance(value, dict) and isinstance(document, dict):
+        return {k: _select_present(v, document[k]) for k, v in value.items() if k in document}
+    if isinstance(value, list | tuple) and isinstance(document, list):
+        return list(map(_select_present, value, document))
+    return value

@@ -6,7 +6,7 @@ from typing import IO
 
 import msgspec
 
-from unmoor.analysis.plan.schema import API_VERSION, PlanDocument, with_digest
+from unmoor.analysis.plan.schema import API_VERSION, PlanDocument, matches_digest
 from unmoor.app.errors import Failure
 from unmoor.inputs.documents import load_document
 from unmoor.inputs.files import MAX_DOCUMENT_BYTES, LimitError, read_bytes, to_text
@@ -28,8 +28,9 @@ def read_plan_file(stream: IO[bytes]) -> PlanDocument:
 def read_plan(text: bytes, name: str) -> PlanDocument:
     """Decode the content of the file ``name``. Raises Failure."""
     try:
-        plan = msgspec.convert(load_document(to_text(text)), PlanDocument)
-        problem = _validate(plan)
+        document = load_document(to_text(text))
+        plan = msgspec.convert(document, PlanDocument)
+        problem = _validate(plan, document)
     except (msgspec.MsgspecError, ValueError) as error:
         raise Failure(f"{name} is not a plan: {error}; {REMEDY}") from None
     if problem:
@@ -37,10 +38,10 @@ def read_plan(text: bytes, name: str) -> PlanDocument:
     return plan
 
 
-def _validate(plan: PlanDocument) -> str:
+def _validate(plan: PlanDocument, document: object) -> str:
     if (plan.api_version, plan.kind) != (API_VERSION, "Plan"):
         return f"is a {plan.kind!r} of {plan.api_version!r}, not a Plan of {API_VERSION}"
-    if plan.digest != with_digest(plan).digest:
+    if not matches_digest(plan, document):
         return "does not match its digest: it was edited, or created by another version of unmoor"
     if plan.what_if:
         return (
