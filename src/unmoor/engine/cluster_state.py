@@ -15,7 +15,7 @@ import msgspec
 
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.engine.pods.exclusive_resources import ExclusiveResource
-from unmoor.engine.pods.replacement import are_templates_unchanged
+from unmoor.engine.pods.replacement import OWNER_KINDS, are_templates_unchanged
 from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core import taint
@@ -29,7 +29,9 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.model.state.versioned_table import TableSnapshot
 
-VIEW_KINDS = (NAMESPACES.kind, PVCS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
+_WHOLE_KINDS = (NAMESPACES.kind, PVCS.kind, VOLUMES.kind, ATTACHMENTS.kind, STORAGE_CLASSES.kind)
+"""The kinds of which any change can affect a simulation. Of an owner, only the template can."""
+VIEW_KINDS = (*_WHOLE_KINDS, *OWNER_KINDS)
 """The kinds that a simulation reads from the view; all other input is in ``ClusterState``."""
 
 
@@ -272,7 +274,7 @@ def is_same_state(current: ClusterState, previous: ClusterState) -> bool:
 
 def is_view_unchanged(current: View, previous: View) -> bool:
     return current is previous or (
-        all(_is_unchanged(current, previous, kind) for kind in VIEW_KINDS)
+        all(_is_unchanged(current, previous, kind) for kind in _WHOLE_KINDS)
         and are_templates_unchanged(current, previous)
     )
 

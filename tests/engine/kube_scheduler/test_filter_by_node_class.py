@@ -59,4 +59,8 @@ def test_filter_results_match_the_reference(profile: ClusterProfile) -> None:
                     failure.constraint for failure in expected[node]
                 ]
             assert feasible_nodes(pod_info, cache) == [node for node in nodes if not expected[node]]
-            assert filter_one_node(pod_info, cache, nodes[-1].name) == expected[nodes[-1]]
+            if not any(need.is_exclusive for need in pod_info.volumes):
+                for _, count in topology.pod_anti_affinity:
+                    count.examples.clear()  # The cached counts name no conflicting pod.
+            last = reference.filter_existing_node(pod_info, topology, nodes[-1])
+            assert filter_one_node(pod_info, cache, nodes[-1].name) == last

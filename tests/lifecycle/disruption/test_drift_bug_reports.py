@@ -42,7 +42,7 @@ from unmoor.model.karpenter.node_claim import CLAIM_DRIFTED
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import rfc3339
 from unmoor.policy.disruption.types import Proposal
-from unmoor.policy.methods import drift
+from unmoor.policy.methods.rolling_replacement import strip_names
 from unmoor.policy.verdict import Method, Reason
 
 
@@ -201,11 +201,11 @@ def test_d09_drift_comparison_ignores_node_names() -> None:
     labels = "RequirementsDrifted: kubernetes.io/arch In [amd64], and node {} has none"
 
     def anonymize(name: str) -> str:
-        return drift._strip_names(labels.format(name), (name, f"m-{name}"))
+        return strip_names(labels.format(name), (name, f"m-{name}"))
 
     assert anonymize("ip-10-0-0-1.ec2") == anonymize("ip-10-0-0-12.ec2")
     assert anonymize("has") != labels.format("has")
-    assert drift._strip_names("node ab-1", ("ab",)) == "node ab-1"
+    assert strip_names("node ab-1", ("ab",)) == "node ab-1"
 
 
 def test_d11_failing_replacement_does_not_starve_other_provisioners() -> None:

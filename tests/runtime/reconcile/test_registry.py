@@ -14,7 +14,7 @@ from unmoor.model.cluster import ConfigMap, Lease
 from unmoor.model.core.meta import Object, ObjectMeta
 from unmoor.model.core.storage import VolumeAttachment, VolumeAttachmentSpec
 from unmoor.model.core.taint import SOFT_TAINT
-from unmoor.model.kinds import KIND_BY_TYPE, KINDS
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, to_core
 from unmoor.model.state.snapshot import View
 from unmoor.runtime.reconcile.reconciler import SINGLETON_KEY
 from unmoor.runtime.reconcile.registry import RECONCILERS
@@ -98,10 +98,10 @@ def enqueued_keys(view: View, old: Object | None, new: Object | None) -> dict[st
         (
             [machine(), provisioner()],
             None,
-            template(),
+            to_core(template()),
             {"disruption-conditions": ["m-a"], **TEMPLATE},
         ),
-        ([machine()], template(), None, TEMPLATE),
+        ([machine()], to_core(template()), None, TEMPLATE),
         ([machine(), provisioner()], None, STATUS_CHANGED, {"machine": ["m-a"], **BY_PROVISIONER}),
         ([machine()], provisioner(), STATUS_CHANGED, {"provisioner": ["default"]}),
         ([], provisioner(), None, {"provisioner": ["default"]}),

@@ -104,7 +104,10 @@ def _topology_columns(topology: Topology, nodes: Sequence[NodeInfo]) -> Iterator
 
 
 def topology_from_cache(info: PodInfo, cache: Cache) -> Topology:
-    """Return the same as ``build_topology`` over all nodes, from the cached counts."""
+    """Return the same as ``build_topology`` over all nodes, from the cached counts.
+
+    The cache holds no example pods, so an anti-affinity failure names only the domain.
+    """
     if any(need.is_exclusive for need in info.volumes):
         return build_topology(info, cache.view, list(cache.nodes.values()), {})
 

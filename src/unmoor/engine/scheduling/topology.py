@@ -130,10 +130,13 @@ class Topology(msgspec.Struct, frozen=True):
                     for term, count in group
                     if term.key == key
                 ]
+        # Terms that exclude the same domains are one failure, whichever pods they name.
+        conflicts: dict[tuple[str, ...], DomainCounts] = {}
+        for other, count in self.pod_anti_affinity:
+            if other == key:
+                conflicts.setdefault(tuple(d for d in domains if count.max_count(d)), count)
         failures += [
-            _anti_affinity_failure(key, count, [d for d in domains if count.max_count(d)])
-            for other, count in self.pod_anti_affinity
-            if other == key
+            _anti_affinity_failure(key, count, found) for found, count in conflicts.items()
         ]
         return tuple(dict.fromkeys(failure for failure in failures if failure is not None))
 
