@@ -32,6 +32,7 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import Command, RemovalRejection
 from unmoor.policy.methods.registry import select_methods
 from unmoor.policy.orchestration import soft_taint
+from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import MAX_ORDER_SEARCH_NODES, Drain, predict_drain
 from unmoor.policy.verdict import Method
 
@@ -84,6 +85,7 @@ class PlacementPredictor:
             launched=projection.launched,
             variants=variants,
             usage=self._usage,
+            evict_first=order_evictions(ctx, command.method, len(launched), node_names),
         )
         prediction = predict_drain(ctx, request)
         self.unschedulable, self.evict_first = prediction.unschedulable, prediction.evict_first

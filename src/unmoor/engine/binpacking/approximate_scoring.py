@@ -8,6 +8,7 @@ are treated as requirements and dropped one by one if it does not fit.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from hashlib import sha256
 from math import inf, log
 from typing import TypeAlias
 
@@ -139,6 +140,20 @@ class ApproximateScorer:
         max_raw = raw.item(raw.argmax())
         scores: Scores = MAX_NODE_SCORE * (max_raw + raw.item(raw.argmin()) - raw) / max_raw
         return scores
+
+
+class BatchScorer(ApproximateScorer):
+    """Chooses nodes by score for pods whose owners are evicted in batches."""
+
+    def set_order(self, batches: Mapping[str, int], seed: int) -> None:
+        """``batches`` is keyed by owner UID. Each ``seed`` orders equal pods differently."""
+        self._batches, self._seed = batches, seed
+
+    def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
+        owner = pod.metadata.controller
+        batch = self._batches.get(owner.uid, inf) if owner is not None else inf
+        *size, key = super().queue_key(pod, pod_info)
+        return (batch, *size, sha256(f"{self._seed}/{key}".encode()).digest(), key)
 
 
 def _get_zone(node: StateNode) -> str:

@@ -18,6 +18,7 @@ import numpy as np
 
 from unmoor.engine.binpacking import cost_optimizer
 from unmoor.engine.binpacking.approximate_scoring import ApproximateScorer
+from unmoor.engine.binpacking.efficiency import MachineSizer
 from unmoor.engine.binpacking.equivalence_classes import (
     EquivalenceClass,
     EquivalenceClasses,
@@ -341,9 +342,13 @@ class BinPacker:
         pods: Iterable[Pod],
         removed: Collection[str] = (),
         scorer: ApproximateScorer | None = None,
+        sizer: MachineSizer | None = None,
     ) -> None:
-        """Start a simulation without the ``removed`` in-flight machines; ``scorer`` picks nodes."""
-        self.scorer = scorer
+        """Start a simulation without the ``removed`` in-flight machines.
+
+        ``scorer`` picks nodes, and ``sizer`` limits the types of new machines.
+        """
+        self.scorer, self._sizer = scorer, sizer
         self.machines.remove(removed)
         self.invalid: dict[Key, tuple[FilterFailure, ...]] = {}
         ordered = self._sort_valid(pods)
@@ -633,6 +638,8 @@ class BinPacker:
             machine = self._new_machine(template, placeholder_name(self.machines.new_count))
             fit = self.fitter.fit(pod_class, topology, machine)
             if fit is not None:
+                if self._sizer is not None:
+                    fit = fit[0], self._sizer.restrict(machine, fit)
                 index = self.machines.add(machine)
                 self._add_to_machine(index, machine, pod_class, pod, fit)
                 self._subtract_limits(template, machine.flags)

@@ -17,9 +17,11 @@ from msgspec.structs import replace
 from unmoor.engine.binpacking import scheduler
 from unmoor.engine.binpacking.approximate_scoring import (
     ApproximateScorer,
+    BatchScorer,
     OwnerPodCounts,
     count_pods_by_owner,
 )
+from unmoor.engine.binpacking.efficiency import MachineSizer, PodPricer
 from unmoor.engine.binpacking.instance_types import InstanceTypeCache, PriceIndex
 from unmoor.engine.binpacking.scheduler import (
     BinPacker,
@@ -61,6 +63,7 @@ class _Compiled(NamedTuple):
     prices: PriceIndex
     unremovable: UnremovableNodes
     results: ResultCache
+    pricer: PodPricer
     launch_failures: dict[int, FilterFailures]
 
 
@@ -202,10 +205,35 @@ class RemovalSimulator:
             existing, first_fit = packer.existing, packer.first_fit
             scorer = ApproximateScorer(existing, first_fit, packer.columns, self._owner_counts)
             self._scored_results[key] = self._run(
-                packer, prices, key, self.pods_to_reschedule(key), scorer
+                packer, prices, key, self.pods_to_reschedule(key), (scorer, None)
             )
             packer.undo()
         return self._scored_results[key]
+
+    def simulate_ordered_removal(
+        self, removed: Collection[str], batches: Mapping[str, int], seed: int
+    ) -> SchedulingResult:
+        """Like ``simulate_removal_with_scoring``, but place pods by the ``batches`` of their owners
+        and limit new machines to efficient types. ``seed`` orders equal pods. Not cached.
+        """
+        key = self._filter_known(removed)
+        pods = self.pods_to_reschedule(key)
+        if self._owner_counts is None:
+            self._owner_counts = count_pods_by_owner(self.state.nodes)
+        with self._checkout() as (packer, prices, *_):
+            existing, first_fit = packer.existing, packer.first_fit
+            scorer = BatchScorer(existing, first_fit, packer.columns, self._owner_counts)
+            scorer.set_order(batches, seed)
+            sizer = MachineSizer(packer, prices, pods)
+            result = self._run(packer, prices, key, pods, (scorer, sizer))
+            packer.undo()
+        return result
+
+    @property
+    def pricer(self) -> PodPricer:
+        """Prices the pods of the current state."""
+        with self._checkout() as compiled:
+            return compiled.pricer
 
     def _filter_known(self, names: Collection[str]) -> frozenset[str]:
         return frozenset(name for name in names if name in self._indices or name in self._in_flight)
@@ -281,7 +309,7 @@ class RemovalSimulator:
         pods = self.pods_to_reschedule(removed)
         if self._removes_all_soft_taints(removed):
             return scheduler.solve(self.state.without(removed), pods)
-        with self._checkout() as (packer, prices, _, results, _):
+        with self._checkout() as (packer, prices, _, results, *_):
             entry = None if self.state.nominations else results.lookup(removed)
             if entry is None:
                 self.simulation_count += 1
@@ -307,8 +335,9 @@ class RemovalSimulator:
         compiled, self._compiled = self._compiled, None
         if compiled is None or (pods and not result_cache.has_columns_for(compiled.packer, pods)):
             packer = BinPacker(self.state, list(pods), self._type_cache, self.usage_cache)
+            prices = PriceIndex(packer.types)
             compiled = _Compiled(
-                packer, PriceIndex(packer.types), UnremovableNodes(), ResultCache(), {}
+                packer, prices, UnremovableNodes(), ResultCache(), PodPricer(packer, prices), {}
             )
         yield compiled
         self._compiled = compiled
@@ -326,12 +355,12 @@ class RemovalSimulator:
         prices: PriceIndex,
         removed: frozenset[str],
         pods: list[Pod],
-        scorer: ApproximateScorer | None = None,
+        strategy: tuple[ApproximateScorer | None, MachineSizer | None] = (None, None),
     ) -> SchedulingResult:
         """Run one simulation, which the caller has to undo."""
         indices = self._get_indices(removed)
         packer.existing.remove(indices)
-        packer.begin(pods, removed, scorer)
+        packer.begin(pods, removed, *strategy)
         for node in (self.state.nodes[index] for index in indices):
             self._release_limits(packer, node.provisioner, node.capacity)
         for name in sorted(removed & self._in_flight.keys()):

@@ -51,6 +51,7 @@ from unmoor.policy.methods.registry import (
 )
 from unmoor.policy.orchestration import validation
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.verdict import Reason, Verdict
 
@@ -267,8 +268,10 @@ def _start_deleting(
 ) -> Transitioning:
     method_spec = get_method_spec(command)
     is_cost_driven = method_spec is not None and method_spec.is_cost_driven
-    request = Drain([node.name for node in nodes], is_cost_driven=is_cost_driven)
-    prediction = predict_drain(_build_context(view, command, memory, moment), request)
+    ctx, node_names = _build_context(view, command, memory, moment), [node.name for node in nodes]
+    first = order_evictions(ctx, command.spec.method, len(command.spec.replacements), node_names)
+    request = Drain(node_names, is_cost_driven=is_cost_driven, evict_first=first)
+    prediction = predict_drain(ctx, request)
     return Transitioning(DisruptionPhase.DELETING, prediction.evict_first)
 
 

@@ -14,6 +14,7 @@ from unmoor.model import duration, names
 
 ALL = "all"
 """Selects every choice of a list setting."""
+AUTO = "auto"
 OFF = "off"
 """Disables an optional limit."""
 
@@ -33,6 +34,13 @@ def parse_bool(raw: str) -> bool:
     if raw in _TRUE or raw in _FALSE:
         return raw in _TRUE
     raise ValueError("use true or false")
+
+
+def parse_bool_or_auto(raw: str) -> bool | None:
+    try:
+        return None if raw == AUTO else parse_bool(raw)
+    except ValueError as error:
+        raise ValueError(f"{error}, or {AUTO}") from None
 
 
 def duration_parser(min_s: float) -> Callable[[str], float]:

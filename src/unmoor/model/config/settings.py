@@ -15,7 +15,7 @@ import msgspec
 from unmoor.model import duration, names
 from unmoor.model.config import parsers
 from unmoor.model.config.aliases import ALIASES, IGNORED_KEYS, current_key
-from unmoor.model.config.parsers import OFF
+from unmoor.model.config.parsers import AUTO, OFF
 from unmoor.model.config.timing import Timing
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.validation import FieldError
@@ -236,6 +236,19 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         parsers.parse_ratio,
         "minimum fraction of the price that a replacement must save; 0: any",
     ] = 0.1
+    repack: Annotated[
+        bool | None,
+        "unmoor.repack",
+        parsers.parse_bool_or_auto,
+        "let consolidation replace nodes with several cheaper ones; auto: for NodePools, but not "
+        "for Provisioners",
+    ] = None
+    repack_min_saving_per_pod: Annotated[
+        float,
+        "unmoor.repackMinSavingPerPod",
+        parsers.parse_decimal,
+        "USD per hour that a repack must save for each pod that it moves",
+    ] = 0.005
     workload_move_cooldown_s: Annotated[
         float,
         "unmoor.workloadMoveCooldown",
@@ -355,7 +368,7 @@ class Setting(msgspec.Struct, frozen=True):
             return OFF if value is None else duration.format_duration(float(str(value)))
         match value:
             case None:
-                return OFF if self._accepts_off() else ""
+                return next((word for word in (OFF, AUTO) if self._means_none(word)), "")
             case bool():
                 return str(value).lower()
             case tuple():
@@ -372,9 +385,9 @@ class Setting(msgspec.Struct, frozen=True):
         except ValueError:
             return first == second
 
-    def _accepts_off(self) -> bool:
+    def _means_none(self, word: str) -> bool:
         try:
-            return self.parse(OFF) is None
+            return self.parse(word) is None
         except ValueError:
             return False
 

@@ -2,14 +2,15 @@
 
 Three searches run in order: all empty nodes, multi-node, and single-node. The single-node search
 visits every candidate in each pass, least disruptive first. A node is consolidated if its pods fit
-on the other nodes, or on those plus one cheaper replacement. Only provisioners with
+on the other nodes, or on those plus one cheaper replacement. A repack, which has several
+replacements, takes the place of the multi-node result if it is worth more. Only provisioners with
 ``consolidation.enabled: true`` take part. Each of their remaining nodes gets an
 ``Unconsolidatable`` event with the reason.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 
 import msgspec
@@ -52,6 +53,8 @@ from unmoor.policy.disruption.types import (
 )
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.provisioning import nomination
+from unmoor.policy.repack import search as repack_search
+from unmoor.policy.repack.eviction_batches import order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, DrainPrediction, predict_drain
 from unmoor.policy.verdict import Method, Reason, Verdict
 
@@ -133,9 +136,20 @@ def _propose_among(
         pdb_deadlock.filter_safe_from_returning_pods((*empty, *non_empty), get_pdbs), get_pdbs
     )
     removal = multi_node.find_best_removal(ctx, combinable, partial(_shrink_until_allowed, ctx))
+    if repack := repack_search.find_repack(ctx, full_scan, removal, partial(_restrict_repack, ctx)):
+        # Budgets went to the highest-ranked nodes, which the verdicts in ``scan`` do not reflect.
+        return _propose_removal(full_scan, repack)
     if removal is not None:
         return _propose_removal(scan, removal)
     return _propose_single_node(ctx, full_scan, (*empties, *others))
+
+
+def _restrict_repack(ctx: DisruptionContext, removal: Removal) -> Collection[str] | None:
+    """Return None if a repack may run, or else the nodes without which it might."""
+    prediction = _predict(ctx, removal)
+    if omitted := prediction.nodes_to_omit:
+        return omitted
+    return () if _check_blocked(ctx, removal, prediction) else None
 
 
 def _shrink_until_allowed(ctx: DisruptionContext, removal: Removal) -> Removal | None:
@@ -153,7 +167,10 @@ def _shrink_until_allowed(ctx: DisruptionContext, removal: Removal) -> Removal |
 
 def _predict(ctx: DisruptionContext, removal: Removal) -> DrainPrediction:
     node_names = [candidate.node.name for candidate in removal.nodes]
-    return predict_drain(ctx, Drain(node_names, removal.plan, is_cost_driven=True))
+    first = order_evictions(ctx, METHOD, len(removal.plan.machines), node_names)
+    return predict_drain(
+        ctx, Drain(node_names, removal.plan, is_cost_driven=True, evict_first=first)
+    )
 
 
 def _propose_single_node(
@@ -238,8 +255,9 @@ def validate_savings(
     costs = sum(amount or 0.0 for amount in prices)
     if price is not None and all(prices) and price > costs:
         return None
+    only = "only " if command.status.excluded else ""
     message = (
-        f"only {len(nodes)} of its {pluralize(len(command.spec.nodes), 'node')} would be removed, "
+        f"{only}{len(nodes)} of its {pluralize(len(command.spec.nodes), 'node')} would be removed, "
         f"saving {format_usd_per_h(price)}; the replacements cost "
         f"{format_usd_per_h(costs if all(prices) else None)}"
     )
@@ -249,7 +267,10 @@ def validate_savings(
 def _propose_removal(scan: CandidateScan, removal: Removal) -> Proposal:
     count, saving = len(removal.plan.placements), removal.saving_usd_per_h
     cause = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
-    cause += " with one cheaper machine" if removal.is_replacement else ""
+    if machines := len(removal.plan.machines):
+        cause += (
+            " with one cheaper machine" if machines == 1 else f" with {machines} cheaper machines"
+        )
     reason = f"{cause}, saves {format_usd_per_h(saving)}" if saving else cause
     return build_proposal(scan, removal.nodes, reason, removal.plan, saving, cause)
 

@@ -66,6 +66,7 @@ class DisruptionContext:
         self.is_simulated = False
         """Whether a method has used the simulation."""
         self._diagnosed_nodes = 0
+        self._fruitless_placements = 0
         self.refusals_left = MAX_REFUSALS_PER_PASS
         """For how many more nodes a verdict may say why the other nodes refuse their pods."""
         self.scores_left = MAX_SCORES_PER_PASS
@@ -123,10 +124,11 @@ class DisruptionContext:
         """Delay the next multi-node search according to the pod ``placements`` that a fruitless one
         simulated.
 
-        Pass 0 after a successful search.
+        The searches of one pass add up. Pass 0 after a successful search.
         """
+        self._fruitless_placements = placements and self._fruitless_placements + placements
         self._simulator.throttles[self.is_observing] = compute_throttle(
-            placements, self.view, self.moment
+            self._fruitless_placements, self.view, self.moment
         )
 
     @cached_property

@@ -89,7 +89,7 @@ def evaluate_outcome(
     if not outcome.machines:
         if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=True):
             return rejection
-        return _check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
+        return check_limits_and_balance(ctx, Removal(nodes, outcome.plan, price, price))
     if len(outcome.machines) > 1:
         message = f"can't remove without creating {len(outcome.machines)} nodes"
         return RemovalRejection(Reason.TOO_MANY_REPLACEMENTS, message)
@@ -114,10 +114,10 @@ def evaluate_outcome(
     # reported cooldown ends.
     if rejection := cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False):
         return rejection
-    return _check_limits_and_balance(ctx, Removal(nodes, plan, price, saving))
+    return check_limits_and_balance(ctx, Removal(nodes, plan, price, saving))
 
 
-def _check_limits_and_balance(
+def check_limits_and_balance(
     ctx: DisruptionContext, removal: Removal
 ) -> Removal | RemovalRejection:
     for check in (pool_limits.check_min_size, pool_limits.check_launch_limits):

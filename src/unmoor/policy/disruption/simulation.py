@@ -25,6 +25,7 @@ from unmoor.model import resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import EvictionPriority
 from unmoor.model.formatting import pluralize
 from unmoor.model.kinds import DISRUPTIONS, NODE_OVERLAYS, NODE_POOLS
 from unmoor.model.moment import Moment
@@ -227,6 +228,25 @@ class SchedulingSimulation:
         return SchedulingOutcome(
             self._what_if.simulate_removal_with_scoring([*nodes, *self._removed.difference(nodes)])
         )
+
+    def simulate_ordered_removal(
+        self, nodes: Collection[str], evict_first: Iterable[EvictionPriority], seed: int = 0
+    ) -> SchedulingOutcome:
+        """Like ``simulate_spread_removal``, with some owners evicted first, and new machines of the
+        most efficient types. ``seed`` orders equal pods.
+        """
+        batches = {owner.uid: owner.batch for owner in evict_first}
+        return SchedulingOutcome(
+            self._what_if.simulate_ordered_removal([*nodes, *self._removed], batches, seed)
+        )
+
+    def estimate_pod_cost(self, node: str) -> float:
+        """Return what the node's pods would cost on perfectly filled machines, in USD per hour."""
+        return self._what_if.pricer.estimate_cost(self.get_displaced_pods(node))
+
+    def get_core_price(self, pod: Pod) -> float:
+        """Return the lowest price of one core that a displaced pod may use, or infinity."""
+        return self._what_if.pricer.get_core_price(pod)
 
     def get_template(self, provisioner: str) -> MachineTemplate | None:
         return next((t for t in self.state.templates if t.provisioner == provisioner), None)

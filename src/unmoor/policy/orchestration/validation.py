@@ -2,7 +2,8 @@
 
 The simulation is repeated. All pods must fit with the planned number of replacements, or with none
 once those are ready, and then the drain must not deadlock. The method's own checks run before any
-replacement is launched, and again if nodes were excluded afterwards.
+replacement is launched, and again if nodes were excluded afterwards. A repack fills its nodes
+tightly, so its pods must fit when they are spread, and its launched prices are always checked.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from unmoor.policy.disruption.types import Candidate, reject_candidate
 from unmoor.policy.methods import rolling_replacement
 from unmoor.policy.methods.registry import get_method, get_method_spec
 from unmoor.policy.provisioning import reservations
+from unmoor.policy.repack import validation as repack_validation
+from unmoor.policy.repack.eviction_batches import is_repack, order_evictions
 from unmoor.policy.rescheduling.prediction import Drain, predict_drain
 from unmoor.policy.termination import drain
 from unmoor.policy.verdict import Reason, Verdict
@@ -34,12 +37,29 @@ def can_skip_simulation(command: Disruption, nodes: Sequence[Candidate]) -> bool
     """Return whether no pod needs rescheduling and no replacement needs revalidation."""
     spec = get_method_spec(command)
     may_lose_savings = (
-        bool(command.status.excluded) and spec is not None and spec.validate_savings is not None
+        _may_lose_savings(command) and spec is not None and spec.validate_savings is not None
     )
     checks_replacements = bool(command.spec.replacements) and (
         command.phase in _NOT_STARTED or may_lose_savings
     )
     return not (checks_replacements or any(candidate.pods for candidate in nodes))
+
+
+def _is_repack(command: Disruption) -> bool:
+    return is_repack(command.spec.method, len(command.spec.replacements))
+
+
+def _may_lose_savings(command: Disruption) -> bool:
+    return bool(command.status.excluded) or _is_repack(command)
+
+
+def _simulate(
+    ctx: DisruptionContext, command: Disruption, node_names: Sequence[str]
+) -> SchedulingOutcome:
+    assert ctx.simulation is not None
+    if _is_repack(command):
+        return repack_validation.simulate_drain(ctx.simulation, node_names)
+    return ctx.simulation.simulate_removal(node_names)
 
 
 def validate_command(
@@ -50,7 +70,10 @@ def validate_command(
         return None
     assert ctx.simulation is not None
     node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
-    outcome = ctx.simulation.simulate_removal(node_names)
+    if _is_repack(command) and command.phase in _NOT_STARTED:
+        message = repack_validation.check_before_launch(ctx, command, nodes)
+        return _cancelled_verdict(command, message) if message else None
+    outcome = _simulate(ctx, command, node_names)
     message = _check_fit(command, outcome)
     is_rolling = spec is not None and spec.is_rolling
     if spec and is_rolling and command.phase in _NOT_STARTED and nodes[0].provisioner.is_static:
@@ -64,7 +87,7 @@ def validate_command(
             ctx, spec.method, spec.should_disrupt, node_names, outcome
         )
         message = message if all(_check_fit(command, option) for option in alternatives) else ""
-    if message and command.phase not in _NOT_STARTED:
+    if message and command.phase not in _NOT_STARTED and not _is_repack(command):
         # Greedy packing may miss the original solution now that the replacement is an existing
         # node, so retry with the placements that the command recorded.
         recorded = ctx.simulation.with_nominations(
@@ -73,9 +96,11 @@ def validate_command(
         message = "" if recorded.is_feasible and not recorded.machines else message
     is_launch_due = command.phase in _NOT_STARTED and command.spec.replacements
     if not (message or is_launch_due):
-        deadlock = predict_drain(
-            ctx, Drain(node_names, replace(outcome.plan, machines=()))
-        ).deadlock
+        first = order_evictions(
+            ctx, command.spec.method, len(command.spec.replacements), node_names
+        )
+        request = Drain(node_names, replace(outcome.plan, machines=()), evict_first=first)
+        deadlock = predict_drain(ctx, request).deadlock
         message = deadlock.message if deadlock else ""
     if message:
         return _cancelled_verdict(command, message)
@@ -83,7 +108,7 @@ def validate_command(
         return None
     if command.phase in _NOT_STARTED:
         return spec.validate(ctx, command, nodes) if spec.validate is not None else None
-    if spec.validate_savings is None or not command.status.excluded:
+    if spec.validate_savings is None or not _may_lose_savings(command):
         return None  # Replacements that are already launched are not re-evaluated.
     return spec.validate_savings(ctx, command, nodes)
 
@@ -97,8 +122,7 @@ def find_nodes_to_exclude(
     """
     if command.phase in _NOT_STARTED and command.spec.replacements:
         return ()  # The replacement was sized for all the nodes together, so none can be excluded.
-    assert ctx.simulation is not None
-    outcome = ctx.simulation.simulate_removal([candidate.node.name for candidate in nodes])
+    outcome = _simulate(ctx, command, [candidate.node.name for candidate in nodes])
     unplaced = {key for m in outcome.machines for key in m.pods} | set(outcome.unschedulable)
     pairs = [(c, next((pod for pod in c.pods if pod.key in unplaced), None)) for c in nodes]
     blocked = [(candidate, pod) for candidate, pod in pairs if pod is not None]

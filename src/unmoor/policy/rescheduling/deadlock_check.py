@@ -46,6 +46,7 @@ from unmoor.policy.disruption.pdb_deadlock import Deadlock
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.rescheduling.drain_simulation import Drain, list_nodes, with_cordon
 from unmoor.policy.termination import drain
+from unmoor.policy.termination.eviction_waves import make_group_lookup
 
 
 class TopologyDeadlock(NamedTuple):
@@ -141,6 +142,11 @@ def find_deadlock(
         return None
     nodes = list_nodes(ctx.simulation, request.plan)
     placements = {pod: nodes[to].name for pod, to in request.plan.placements.items() if to in nodes}
+    if request.evict_first:
+        # Pods that wait for some of those at risk have not used their planned capacity by then.
+        get_batch, by_key = make_group_lookup(request.evict_first), ctx.view.all(PODS)
+        first = min(map(get_batch, pods))
+        placements = {pod: to for pod, to in placements.items() if get_batch(by_key[pod]) <= first}
     existing = [node for node in nodes.values() if node.is_node]
     drained = frozenset(request.node_names)
     return DeadlockCheck(ctx.view, ctx.usage, existing, drained, placements).find(pods)

@@ -29,6 +29,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
+from unmoor.model.disruption import EvictionPriority
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
@@ -192,6 +193,8 @@ class Drain(msgspec.Struct, frozen=True):
     """
     usage: SchedulerPodCache | None = None
     """A pod cache to use instead of the DisruptionContext's."""
+    evict_first: tuple[EvictionPriority, ...] = ()
+    """The owners that the command evicts first, unless another order is better."""
 
 
 class DrainSimulation:
@@ -206,6 +209,7 @@ class DrainSimulation:
         self.is_deadline_near = any(_is_deadline_near(ctx, name) for name in node_names)
         """A drain deadline leaves no time for pods to wait for each other."""
         self.largest_first = request.is_cost_driven and not self.is_deadline_near
+        self.evict_first = () if self.is_deadline_near else request.evict_first
         self.run_count = 0
         self._usage, self._variants = request.usage or ctx.usage, request.variants
         nodes = (n for n in ctx.simulation.state.nodes if n.is_node)

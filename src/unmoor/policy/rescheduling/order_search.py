@@ -104,7 +104,7 @@ def find_best_order(
     attempts = 1 if is_fixed else get_max_attempts(view, len(moved))
     # Ties between nodes, and between pods evicted together, are broken at random.
     is_small = attempts > 1 and len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
-    priorities: tuple[EvictionPriority, ...] = ()
+    priorities = drain_sim.evict_first
     tried: list[EvictionOrder] = []
     while len(tried) < attempts:
         waves = partial(

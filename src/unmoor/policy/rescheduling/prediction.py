@@ -18,7 +18,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.rescheduling import deadlock_check, order_search, surge, unschedulable_check
-from unmoor.policy.rescheduling.drain_simulation import Drain, DrainSimulation
+from unmoor.policy.rescheduling.drain_simulation import Drain, DrainSimulation, build_expected_node
 from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
 from unmoor.policy.verdict import Reason
 
@@ -27,6 +27,7 @@ __all__ = [
     "MAX_ORDER_SEARCH_NODES",
     "Drain",
     "DrainPrediction",
+    "build_expected_node",
     "may_deadlock",
     "predict_drain",
 ]
@@ -61,7 +62,7 @@ class DrainPrediction:
     @property
     def evict_first(self) -> tuple[EvictionPriority, ...]:
         is_fixed = self._max_attempts == 1 or self._ctx.simulation is None
-        return () if is_fixed else self._order.evict_first
+        return self._request.evict_first if is_fixed else self._order.evict_first
 
     @cached_property
     def with_extra_machines(self) -> SchedulingResult | None:

@@ -1,0 +1,72 @@
+"""The order in which a repack evicts workloads.
+
+kube-scheduler spreads pods over all nodes that accept them. Pods that could run on cheap capacity,
+such as spot, would take expensive capacity that was launched for others, and small pods would
+fragment it. So the workloads that need the most expensive capacity go first, and among equals
+those with the largest pods. Later ones wait for them even while a PDB slows them down.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import inf, log
+
+from unmoor.engine.pods.size_class import size_class
+from unmoor.model.disruption import EvictionPriority
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.termination import drain
+from unmoor.policy.verdict import Method
+
+MIN_REPLACEMENTS = 2
+"""Consolidation commands with at least this many replacements are repacks."""
+PRICE_STEP = 1.15
+"""Pods whose cheapest capacity differs by about this factor are evicted separately."""
+MAX_PRICE_STEPS = 4
+MAX_OWNERS = 1_000
+"""Caps the list, which is stored in the Disruption. The other pods follow, largest first."""
+
+
+def is_repack(method: str, replacement_count: int) -> bool:
+    """Return whether a command with this method and number of replacements is a repack."""
+    return method == Method.CONSOLIDATION and replacement_count >= MIN_REPLACEMENTS
+
+
+def order_evictions(
+    ctx: DisruptionContext, method: str, replacement_count: int, node_names: Iterable[str]
+) -> tuple[EvictionPriority, ...]:
+    """Return the owners that a command evicts first because it is a repack, if it is one."""
+    simulation = ctx.simulation if is_repack(method, replacement_count) else None
+    return order_workloads(simulation, node_names) if simulation is not None else ()
+
+
+def order_workloads(
+    simulation: SchedulingSimulation, node_names: Iterable[str]
+) -> tuple[EvictionPriority, ...]:
+    """Return the owners to evict first. Small pods that can use the cheapest capacity go last."""
+    pods = {
+        owner.uid: (owner, pod)
+        for name in sorted(node_names)
+        for pod in simulation.get_displaced_pods(name)
+        if (owner := pod.metadata.controller) and pod.node_name == name
+        if not (drain.get_tier(pod) or tolerates_cordon(pod))  # R19, R1
+    }
+    prices = [simulation.get_core_price(pod) for _, pod in pods.values()]
+    lowest = min(prices, default=inf)
+    keys = {}
+    for (uid, (_, pod)), price in zip(pods.items(), prices, strict=True):
+        steps = log(price / lowest, PRICE_STEP) if price < inf else inf
+        # A small pod with a topology constraint may need room in one particular domain.
+        is_constrained = bool(pod.spec.topology_spread_constraints or pod.spec.affinity)
+        size = size_class(pod, simulation.get_requests(pod)) or int(is_constrained)
+        key = (round(min(steps, MAX_PRICE_STEPS)), size)
+        if key != (0, 0):
+            keys[uid] = key
+    batches = {key: batch for batch, key in enumerate(sorted(set(keys.values()), reverse=True))}
+    priorities = [
+        EvictionPriority(owner.qualified_kind, pod.namespace, owner.name, uid, batches[keys[uid]])
+        for uid, (owner, pod) in pods.items()
+        if uid in keys
+    ]
+    return tuple(sorted(priorities, key=lambda p: (p.batch, p.namespace, p.name))[:MAX_OWNERS])

@@ -1,0 +1,154 @@
+"""Decides what each replacement of a repack may launch as.
+
+The moved pods are simulated on one offering per machine, so its zone and capacity type are fixed.
+Further instance types are listed only if they can take the place of that one, and only as far as
+the command still saves money when every machine launches as its most expensive type.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from math import inf
+
+from msgspec.structs import replace
+
+from unmoor.engine.pods.pod_info import build_required_pod_info
+from unmoor.engine.results import NewMachine, placeholder_name
+from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, is_exotic
+from unmoor.engine.scheduling.nodes import available_offerings, filter_instance_types, type_label
+from unmoor.model import names
+from unmoor.model.requirement import IN, Requirement, Requirements
+from unmoor.policy.disruption import cooldown, pool_limits
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import MIN_SPOT_TO_SPOT_TYPES, get_worst_launch_price
+from unmoor.policy.disruption.simulation import SchedulingSimulation
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.provisioning import reservations
+
+MAX_ZONE_MARKUP = 1.05
+"""A zone with fewer replacements is preferred if it costs at most this much of the cheapest."""
+MAX_TYPE_MARKUP = 1.25
+"""A further instance type may cost this much of the expected one."""
+
+
+def add_pinned(
+    simulation: SchedulingSimulation, pinned: Sequence[NewMachine], planned: Iterable[NewMachine]
+) -> list[NewMachine] | None:
+    """Append the ``planned`` machines, each with one offering. Return None if one has no price."""
+    machines = list(pinned)
+    zones = Counter(m.requirements.labels().get(names.ZONE, "") for m in machines)
+    for machine in planned:
+        instance_type = simulation.get_instance_types(machine.provisioner)[
+            machine.instance_types[0]
+        ]
+        offerings = available_offerings(instance_type, machine.requirements)
+        prices = {o: o.price_usd_per_h for o in offerings if o.price_usd_per_h}
+        if not prices:
+            return None
+        limit = MAX_ZONE_MARKUP * min(prices.values())
+        offering = min(
+            (o for o, price in prices.items() if price <= limit),
+            key=lambda o: (zones[o.zone], prices[o], o.zone, o.capacity_type),
+        )
+        zones[offering.zone] += 1
+        pins = {names.ZONE: offering.zone, names.CAPACITY_TYPE: offering.capacity_type}
+        required = Requirements.all_of(Requirement.parse(k, IN, [v]) for k, v in pins.items())
+        machines.append(
+            replace(
+                machine,
+                name=placeholder_name(len(machines)),
+                requirements=machine.requirements.intersection(required),
+                instance_types=(instance_type.name,),
+                overflow_types=(),
+                price_usd_per_h=prices[offering],
+                price_book=instance_type.price_book_for(offering.capacity_type),
+            )
+        )
+    return machines
+
+
+def get_worst_price(simulation: SchedulingSimulation, machines: Iterable[NewMachine]) -> float:
+    """Return the most that these machines can cost together, or infinity if that is unknown."""
+    return sum(
+        max((_get_price(simulation, machine, name) for name in machine.instance_types), default=inf)
+        for machine in machines
+    )
+
+
+def _get_price(simulation: SchedulingSimulation, machine: NewMachine, name: str) -> float:
+    instance_type = simulation.get_instance_types(machine.provisioner).get(name)
+    return get_worst_launch_price(instance_type, machine.requirements) if instance_type else inf
+
+
+class TypeSelector:
+    """Lists the instance types of the replacements for some nodes."""
+
+    def __init__(self, ctx: DisruptionContext, nodes: Sequence[Candidate]) -> None:
+        assert ctx.simulation is not None, "a repack requires a simulation"
+        self._ctx, self._simulation, self._nodes = ctx, ctx.simulation, nodes
+        self._label_keys: set[str] = set()
+        for pod in (pod for candidate in nodes for pod in candidate.pods):
+            info = build_required_pod_info(pod, ctx.view)
+            self._label_keys |= filters.filter_label_keys(info)
+            self._label_keys |= {spread.key for spread in info.spreads}
+            self._label_keys |= {t.key for t in chain(info.pod_anti_affinity, *info.pod_affinity)}
+
+    def list_substitutes(self, machine: NewMachine) -> list[str]:
+        """Return the machine's first type, then those that can take its place, cheapest first.
+
+        They have at least its resources and attach limits, and the same values of the labels that
+        the moved pods depend on. The list is empty if the first type can no longer be launched.
+        """
+        template = self._simulation.get_template(machine.provisioner)
+        types = template.types if template is not None else ()
+        first = next((it for it in types if (it.name,) == machine.instance_types[:1]), None)
+        if template is None or first is None:
+            return []
+        limits = template.volume_limits
+        prices = {
+            it.name: get_worst_launch_price(it, machine.requirements)
+            for it in filter_instance_types(types, machine.requirements, first.allocatable)
+            if is_exotic(it) == is_exotic(first)
+            and all(type_label(it, key) == type_label(first, key) for key in self._label_keys)
+            and all(n >= limits.for_type(first).get(d, inf) for d, n in limits.for_type(it).items())
+        }
+        ranked = sorted(prices, key=lambda name: (name != first.name, prices[name], name))
+        return ranked[:MAX_INSTANCE_TYPES] if first.name in prices else []
+
+    def select(self, machines: Sequence[NewMachine], max_price: float) -> list[NewMachine] | None:
+        """Return the machines with their type lists, if they can cost at most ``max_price``."""
+        simulation = self._simulation
+        options = [self.list_substitutes(machine) for machine in machines]
+        narrow = [*filter(None, map(self._take_required, machines, options))]
+        if len(narrow) < len(machines) or get_worst_price(simulation, narrow) > max_price:
+            return None
+        markup = min(max_price / get_worst_price(simulation, narrow), MAX_TYPE_MARKUP)
+        wide = []
+        for machine, type_names in zip(narrow, options, strict=True):
+            limit = markup * get_worst_price(simulation, [machine])
+            affordable = (n for n in type_names if _get_price(simulation, machine, n) <= limit)
+            wide.append(replace(machine, instance_types=tuple(affordable)))
+        node_names = [candidate.node.name for candidate in self._nodes]
+        # A spot node is only replaced by one of the 15 cheapest types (R9).
+        for choice in (narrow,) if self._replaces_spot else (wide, narrow):
+            if not reservations.find_over_limits(self._ctx.view, node_names, choice):
+                return choice
+        return None
+
+    @property
+    def _replaces_spot(self) -> bool:
+        return any(map(cooldown.is_spot, self._nodes))
+
+    def _take_required(self, machine: NewMachine, options: list[str]) -> NewMachine | None:
+        """Return the machine with as few types as minValues and the spot rule allow (R9)."""
+        is_spot = machine.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT
+        if self._replaces_spot and not is_spot:
+            return None
+        for count in range(MIN_SPOT_TO_SPOT_TYPES if self._replaces_spot else 1, len(options) + 1):
+            listed = replace(machine, instance_types=tuple(options[:count]))
+            if not pool_limits.check_launch_limits(self._ctx, self._nodes, [listed]):
+                return listed
+        return None

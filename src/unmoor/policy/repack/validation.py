@@ -1,0 +1,90 @@
+"""Validates a repack against fresh state, before its launches and again before its drain."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from unmoor.engine.results import NewMachine, placeholder_name
+from unmoor.model.disruption import Disruption, ReplacementSpec
+from unmoor.model.formatting import format_usd_per_h
+from unmoor.model.requirement import RequirementError, Requirements
+from unmoor.policy.disruption import cooldown, pool_limits
+from unmoor.policy.disruption.context import DisruptionContext
+from unmoor.policy.disruption.removal import get_total_price
+from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.disruption.types import Candidate
+from unmoor.policy.repack import estimate, replacements, search
+from unmoor.policy.repack.eviction_batches import order_workloads
+from unmoor.policy.rescheduling.prediction import build_expected_node
+
+
+def simulate_drain(
+    simulation: SchedulingSimulation, node_names: Sequence[str]
+) -> SchedulingOutcome:
+    """Spread the pods of these nodes over the others, in the order in which a repack evicts."""
+    return simulation.simulate_ordered_removal(node_names, order_workloads(simulation, node_names))
+
+
+def check_before_launch(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> str:
+    """Return why the replacements must not be launched, or "".
+
+    Every type of every replacement must still suit the pods, and the command must save enough at
+    the highest price that they may launch at.
+    """
+    simulation = ctx.simulation
+    assert simulation is not None
+    try:
+        machines = [_to_machine(i, spec) for i, spec in enumerate(command.spec.replacements)]
+    except RequirementError as error:
+        return f"a replacement has invalid requirements: {error}"
+    if message := _check_rules(ctx, nodes, machines):
+        return message
+    selector = replacements.TypeSelector(ctx, nodes)
+    for spec, machine in zip(command.spec.replacements, machines, strict=True):
+        suitable = selector.list_substitutes(machine)
+        for name in (name for name in spec.instance_types or ("",) if name not in suitable):
+            return f'replacement {spec.name} can no longer use instance type "{name}"'
+    price, worst = (
+        get_total_price(nodes, simulation),
+        replacements.get_worst_price(simulation, machines),
+    )
+    if price is None or price - worst < search.get_min_saving(ctx, nodes, price) - 1e-9:
+        return (
+            f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
+            f"the {format_usd_per_h(price)} that its nodes cost"
+        )
+    if violation := pool_limits.check_launch_limits(ctx, nodes, machines):
+        return violation.message
+    expected = (build_expected_node(simulation, machine) for machine in machines)
+    outcome = simulate_drain(
+        simulation.with_nodes((*simulation.state.nodes, *expected)), [c.node.name for c in nodes]
+    )
+    for key in (*outcome.unschedulable, *(key for m in outcome.machines for key in m.pods)):
+        return f"pod {'/'.join(key)} would no longer fit on the other nodes or its replacements"
+    return ""
+
+
+def _check_rules(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> str:
+    for candidate in nodes:
+        if not estimate.is_enabled(ctx.view, candidate.provisioner):
+            return f"unmoor.repack is off for {candidate.provisioner.display_name}"
+        if cooldown.is_spot(candidate) and not ctx.view.settings.spot_to_spot:
+            return f"node {candidate.node.name} is a spot node, and unmoor.spotToSpot is off"
+    rejection = cooldown.check_workload_cooldown(ctx, nodes, is_deletion=False)
+    violation = rejection or pool_limits.check_min_size(ctx, nodes, machines)
+    return violation.message if violation else ""
+
+
+def _to_machine(number: int, spec: ReplacementSpec) -> NewMachine:
+    return NewMachine(
+        name=placeholder_name(number),
+        provisioner=spec.provisioner,
+        requirements=Requirements.from_api(spec.requirements),
+        instance_types=spec.instance_types,
+        requests={},
+        pods=(),
+    )
