@@ -6,7 +6,16 @@ from collections.abc import Iterator
 from statistics import mean
 from typing import Any
 
-from tests.bench import agent, aws_terminations, catalog, engine, interruption, rollout, zone_outage
+from tests.bench import (
+    agent,
+    aws_terminations,
+    catalog,
+    engine,
+    interruption,
+    repack,
+    rollout,
+    zone_outage,
+)
 from tests.bench.harness import GIB, Benchmark, BenchSize, Figure, run_client
 
 CLUSTERS = (100, 300, 1_000)
@@ -23,6 +32,7 @@ for 60.27 and 1,315 for 149.21.
 """
 RECORDED = "recorded cluster"
 RECORDED_STRATEGIES = {**STRATEGIES, "eager": "unmoor, workloadMoveCooldown 0s"}
+GOAL_RECORDED_USD_PER_H, GOAL_RECORDED_EVICTIONS, GOAL_REPACK_MOVES = 21.5, 600, 1.1
 KARPENTER_USD_PER_H, KARPENTER_EVICTIONS, KARPENTER_BOUND_USD_PER_H = 22.32, 606, 19.05
 """Karpenter on that cluster after twenty minutes (tests/data/README.md)."""
 
@@ -150,8 +160,8 @@ def _recorded_figures(by_strategy: dict[str, Any]) -> Iterator[Figure]:
     for strategy, measured in by_strategy.items():
         name, last = f"{RECORDED}, {RECORDED_STRATEGIES[strategy]}", measured["prices"][MINUTES[-1]]
         figures = (
-            (after, last, "USD/h", KARPENTER_USD_PER_H),
-            ("evictions", measured["moves"], "", KARPENTER_EVICTIONS),
+            (after, last, "USD/h", GOAL_RECORDED_USD_PER_H),
+            ("evictions", measured["moves"], "", GOAL_RECORDED_EVICTIONS),
             (
                 "moves per USD/h saved",
                 measured["moves"] / max(first - last, 1e-9),
@@ -162,7 +172,7 @@ def _recorded_figures(by_strategy: dict[str, Any]) -> Iterator[Figure]:
                 "moves per moved pod",
                 measured["moves"] / max(measured["moved_pods"], 1),
                 "",
-                GOAL_MOVES,
+                GOAL_REPACK_MOVES,
             ),
             ("commands", measured["commands"], "", None),
             ("unplanned machines", measured["unplanned_machines"], "", 0.0),
@@ -272,6 +282,7 @@ BENCHMARKS = (
         run_end_to_end,
         read_end_to_end,
     ),
+    repack.BENCHMARK,
     Benchmark(
         "churn",
         "Churn",

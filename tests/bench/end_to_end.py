@@ -15,6 +15,7 @@ import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from functools import partial
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -244,9 +245,11 @@ def run_generated(
     )
 
 
-def run_recorded(strategy: str, minutes: int, delays: SimDelays) -> dict[str, Any]:
-    """Run the cluster that Karpenter was measured on."""
-    snapshot = karpenter_dump.load_with_consolidation()
+def run_recorded(
+    strategy: str, minutes: int, delays: SimDelays, dump: Path, prices: str
+) -> dict[str, Any]:
+    """Run a dump with one NodePool, by default the one that Karpenter was measured on."""
+    snapshot = karpenter_dump.load_with_consolidation(dump, prices)
     cluster_run = ClusterRun(
         partial(karpenter_dump.restore_env, snapshot, STRATEGY_SETTINGS[strategy], delays),
         snapshot.types,
@@ -304,10 +307,12 @@ def main() -> None:
     parser.add_argument("--minutes", type=int, default=20)
     parser.add_argument("--way", choices=[*STRATEGY_SETTINGS], required=True)
     parser.add_argument("--at-once", action="store_true")
+    parser.add_argument("--dump", type=Path, default=karpenter_dump.DUMP)
+    parser.add_argument("--prices", default=str(karpenter_dump.TYPES))
     args = parser.parse_args()
     delays = NO_DELAYS if args.at_once else SimDelays()
     if args.recorded:
-        print(json.dumps(run_recorded(args.way, args.minutes, delays)))
+        print(json.dumps(run_recorded(args.way, args.minutes, delays, args.dump, args.prices)))
         return
     print(json.dumps(run_generated(build_mix(args.nodes, 0), args.way, args.minutes, delays)))
 

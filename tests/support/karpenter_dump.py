@@ -16,9 +16,9 @@ DUMP = Path(__file__).parents[1] / "data" / "karpenter-n100.json.gz"
 TYPES = DUMP.with_name("karpenter-n100-types.json")
 
 
-def load_with_consolidation() -> ClusterSnapshot:
+def load_with_consolidation(dump: Path = DUMP, prices: str = str(TYPES)) -> ClusterSnapshot:
     """Load the dump with consolidation enabled, as it was for Karpenter right afterwards."""
-    snapshot = from_files([DUMP], SnapshotOptions(prices=str(TYPES), keeps_raw=True))
+    snapshot = from_files([dump], SnapshotOptions(prices=prices, keeps_raw=True))
     (pool,) = snapshot.store.sorted(kinds.NODE_POOLS)
     adoption.overwrite(snapshot.store, with_consolidation(pool))
     return snapshot

@@ -76,3 +76,10 @@ def test_sample_cluster_plan_is_valid() -> None:
     plan = run_plan(SAMPLE)
     assert any(command["moves"] for command in plan["commands"])
     assert validate_plan(read_json(SAMPLE)["items"], plan, load_catalog()) == []
+
+
+def test_repack_plan_is_valid(tmp_path: Path) -> None:
+    items = random_dump(6)
+    plan = run_plan(write_dump(tmp_path, *items), "--set=settings.unmoor.repack=true")
+    assert any(len(command["replacements"]) > 1 for command in plan["commands"])
+    assert validate_plan(items, plan, load_catalog()) == []

@@ -14,6 +14,7 @@ from unmoor.analysis.plan.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.analysis.plan.lower_bound import compute_lower_bound
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
+from unmoor.analysis.plan.repack_options import estimate_repack
 from unmoor.engine.scheduling.nodes import PodUsageCache
 from unmoor.model import names, resources
 from unmoor.model.core.node import Node
@@ -44,6 +45,7 @@ def build_plan(
     """
     initial = Projection(view, moment)
     planner = Planner(Projection(initial, moment), scope)
+    repack = estimate_repack(planner.new_context()) if _includes_consolidation(scope) else None
     commands: list[schema.PlanCommand] = []
     progress("searching for the first command")
     for command in planner:
@@ -57,12 +59,12 @@ def build_plan(
         progress("planning without the what-if")
         baseline = _build_baseline(without_what_if, planner, commands)
     progress("computing the lower bound")
-    before = _build_totals(initial)
+    before, after = _build_totals(initial), _build_totals(planner.projection)
     return schema.PlanDocument(
         at=moment.wall,
         commands=tuple(commands),
         before=before,
-        after=_build_totals(planner.projection),
+        after=after,
         bound=_build_bound(initial, commands) if before.price_per_hour else None,
         blockers=blockers.rank_blockers(initial, planner, progress),
         nodes=tuple(_build_nodes(initial, planner, commands)),
@@ -70,6 +72,7 @@ def build_plan(
         end=planner.end_reason + _describe_remaining_rollout(planner, commands),
         scale_ups=tuple(planner.scale_up.scale_ups),
         baseline=baseline or UNSET,
+        repack=(repack and repack.describe(before, after)) or UNSET,
         warnings=tuple(_build_warnings(initial, commands)),
     )
 
@@ -103,6 +106,10 @@ def _build_totals(projection: Projection) -> schema.PlanTotals:
     return schema.PlanTotals(
         len(prices), prices.count(None), round_hourly(known_price), to_monthly(known_price)
     )
+
+
+def _includes_consolidation(scope: PlanScope) -> bool:
+    return any(method_spec.is_cost_driven for method_spec in select_methods(scope.methods))
 
 
 def _is_cost_driven(command: schema.PlanCommand) -> bool:

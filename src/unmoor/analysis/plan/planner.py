@@ -130,7 +130,7 @@ class Planner:
             f"stopped after {pluralize(steps, 'command')}; raise --steps to look for more savings"
         )
 
-    def _new_context(self) -> DisruptionContext:
+    def new_context(self) -> DisruptionContext:
         view, moment = self.projection.freeze(), self.projection.moment
         self.caches.simulator.throttles.clear()
         ctx = DisruptionContext(
@@ -152,7 +152,7 @@ class Planner:
             is_first = not (index or idle_s)
             if not is_first:
                 self.scale_up.sync(index)
-            ctx = self._new_context()
+            ctx = self.new_context()
             proposal = methods_registry.propose(ctx, self.scope.methods)
             if proposal.command is not None:
                 self._nominations = _get_nominations(ctx)
@@ -186,7 +186,7 @@ class Planner:
         """End the plan early, and collect the remaining nodes' verdicts without simulating any
         removal.
         """
-        ctx = self._new_context()
+        ctx = self.new_context()
         scans = (
             candidates.scan_pass(ctx, spec.method, spec.should_disrupt)
             for spec in methods_registry.select_methods(self.scope.methods)
@@ -204,7 +204,7 @@ class Planner:
             machine = self.projection.machine_for_node(node)
             machine_ref = (machine.name, machine.uid) if machine else ()
             nodes.append(DisruptedNode(node.name, node.uid, *machine_ref))
-        ctx = self._new_context()
+        ctx = self.new_context()
         simulation = ctx.simulation
         self._nominations = _get_nominations(ctx)
         command = Command(

@@ -176,6 +176,28 @@ class PlanLowerBound(ReportStruct):
     note: str
 
 
+class PlanRepackOption(ReportStruct):
+    """The estimated result of repacking with one value of unmoor.repackMinSavingPerPod."""
+
+    min_saving_per_pod: float
+    removed_nodes: int
+    moved_pods: int
+    price_per_hour: float
+
+
+class PlanRepack(ReportStruct):
+    """Estimates, without simulation, of how repacking trades savings against moved pods.
+
+    minSavingPerPod is the current setting, in USD per hour. Unless isEnabled, extraSavingPerHour is
+    what unmoor.repack would save in addition to the plan.
+    """
+
+    is_enabled: bool
+    min_saving_per_pod: float
+    options: tuple[PlanRepackOption, ...]
+    extra_saving_per_hour: float | None
+
+
 class PlanBlocker(ReportStruct):
     """A cause that blocks nodes, and the saving from removing only this cause.
 
@@ -276,6 +298,7 @@ class PlanDocument(ReportStruct):
     scale_ups: tuple[PlanScaleUp, ...] = msgspec.field(default=(), name="arrivals")
     what_if: tuple[str, ...] = ()
     baseline: PlanBaseline | msgspec.UnsetType = msgspec.UNSET
+    repack: PlanRepack | msgspec.UnsetType = msgspec.UNSET
     source: str = ""
     controller: str = "unmoor"
     prices: str = "unknown"

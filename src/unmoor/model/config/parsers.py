@@ -93,6 +93,13 @@ def parse_decimal(raw: str) -> float:
     return float(raw)
 
 
+def parse_decimal_or_auto(raw: str) -> float | None:
+    try:
+        return None if raw == AUTO else parse_decimal(raw)
+    except ValueError as error:
+        raise ValueError(f"{error}, or {AUTO}") from None
+
+
 def parse_ratio(raw: str) -> float:
     """Parse a ratio from 0 to 1. A larger value is rejected, as it is probably a percentage."""
     if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > 1:

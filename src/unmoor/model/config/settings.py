@@ -244,11 +244,12 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "for Provisioners",
     ] = None
     repack_min_saving_per_pod: Annotated[
-        float,
+        float | None,
         "unmoor.repackMinSavingPerPod",
-        parsers.parse_decimal,
-        "USD per hour that a repack must save for each pod that it moves",
-    ] = 0.005
+        parsers.parse_decimal_or_auto,
+        "USD per hour that a repack must save for each pod that it moves; auto: an eighth of the "
+        "cluster's price per pod",
+    ] = None
     workload_move_cooldown_s: Annotated[
         float,
         "unmoor.workloadMoveCooldown",

@@ -19,6 +19,8 @@ from unmoor.policy.disruption.types import Candidate
 
 EXPECTED_FILL = 0.9
 """The share of new machines, and of the free capacity on other nodes, that moved pods can use."""
+AUTO_SAVING_SHARE = 0.125
+"""By default, moving a pod must save this share of the cluster's price per pod."""
 REFILL = 0.75
 """The share of its free capacity that a node is assumed to put to use if it stays."""
 
@@ -53,6 +55,20 @@ class RepackEstimate(NamedTuple):
 def is_enabled(view: View, pool: NodePool) -> bool:
     override = view.settings.repack
     return pool.origin is Origin.NODE_POOL if override is None else override
+
+
+def get_min_saving_per_pod(simulation: SchedulingSimulation) -> float:
+    """Return what a repack must save for each moved pod, in USD per hour."""
+    setting = simulation.state.view.settings.repack_min_saving_per_pod
+    return get_default_min_saving_per_pod(simulation) if setting is None else setting
+
+
+def get_default_min_saving_per_pod(simulation: SchedulingSimulation) -> float:
+    priced = [
+        (n, price) for n in simulation.state.nodes if (price := simulation.get_price(n.labels))
+    ]
+    pods = sum(len(simulation.get_displaced_pods(node.name)) for node, _ in priced)
+    return float(f"{AUTO_SAVING_SHARE * sum(price for _, price in priced) / max(pods, 1):.2g}")
 
 
 def rank_nodes(simulation: SchedulingSimulation, nodes: Iterable[Candidate]) -> list[RankedNode]:

@@ -11,7 +11,7 @@ Work is limited by the number of moved pods, not by time, so results are determi
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from itertools import accumulate
 from math import ceil, inf
 from typing import TypeAlias
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from unmoor.engine.cluster_state import StateNode
 from unmoor.engine.results import NewMachine, SchedulingResult
-from unmoor.model import resources
+from unmoor.model import names, resources
 from unmoor.model.core.meta import Key
 from unmoor.model.kinds import PODS
 from unmoor.policy.disruption import budget_accounting, budgets, cooldown, pdb_deadlock
@@ -30,7 +30,7 @@ from unmoor.policy.disruption.simulation import SchedulingSimulation
 from unmoor.policy.disruption.types import MAX_COMMAND_NODES, Candidate, CandidateScan
 from unmoor.policy.repack import estimate, replacements
 from unmoor.policy.repack.eviction_batches import MIN_REPLACEMENTS, order_workloads
-from unmoor.policy.rescheduling.prediction import build_expected_node
+from unmoor.policy.rescheduling.prediction import build_expected_node, get_expected_name
 
 Restrict: TypeAlias = Callable[[Removal], Collection[str] | None]
 """Returns None if a removal may run. Otherwise it returns the nodes to try it without, if any."""
@@ -41,7 +41,19 @@ MAX_SCORES = 6_000_000
 """Caps the moved pods times the nodes in the cluster, since each pod is scored on every node."""
 MAX_ROUNDS = 8
 """How often the pods are spread over the machines before a prefix is given up."""
-MAX_VERIFIED_DRAFTS = 4
+COMPARED = 2
+MAX_ATTEMPTS = 4
+"""How many repacks the drain prediction may reject before the search ends."""
+MAX_WORK = 150_000_000
+"""No further draft is verified, and no further round begun, after this many (pod, node) scores."""
+MIN_SCORED_NODES = 1_000
+"""In a smaller cluster, placing a pod takes about as long as in one of this size."""
+REBUILD_WORK_PER_NODE = 4_000
+"""Adding machines rebuilds the simulation, which costs as much as this many scores per node."""
+MIN_MACHINES_FOR_COPIES = 50
+MIN_MARGIN = 1e-6
+"""A saving in USD per hour below this is a rounding error."""
+TRIM_SHARE = 0.03
 EVICTION_ORDERS = 3
 HEADROOM = 0.01
 """The share of a replacement's CPU and memory that the plan leaves free."""
@@ -63,7 +75,8 @@ def find_repack(
     # Spot nodes have stricter rules for their replacements, so they are repacked separately (R9).
     for is_spot in (False, True):
         group = [candidate for candidate in nodes if cooldown.is_spot(candidate) is is_spot]
-        if group and (removal := search.run(_select_wave(ctx, scan, group), restrict)):
+        wave = _select_wave(ctx, scan, group, search.min_saving_per_pod) if group else ()
+        if removal := search.run(wave, restrict):
             ctx.throttle_search(0)
             return removal
     if rival is None and search.placements:
@@ -72,11 +85,10 @@ def find_repack(
 
 
 def _select_wave(
-    ctx: DisruptionContext, scan: CandidateScan, nodes: Sequence[Candidate]
+    ctx: DisruptionContext, scan: CandidateScan, nodes: Sequence[Candidate], min_excess: float
 ) -> Sequence[Candidate]:
     """Return the highest-ranked nodes that one command may remove."""
     assert ctx.simulation is not None
-    min_excess = ctx.view.settings.repack_min_saving_per_pod
     ranked = estimate.rank_nodes(ctx.simulation, nodes)
     worthwhile = [node.candidate for node in ranked if node.excess_per_pod >= min_excess]
     unremovable = ctx.simulation.find_unremovable(c.node.name for c in worthwhile)
@@ -91,16 +103,6 @@ def _select_wave(
     return pdb_deadlock.filter_deadlock_free(safe, get_pdbs)
 
 
-def get_min_saving(ctx: DisruptionContext, nodes: Sequence[Candidate], price: float) -> float:
-    """Return what the settings require a repack of these nodes to save, in USD per hour."""
-    settings = ctx.view.settings
-    return max(settings.min_savings_ratio * price, _get_move_cost(ctx, nodes), 1e-6)
-
-
-def _get_move_cost(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> float:
-    return ctx.view.settings.repack_min_saving_per_pod * sum(len(c.pods) for c in nodes)
-
-
 class _RepackSearch:
     """One pass's search. A removal is worth its saving, less the minimum for each moved pod."""
 
@@ -108,9 +110,12 @@ class _RepackSearch:
         self, ctx: DisruptionContext, simulation: SchedulingSimulation, rival: Removal | None
     ) -> None:
         self._ctx, self._simulation = ctx, simulation
+        self.min_saving_per_pod = estimate.get_min_saving_per_pod(simulation)
         self._min_worth = 0.0
         if rival is not None:
-            self._min_worth = (rival.saving_usd_per_h or 0.0) - _get_move_cost(ctx, rival.nodes)
+            worth = (rival.saving_usd_per_h or 0.0) - self._get_move_cost(rival.nodes)
+            self._min_worth = max(worth, 0.0)
+        self._work = 0
         self.placements = 0
         """The number of pod placements simulated so far."""
 
@@ -118,26 +123,42 @@ class _RepackSearch:
         sizes = sorted({ceil(share * len(ranked)) for share in PREFIX_SHARES} - {0})
         drafts = [draft for size in sizes if (draft := self._draft(ranked[:size]))]
         drafts.sort(key=lambda draft: self._get_worth(*draft))
-        for _ in range(MAX_VERIFIED_DRAFTS):
-            if not drafts or (removal := self._verify(*drafts.pop())) is None:
-                continue
-            if (omitted := restrict(removal)) is None:
-                return removal
-            rest = [candidate for candidate in removal.nodes if candidate.node.name not in omitted]
+        verified: list[Removal] = []
+        for _ in range(MAX_ATTEMPTS):
+            # Spreading costs some drafts more than others, so the best ones are compared.
+            while (
+                drafts
+                and len(verified) < COMPARED
+                and self._has_work_left(is_optional=bool(verified))
+            ):
+                verified += filter(None, [self._verify(*drafts.pop())])
+            if not verified:
+                break
+            verified.sort(key=lambda removal: self._get_worth(removal.nodes, removal.plan.machines))
+            if (omitted := restrict(best := verified.pop())) is None:
+                return best
+            rest = [candidate for candidate in best.nodes if candidate.node.name not in omitted]
             if omitted and (smaller := self._draft(rest)):
                 drafts.append(smaller)
         return None
 
+    def _has_work_left(self, *, is_optional: bool) -> bool:
+        """Return whether to go on. Work that only improves a result gets half of the limit."""
+        return self._work < MAX_WORK / (2 if is_optional else 1)
+
     def _get_max_price(self, nodes: Sequence[Candidate]) -> float:
         """Return the most that the replacements of these nodes may cost."""
         price = get_total_price(nodes, self._simulation) or 0.0
-        to_beat_rival = self._min_worth + _get_move_cost(self._ctx, nodes)
-        return price - max(get_min_saving(self._ctx, nodes, price), to_beat_rival)
+        by_ratio = self._ctx.view.settings.min_savings_ratio * price
+        return price - max(by_ratio, self._min_worth + self._get_move_cost(nodes)) - MIN_MARGIN
+
+    def _get_move_cost(self, nodes: Sequence[Candidate]) -> float:
+        return self.min_saving_per_pod * sum(len(candidate.pods) for candidate in nodes)
 
     def _get_worth(self, nodes: Sequence[Candidate], machines: Sequence[NewMachine]) -> float:
         price = get_total_price(nodes, self._simulation) or 0.0
         cost = replacements.get_worst_price(self._simulation, machines)
-        return price - cost - _get_move_cost(self._ctx, nodes)
+        return price - cost - self._get_move_cost(nodes)
 
     def _is_affordable(self, nodes: Sequence[Candidate], machines: Sequence[NewMachine]) -> bool:
         return replacements.get_worst_price(self._simulation, machines) <= self._get_max_price(
@@ -161,38 +182,79 @@ class _RepackSearch:
         return (nodes, machines) if self._is_affordable(nodes, machines) else None
 
     def _simulate(
-        self, simulation: SchedulingSimulation, nodes: Sequence[Candidate], order: int = 0
+        self,
+        simulation: SchedulingSimulation,
+        nodes: Sequence[Candidate],
+        order: int = 0,
+        unused: Iterable[NewMachine] = (),
     ) -> SchedulingResult:
         node_names = [candidate.node.name for candidate in nodes]
-        self.placements += sum(len(candidate.pods) for candidate in nodes)
+        pods = sum(len(candidate.pods) for candidate in nodes)
+        self.placements += pods
+        self._work += pods * max(len(simulation.state.nodes), MIN_SCORED_NODES)
         batches = order_workloads(self._simulation, node_names)
-        return simulation.simulate_ordered_removal(node_names, batches, order).plan
+        removed = [*node_names, *map(get_expected_name, unused)]
+        return simulation.simulate_ordered_removal(removed, batches, order).plan
+
+    def _spread(
+        self,
+        simulation: SchedulingSimulation,
+        nodes: Sequence[Candidate],
+        unused: Sequence[NewMachine] = (),
+    ) -> SchedulingResult:
+        """Return the result of the first eviction order that leaves pods over, or of order 0."""
+        for order in range(1, EVICTION_ORDERS):
+            if not _is_complete(plan := self._simulate(simulation, nodes, order, unused)):
+                return plan
+        return self._simulate(simulation, nodes, 0, unused)
 
     def _verify(self, nodes: Sequence[Candidate], machines: list[NewMachine]) -> Removal | None:
         """Add machines until no pod is left over when the pods are spread."""
         base = self._simulation
-        for _ in range(MAX_ROUNDS):
+        for attempt in range(MAX_ROUNDS):
             expected = [_with_headroom(build_expected_node(base, m)) for m in machines]
             simulation = base.with_nodes((*base.state.nodes, *expected))
-            plan = self._find_worst_order(simulation, nodes)
-            if not (plan.machines or plan.unschedulable):
+            self._work += REBUILD_WORK_PER_NODE * len(simulation.state.nodes)
+            if _is_complete(plan := self._spread(simulation, nodes)):
+                plan = self._trim(simulation, nodes, machines, plan)
                 return self._build_removal(nodes, machines, expected, plan)
-            more = replacements.add_pinned(
-                base, machines, (_enlarge(base, m) for m in plan.machines)
-            )
+            # Spreading puts other pods on an added machine too, so more is added than is missing.
+            copies = 1 + attempt // 2 if len(machines) >= MIN_MACHINES_FOR_COPIES else 1
+            added = [_enlarge(base, machine) for machine in plan.machines] * copies
+            more = replacements.add_pinned(base, machines, added)
             if plan.unschedulable or more is None or not self._is_affordable(nodes, more):
+                break
+            if not self._has_work_left(is_optional=False):
                 break
             machines = more
         return None
 
-    def _find_worst_order(
-        self, simulation: SchedulingSimulation, nodes: Sequence[Candidate]
+    def _trim(
+        self,
+        simulation: SchedulingSimulation,
+        nodes: Sequence[Candidate],
+        machines: Sequence[NewMachine],
+        plan: SchedulingResult,
     ) -> SchedulingResult:
-        """Return the first order's result that leaves pods over, or else that of order 0."""
-        for order in range(1, EVICTION_ORDERS):
-            if (plan := self._simulate(simulation, nodes, order)).machines or plan.unschedulable:
-                return plan
-        return self._simulate(simulation, nodes)
+        """Return a plan that leaves surplus machines empty, or else later commands delete them.
+
+        Spot machines are tried first, since their pods can usually run on the others too.
+        """
+        is_spot = [m.requirements.labels().get(names.CAPACITY_TYPE) == names.SPOT for m in machines]
+        spare = [m for _, m in sorted(zip(is_spot, machines, strict=True), key=lambda e: e[0])]
+        unused: list[NewMachine] = []
+        count = ceil(len(machines) * TRIM_SHARE)
+        for _ in range(MAX_ROUNDS):
+            if len(spare) - count < MIN_REPLACEMENTS or not self._has_work_left(is_optional=True):
+                break
+            smaller = self._spread(simulation, nodes, [*unused, *spare[-count:]])
+            if _is_complete(smaller):
+                plan, unused, spare = smaller, [*unused, *spare[-count:]], spare[:-count]
+            elif count == 1:
+                spare.pop()
+            else:
+                count //= 2
+        return plan
 
     def _build_removal(
         self,
@@ -225,8 +287,12 @@ class _RepackSearch:
         return removal if isinstance(removal, Removal) else None
 
 
+def _is_complete(plan: SchedulingResult) -> bool:
+    return not (plan.machines or plan.unschedulable)
+
+
 def _enlarge(simulation: SchedulingSimulation, machine: NewMachine) -> NewMachine:
-    """Prefer types with room to spare, since spreading puts other pods on an added machine too."""
+    """Prefer the types that fit the machine's pods twice."""
     types = simulation.get_instance_types(machine.provisioner)
     wanted = resources.add(machine.requests, machine.requests)
     roomy = [n for n in machine.instance_types if resources.fits(wanted, types[n].allocatable)]

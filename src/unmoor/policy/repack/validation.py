@@ -13,7 +13,7 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.removal import get_total_price
 from unmoor.policy.disruption.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.disruption.types import Candidate
-from unmoor.policy.repack import estimate, replacements, search
+from unmoor.policy.repack import estimate, replacements
 from unmoor.policy.repack.eviction_batches import order_workloads
 from unmoor.policy.rescheduling.prediction import build_expected_node
 
@@ -50,7 +50,7 @@ def check_before_launch(
         get_total_price(nodes, simulation),
         replacements.get_worst_price(simulation, machines),
     )
-    if price is None or price - worst < search.get_min_saving(ctx, nodes, price) - 1e-9:
+    if price is None or price - worst <= ctx.view.settings.min_savings_ratio * price:
         return (
             f"its replacements may now cost {format_usd_per_h(worst)}, which saves too little of "
             f"the {format_usd_per_h(price)} that its nodes cost"

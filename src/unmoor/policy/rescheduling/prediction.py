@@ -18,7 +18,12 @@ from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import is_reschedulable
 from unmoor.policy.disruption.types import RemovalRejection
 from unmoor.policy.rescheduling import deadlock_check, order_search, surge, unschedulable_check
-from unmoor.policy.rescheduling.drain_simulation import Drain, DrainSimulation, build_expected_node
+from unmoor.policy.rescheduling.drain_simulation import (
+    Drain,
+    DrainSimulation,
+    build_expected_node,
+    get_expected_name,
+)
 from unmoor.policy.rescheduling.order_search import MAX_ORDER_SEARCH_NODES, OrderSearchMode
 from unmoor.policy.verdict import Reason
 
@@ -28,6 +33,7 @@ __all__ = [
     "Drain",
     "DrainPrediction",
     "build_expected_node",
+    "get_expected_name",
     "may_deadlock",
     "predict_drain",
 ]

@@ -110,6 +110,13 @@ class CommandHistory:
         if old is None or phase != command_phase(old):
             action = "replace" if new["spec"].get("replacements") else "delete"
             self.coverage[f"{new['spec'].get('method', '')}/{action} {phase}"] += 1
+            is_consolidation = new["spec"].get("method") == "consolidation"
+            if (
+                is_consolidation
+                and phase == "Succeeded"
+                and new["spec"].get("replacements", ())[1:]
+            ):
+                self.coverage["commands repack"] += 1
 
 
 def command_node_uids(command: JSON) -> list[str]:

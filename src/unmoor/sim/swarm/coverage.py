@@ -34,6 +34,7 @@ def expected_points(*, shutdowns: bool = False) -> list[str]:
         *(f"stalls {point}" for point in stalls.COVERAGE_POINTS),
         spread.COVERAGE_POINT,
         "commands concurrent",
+        "commands repack",
         *FAULTS,
     ]
 

@@ -106,6 +106,13 @@ def _draw_concurrency_setting(seed: int) -> dict[str, str]:
     return {} if rng.randrange(4) else {CONCURRENCY_SETTING: rng.choice(("2", "5"))}
 
 
+def _draw_repack_settings(seed: int) -> dict[str, str]:
+    """Half of the scenarios repack, some of them for any saving."""
+    rng = Random(f"swarm/repack/{seed}")
+    settings = {"unmoor.repack": "true", "unmoor.repackMinSavingPerPod": rng.choice(("0", "auto"))}
+    return {} if rng.randrange(2) else settings
+
+
 def _with_expiration(seed: int, provisioners: Iterable[Manifest]) -> Iterator[Manifest]:
     rng = Random(f"swarm/expiration/{seed}")
     for ref, body in provisioners:
@@ -273,7 +280,8 @@ def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
         pdbs=pdbs,
         settings=_draw_settings(rng)
         | draw_cooldown_setting(seed)
-        | _draw_concurrency_setting(seed),
+        | _draw_concurrency_setting(seed)
+        | _draw_repack_settings(seed),
         faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
         api=ApiFaults(**api),
         cloud=CloudFaults(**cloud, **consistency),

@@ -1,0 +1,185 @@
+"""Tests for repacking: what it proposes, what limits it, and what fails its validation."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from tests.support.builders import replace_fields
+from tests.support.engine.states import instance_type
+from tests.support.policy.priced_cluster import (
+    consolidate,
+    consolidating_pool,
+    disrupted_nodes,
+    make_context,
+    node,
+    pod,
+    replacement_types,
+)
+from unmoor.lifecycle.disruption.record import build_create_effect
+from unmoor.model import names
+from unmoor.model.config.settings import Settings
+from unmoor.model.disruption import Disruption
+from unmoor.model.karpenter.api import Origin
+from unmoor.policy.consolidation import method
+from unmoor.policy.disruption import candidates
+from unmoor.policy.orchestration.validation import validate_command
+from unmoor.policy.repack import estimate
+from unmoor.policy.repack.eviction_batches import order_workloads
+
+ON = Settings(repack=True)
+ON_DEMAND = {names.CAPACITY_TYPE: names.ON_DEMAND}
+
+
+def offered(name, cpu, price, kind=names.ON_DEMAND, memory_gib=16):
+    return instance_type(
+        name, cpu=cpu, memory_gib=memory_gib, pods=100, price=price, capacity_types=(kind,)
+    )
+
+
+OLD, NEW = offered("old", 8, 1.0), offered("new", 4, 0.3)
+TYPES = (OLD, NEW)
+
+
+def full_nodes(names_="abc", **overrides):
+    """Return nodes of type ``old`` whose pods need two nodes of type ``new`` each."""
+    return [
+        (*node(name, OLD, **overrides), *(pod(f"{name}{i}-1", name, "3500m") for i in range(2)))
+        for name in names_
+    ]
+
+
+def propose(*objects, types=TYPES, settings=ON):
+    return consolidate(*(objects or full_nodes()), types=types, settings=settings)
+
+
+def test_replaces_nodes_with_several_cheaper_machines_in_several_zones():
+    command = propose().command
+
+    assert sorted(ref.name for ref in command.nodes) == ["a", "b", "c"]
+    assert [machine.instance_types for machine in command.replacements] == [("new",)] * 6
+    assert [len(machine.pods) for machine in command.replacements] == [1] * 6
+    assert len({m.requirements.labels()[names.ZONE] for m in command.replacements}) == 3
+    assert command.saving_usd_per_h == pytest.approx(3.0 - 6 * 0.3)
+
+
+@pytest.mark.parametrize(
+    ("origin", "setting", "expected"),
+    [
+        (Origin.NODE_POOL, None, True),
+        (Origin.NODE_POOL, False, False),
+        (Origin.PROVISIONER, None, False),
+        (Origin.PROVISIONER, True, True),
+        (Origin.NODE_GROUP, None, False),
+    ],
+)
+def test_is_on_for_node_pools_unless_overridden(origin, setting, expected):
+    ctx = make_context(settings=Settings(repack=setting))
+    pool = replace(ctx.view.provisioner("default"), origin=origin)
+
+    assert estimate.is_enabled(ctx.view, pool) is expected
+
+
+@pytest.mark.parametrize(
+    ("settings", "removed"),
+    [
+        (Settings(), 0),
+        (replace(ON, repack_min_saving_per_pod=0.19), 3),
+        (replace(ON, repack_min_saving_per_pod=0.21), 0),
+        (replace(ON, min_savings_ratio=0.39), 3),
+        (replace(ON, min_savings_ratio=0.41), 0),
+        (replace(ON, max_disrupted_nodes=2), 2),
+    ],
+)
+def test_settings_limit_the_repack(settings, removed):
+    assert len(disrupted_nodes(propose(settings=settings))) == removed
+
+
+def test_wave_stays_within_the_budget():
+    pool = replace_fields(
+        consolidating_pool(), metadata__annotations={names.BUDGETS: '[{"nodes": "1"}]'}
+    )
+
+    proposal = propose(pool, *full_nodes())
+
+    assert (len(disrupted_nodes(proposal)), len(proposal.command.replacements)) == (1, 2)
+
+
+@pytest.mark.parametrize(("cpu", "removed"), [("24", 3), ("20", 0)])
+def test_replacements_stay_within_limits(cpu, removed):
+    pool = consolidating_pool(limits={"resources": {"cpu": cpu}})
+
+    assert len(disrupted_nodes(propose(pool, *full_nodes()))) == removed
+
+
+@pytest.mark.parametrize(
+    ("other", "expected"),
+    [
+        (offered("other", 4, 0.35), ("new", "other")),
+        (offered("other", 4, 0.4), ("new",)),
+        (offered("other", 4, 0.35, memory_gib=8), ("new",)),
+    ],
+)
+def test_further_types_are_as_large_and_not_much_dearer(other, expected):
+    assert set(replacement_types(propose(types=(*TYPES, other)))) == {expected}
+
+
+def test_command_saves_the_minimum_even_at_its_dearest_types():
+    types = (*TYPES, offered("other", 4, 0.35))
+
+    proposal = propose(types=types, settings=replace(ON, min_savings_ratio=0.35))
+
+    assert set(replacement_types(proposal)) == {("new",)}
+
+
+@pytest.mark.parametrize(
+    ("spot_to_spot", "count", "listed"), [(False, 20, 0), (True, 14, 0), (True, 20, 15)]
+)
+def test_r9_spot_nodes_need_the_setting_and_15_types(spot_to_spot, count, listed):
+    old = instance_type("old", cpu=8, memory_gib=16, pods=100, price=1.0)
+    spot = [offered(f"new{i:02}", 4, 0.3 + i / 1000, names.SPOT) for i in range(count)]
+    settings = replace(ON, spot_to_spot=spot_to_spot)
+
+    command = propose(*full_nodes(kind=names.SPOT), types=(old, *spot), settings=settings).command
+
+    sizes = {len(machine.instance_types) for machine in command.replacements} if command else {0}
+    assert sizes == {listed}
+
+
+def test_pods_that_need_dear_capacity_are_evicted_first_then_the_largest():
+    pods = (
+        pod("tiny-1", "a", "100m"),
+        pod("large-1", "a", "3"),
+        pod("medium-1", "a", "1"),
+        pod("fixed-1", "a", "100m", spec={"nodeSelector": ON_DEMAND}),
+    )
+    ctx = make_context(node("a", OLD), pods, types=(*TYPES, offered("spot", 4, 0.1, names.SPOT)))
+
+    order = order_workloads(ctx.simulation, ["a"])
+
+    assert [(o.name, o.batch) for o in order] == [("fixed", 0), ("large", 1), ("medium", 2)]
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ({}, ""),
+        ({"types": (OLD, NEW, offered("other", 4, 0.6))}, "may now cost 3.6 USD/h"),
+        ({"types": (OLD, NEW, offered("other", 2, 0.35))}, 'no longer use instance type "other"'),
+        ({"types": (OLD, offered("other", 4, 0.35))}, 'no longer use instance type "new"'),
+        ({"settings": Settings()}, "unmoor.repack is off"),
+        ({"pods": (pod("late-1", "a", "800m"),)}, "would no longer fit"),
+    ],
+)
+def test_validation_rechecks_every_replacement(change, expected):
+    options = {"types": (*TYPES, offered("other", 4, 0.35)), "settings": ON}
+    before = make_context(*full_nodes(), **options)
+    effect = build_create_effect(before.view, method.propose(before).command, before.moment)
+    options |= change
+    ctx = make_context(*full_nodes(), options.pop("pods", ()), **options)
+    nodes = candidates.scan_pass(ctx, method.METHOD, method.should_disrupt).candidates
+
+    verdict = validate_command(ctx, msgspec.convert(effect.body, Disruption), nodes)
+
+    assert expected in verdict.message if expected else verdict is None
