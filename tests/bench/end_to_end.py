@@ -102,7 +102,7 @@ class StepObserver:
             case Create() if effect.ref.kind == kinds.DISRUPTIONS.kind:
                 self.commands += 1
                 self.steps.append(f"{record.moment.mono:.0f} s: {effect.cause}")
-            case Create() if effect.ref.kind == kinds.MACHINES.kind:
+            case Create() if effect.ref.kind in {kinds.MACHINES.kind, kinds.NODE_CLAIMS.kind}:
                 if record.reconciler == "deprovisioning":
                     self.planned_machines += 1
                 else:

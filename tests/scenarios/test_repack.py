@@ -39,6 +39,9 @@ class RepackCluster(ScenarioCluster):
         unmoor.interruptions = env.cloud.interruptions(env.clock)
         super().__init__(env.api, env.clock, env.cloud, unmoor, None)
 
+    async def elapse(self, seconds):
+        await self.clock.sleep(seconds)
+
     async def wait_for_phase(self, *phases):
         async def find():
             commands = await self.list_objects(kinds.DISRUPTIONS)
@@ -92,7 +95,7 @@ async def repack_cluster(cloud=SimulatedCloud, **pool):
             await cluster.apply(
                 objects.machine(name, provisioner=POOL, pool=POOL, requirements=zone)
             )
-        await cluster.clock.sleep(BOOT_S + 20)
+        await cluster.elapse(BOOT_S + 20)
         requests = {"requests": {"cpu": "1500m", "memory": "1Gi"}}
         container = {"name": "main", "image": "app:1", "resources": requests}
         await cluster.apply(
@@ -112,7 +115,7 @@ async def test_pods_move_once_and_no_command_follows():
         command = await cluster.wait_for_phase(DisruptionPhase.SUCCEEDED)
         moved = await cluster.wait_for_pods(POOL, "web", PODS)
         await cluster.assert_clean([NEW] * PODS)
-        await cluster.clock.sleep(2400)
+        await cluster.elapse(2400)
 
         assert [c.name for c in await cluster.list_objects(kinds.DISRUPTIONS)] == [command.name]
         assert [p.uid for p in await cluster.pods(POOL)] == [p.uid for p in moved]
@@ -164,7 +167,7 @@ async def test_replacements_that_cost_more_than_planned_are_deleted():
         for machine in await cluster.wait_for_launches():
             labels = {"metadata": {"labels": {names.INSTANCE_TYPE: OLD}}}
             await cluster.api.patch(kinds.MACHINES.ref(machine.name), labels)
-        await cluster.clock.sleep(BOOT_S / 2)
+        await cluster.elapse(BOOT_S / 2)
 
         command = await cluster.wait_for_phase(DisruptionPhase.CANCELLED)
 

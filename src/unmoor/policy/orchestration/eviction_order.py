@@ -200,13 +200,14 @@ def _get_priority_owner(view: View, command: Disruption, moment: Moment) -> Evic
     yet.
     """
     priorities = sorted(command.status.evict_first, key=lambda owner: owner.batch)
-    return next((o for o in priorities if _is_rescheduling(view, command, o, moment)), None)
+    node_names = {ref.name for ref in command.nodes}
+    waiting = (o for o in priorities if _is_rescheduling(view, command, o, node_names, moment))
+    return next(waiting, None)
 
 
 def _is_rescheduling(
-    view: View, command: Disruption, owner: EvictionPriority, moment: Moment
+    view: View, command: Disruption, owner: EvictionPriority, node_names: set[str], moment: Moment
 ) -> bool:
-    node_names = {ref.name for ref in command.nodes}
     pods = [p for p in view.pods_owned_by(owner.uid) if not (p.is_deleting or p.is_terminal)]
     unbound = [
         p for p in pods if not (p.node_name or p.is_gated) and p.created_at >= command.created_at
@@ -217,21 +218,28 @@ def _is_rescheduling(
     if not all(moment.is_recent(created_at, retry_s) for created_at in unschedulable_since):
         return False
     has_unmoved_pods = any(pod.node_name in node_names for pod in pods)
-    return bool(unbound) or has_unmoved_pods or _lacks_replacement_pod(view, command, owner)
+    return (
+        bool(unbound)
+        or has_unmoved_pods
+        or _lacks_replacement_pod(view, command, owner, node_names)
+    )
 
 
-def _lacks_replacement_pod(view: View, command: Disruption, owner: EvictionPriority) -> bool:
+def _lacks_replacement_pod(
+    view: View, command: Disruption, owner: EvictionPriority, node_names: set[str]
+) -> bool:
     """Return whether the owner is about to create a replacement for an evicted pod.
 
     A StatefulSet does so once the old pod is gone; other owners do so while it terminates.
     """
-    node_names, pods = {ref.name for ref in command.nodes}, view.pods_owned_by(owner.uid)
+    pods = view.pods_owned_by(owner.uid)
     is_terminating = any(pod.is_deleting and pod.node_name in node_names for pod in pods)
+    if not (is_terminating or owner.kind == STATEFUL_SETS.kind):
+        return False
     desired = (
         workload_recovery.get_desired_ready(view, m) for m in command.moved if m.uid == owner.uid
     )
-    lacks_pods = sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
-    return lacks_pods and (is_terminating or owner.kind == STATEFUL_SETS.kind)
+    return sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
 
 
 def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
