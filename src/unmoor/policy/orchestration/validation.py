@@ -68,11 +68,17 @@ def validate_command(
     """Return why a command is no longer valid, or None. Instance types must be known."""
     if can_skip_simulation(command, nodes):
         return None
-    assert ctx.simulation is not None
-    node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
     if _is_repack(command) and command.phase in _NOT_STARTED:
         message = repack_validation.check_before_launch(ctx, command, nodes)
         return _cancelled_verdict(command, message) if message else None
+    return _validate_by_simulation(ctx, command, nodes)
+
+
+def _validate_by_simulation(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    assert ctx.simulation is not None
+    node_names, spec = ([candidate.node.name for candidate in nodes], get_method_spec(command))
     outcome = _simulate(ctx, command, node_names)
     message = _check_fit(command, outcome)
     is_rolling = spec is not None and spec.is_rolling
