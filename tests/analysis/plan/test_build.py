@@ -19,11 +19,12 @@ from tests.support.policy.priced_cluster import (
     node,
     pod,
 )
-from unmoor.analysis.plan import blockers
+from unmoor.analysis.plan import blockers, what_if
 from unmoor.analysis.plan.build import build_plan
 from unmoor.analysis.plan.planner import Planner, PlanScope
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanDocument, PlanMove
+from unmoor.app.render import plan_summary
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ConditionState
@@ -308,3 +309,21 @@ def test_pdbs_of_a_pending_pod_are_not_blockers() -> None:
     plan = make_plan(node("a"), starting, pod("db-1", "a", labels={"app": "db"}), *pdbs)
 
     assert [blocker.name for blocker in plan.blockers] == ["shop/db2"]
+
+
+def test_a_rollout_is_planned_as_a_canary_a_bake_and_a_wave() -> None:
+    pool = consolidating_pool(consolidation=None)
+    pool = replace_fields(pool, metadata__annotations={names.BUDGETS: '[{"nodes": "2"}]'})
+    ready = {"status__conditions": (ConditionState("Ready", "True"),)}
+    nodes = [(*node(n, SMALL), replace_fields(pod(f"{n}-1", n, "1500m"), **ready)) for n in "abc"]
+    settings = Settings(drift_enabled=True, drift_canary=True, max_concurrent_commands=2)
+    ctx = make_context(pool, *nodes, settings=settings)
+    projection = Projection(ctx.view, ctx.moment)
+    what_if.set_image(projection, "ami-2")
+
+    canary, wave = Planner(projection, PlanScope())
+
+    assert (canary.stage, canary.bake_seconds, len(canary.nodes)) == ("canary", 180, 1)
+    assert (wave.stage, len(wave.nodes)) == ("wave", 2)
+    assert wave.start_seconds >= canary.duration_seconds + 180
+    assert plan_summary.describe_action(canary).startswith("drift canary: ")
