@@ -11,6 +11,9 @@ from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.virtual_cluster import FAST_DELAYS, NAMESPACE
 from unmoor.analysis.check.runner import run_checks
 from unmoor.analysis.explain.provisioner import explain_provisioner
+from unmoor.app.dump import writer
+from unmoor.app.snapshot.loader import SnapshotOptions, from_files
+from unmoor.app.snapshot.sources import files
 from unmoor.cloud.catalog.instance_types import ec2_types
 from unmoor.cloud.simulated.provider import SimulatedCloud
 from unmoor.lifecycle.disruption import rollout as rollout_controller
@@ -246,3 +249,30 @@ async def test_a_passed_canary_counts_when_a_budget_window_opens_again(fleet):
     await fleet.patch({"spec": {"disruption": {"budgets": [{"nodes": "2"}]}}})
     await fleet.wait_until_rolled("2")
     assert fleet.sizes == [1, 2, 2]
+
+
+@pytest.mark.parametrize("is_managed", [True, False])
+def test_a_halt_shows_in_a_converted_or_anonymized_dump(tmp_path, is_managed):
+    resources = (kinds.NODES, kinds.NODE_POOLS, kinds.NODE_CLAIMS, kinds.NODE_CLASSES)
+
+    async def list_halted():
+        async with running_fleet() as fleet:
+            await fleet.halt(**CRASHING)
+            return [
+                await fleet.env.api.get(resource.ref(obj.name))
+                for resource in (*resources, kinds.DISRUPTIONS)
+                for obj in fleet.store.sorted(resource)
+            ]
+
+    items, source, dump = run(list_halted()), tmp_path / "list.json", tmp_path / "dump.json"
+    for item in () if is_managed else items:
+        item["metadata"].get("annotations", {}).pop(names.MANAGED_BY, None)
+    source.write_bytes(msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": items}))
+    inventory = SnapshotOptions(keeps_raw=True).inventory()
+    files.read_paths([source], inventory)
+    dump.write_bytes(writer.encode_dump(inventory, writer.build_anonymizer(inventory)))
+
+    for path in (source, dump):
+        view = from_files([path], SnapshotOptions()).store
+        assert rollout.find_halt(view, *view.sorted(kinds.NODE_POOLS)), path
+    assert POOL not in dump.read_text()

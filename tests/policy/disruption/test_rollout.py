@@ -157,3 +157,11 @@ def test_pruning_keeps_only_what_the_stage_depends_on():
     history = [command(name, 9000 - age, PASSED) for age, name in enumerate("abc")]
     ctx = context(*history)
     assert [c.name for c in cleanup.find_prunable(ctx.view, ctx.moment)] == ["a", "b"]
+
+
+@pytest.mark.parametrize(("result", "is_replaced"), [(FAILED, True), (PASSED, False)])
+def test_after_a_fix_a_failed_command_that_is_stalled_gives_up_its_new_node(result, is_replaced):
+    launched = {"status__launched": {"m-new": "uid-machine-m-new"}}
+    stalled = command(result=result, revision="x", **STALLED | launched)
+    ctx = make_context(due_node("new", Method.DRIFT), web(), stalled, settings=ON)
+    assert (registry.propose(ctx, ["drift"]).command is not None) is is_replaced

@@ -137,7 +137,7 @@ _VERBATIM_FIELD = re.compile(
 )
 _ENUM_FIELD = re.compile(
     r"kind|type|status|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
-    r"accessModes|volumeBindingMode|action|amiFamily|volumeType|containerRuntime"
+    r"accessModes|volumeBindingMode|action|result|amiFamily|volumeType|containerRuntime"
 )
 _STANDARD_CONDITION = re.compile(
     r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
@@ -232,6 +232,7 @@ class Anonymizer:
             **dict.fromkeys(("labels", "matchLabels", "nodeSelector"), self._labels),
             **dict.fromkeys(_TAG_MAPS, self._tags),
             **dict.fromkeys(("moves", "leftOut", "launched", "homeless"), self._name_keyed_map),
+            **dict.fromkeys(("revisions", "health"), self._name_keyed_map),
             "disruptedPods": lambda pods: {
                 self.anonymize_name(name): at for name, at in pods.items()
             },

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from unmoor.app.dump.anonymize import Anonymizer
 from unmoor.app.dump.field_allowlist import prune_object
+from unmoor.app.snapshot import revisions
 from unmoor.app.snapshot.conversion.node_groups import minimum_sizes
 from unmoor.app.snapshot.loader import FALLBACK_TIME
 from unmoor.app.snapshot.sources.documents import DumpHeader
@@ -46,8 +47,14 @@ def build_anonymizer(
 def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> bytes:
     """Return the dump of an inventory that keeps raw JSON."""
     hashes, lines = _changed_hashes(inventory, anonymizer), []
+    new_revisions = _changed_revisions(inventory, anonymizer)
     for pruned in _pruned_objects(inventory, "writing"):
         body = anonymizer.anonymize_object(pruned) if anonymizer else pruned
+        if pruned["kind"] == kinds.DISRUPTIONS.kind and "revisions" in pruned.get("spec", ()):
+            pairs = zip(
+                body["spec"]["revisions"], pruned["spec"]["revisions"].values(), strict=True
+            )
+            body["spec"]["revisions"] = {pool: new_revisions.get(old, old) for pool, old in pairs}
         annotations = body["metadata"].get("annotations", {})
         for key in (names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH, names.NODE_CLASS_HASH):
             if annotations.get(key) in hashes:
@@ -73,6 +80,20 @@ def _pruned_objects(inventory: Inventory, activity: str) -> Iterator[JSON]:
         if kind == kinds.NODES.kind and obj.name in minimums:
             body["metadata"].setdefault("annotations", {})[names.MIN_NODES] = minimums[obj.name]
         yield body
+
+
+def _changed_revisions(inventory: Inventory, anonymizer: Anonymizer | None) -> dict[str, str]:
+    """Map each pool's revision to the one that it has in the dump."""
+    templates, dumped = revisions.list_templates(inventory), []
+    for kind, obj in templates:
+        body = prune_object(inventory, kind, obj)
+        body = anonymizer.anonymize_object(body) if anonymizer else body
+        dumped.append(msgspec.convert(without_nulls(body), type(obj)))
+    new = revisions.get_revisions(dumped)
+    return {
+        old: new.get(anonymizer.anonymize_name(name) if anonymizer else name, old)
+        for name, old in revisions.get_revisions(obj for _, obj in templates).items()
+    }
 
 
 def _changed_hashes(inventory: Inventory, anonymizer: Anonymizer | None) -> dict[str, str]:

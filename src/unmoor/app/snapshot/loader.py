@@ -16,7 +16,7 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.app.snapshot import completeness, cost_notes
+from unmoor.app.snapshot import completeness, cost_notes, revisions
 from unmoor.app.snapshot.conversion import adoption, karpenter_v1, node_classes, node_groups
 from unmoor.app.snapshot.instance_types import PriceSource
 from unmoor.app.snapshot.sources import files
@@ -134,6 +134,7 @@ def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> C
         for pool in store.sorted(kinds.NODE_POOLS):
             adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
+        revisions.update_converted(found, store)
     notes += node_classes.describe_unusable_pools(store)
     notes += cost_notes.describe(store, catalog.types)
     if found.ignored:
