@@ -27,7 +27,9 @@ from unmoor.model import kinds, names
 from unmoor.model.core.meta import Condition, without_nulls
 from unmoor.model.core.taint import Taint
 from unmoor.model.core.workload import DaemonSet, Job
-from unmoor.model.disruption import ReplacementSpec
+from unmoor.model.disruption import Health, HealthResult, ReplacementSpec
+from unmoor.model.karpenter.api import Origin
+from unmoor.policy.disruption.rollout import get_revision
 from unmoor.policy.shutdown.out_of_service_taint import TAINT
 from unmoor.policy.shutdown.status import TERMINATED_MESSAGE
 
@@ -70,6 +72,15 @@ def max_unavailable_pdb(value: int | str) -> Any:
 
 def pod_with_grace(seconds: int) -> Any:
     return pod("web-1", "a", spec={"terminationGracePeriodSeconds": seconds})
+
+
+def judged_rollout(result: HealthResult) -> Any:
+    pool = msgspec.structs.replace(consolidating_pool(), origin=Origin.NODE_POOL)
+    return pool, replace_fields(
+        SUCCEEDED_COMMAND,
+        spec__revisions={pool.name: get_revision(make_context(pool).view, pool)},
+        status__health={pool.name: Health(result)},
+    )
 
 
 WINDOW = {"nodes": "0", "schedule": "0 9 * * *", "duration": "8h"}
@@ -216,6 +227,12 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         two_replicas(),
         closed_window_provisioner("23h", 3600),
         closed_window_provisioner("1h", 3600),
+    ),
+    (
+        "rollout-halted",
+        (),
+        judged_rollout(HealthResult.POD_NOT_READY),
+        judged_rollout(HealthResult.HEALTHY),
     ),
     ("shutdown-exceeds-limit", (), agent_node(limit_s=69), agent_node(limit_s=70)),
     ("shutdown-agent-failed", (), agent_node(error="no bus"), agent_node()),
