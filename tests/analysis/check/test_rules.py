@@ -245,6 +245,12 @@ CASES: list[tuple[str, Any, Any, Any]] = [
         database_with_plugin(2_000_000_000),
     ),
     ("eviction-fails-job", NODE_A, job_with_pod(0), job_with_pod(1)),
+    (
+        "scheduler-not-simulated",
+        NODE_A,
+        replace_fields(pod("web-1", "a"), spec__scheduler_name="volcano"),
+        replace_fields(pod("web-1", "a"), spec__scheduler_name="default-scheduler"),
+    ),
     ("shutdown-pods-left", NODE_A, failed_pods(6), failed_pods(5)),
     ("shutdown-pods-left", NODE_A, failed_pods(6), failed_pods(6, "out of memory")),
     ("shutdown-marks-left", (), shutdown_tainted_node(1000), shutdown_tainted_node(800)),

@@ -17,13 +17,15 @@ from tests.support.policy.priced_cluster import (
 )
 from unmoor.analysis.plan.build import build_plan
 from unmoor.app.cli import main
+from unmoor.app.render.plan_text import moved_pods_by_node
 from unmoor.app.snapshot.loader import from_files
 from unmoor.engine.pods.pod_info import build_pod_info
 from unmoor.engine.pods.replacement import are_templates_unchanged, predict_replacement
 from unmoor.model import kinds, names
+from unmoor.model.config.settings import Settings
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.state.snapshot import View
-from unmoor.policy.disruption import job_failure, workload_recovery
+from unmoor.policy.disruption import job_failure, unsimulated, workload_recovery
 
 KRUISE = "apps.kruise.io/v1beta1"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -222,6 +224,59 @@ def test_plan_counts_the_evictions_of_a_job_together(limit, risks):
     [command] = build_plan(ctx.view, ctx.moment).commands
 
     assert [risk.kind for risk in command.risks].count("job-fails") == risks
+
+
+def plan_move(template, running=None, **options):
+    pod = owned(sized(c="100m") | (running or {}))
+    ctx = make_context(node("a"), pod, owner(template), **options)
+    return build_plan(ctx.view, ctx.moment)
+
+
+@pytest.mark.parametrize(
+    ("template", "cause"),
+    [
+        ({"schedulingGates": [{"name": "queue"}]}, "template has this gate"),
+        ({"resourceClaims": [{"name": "gpu"}]}, "resourceClaims are not simulated"),
+    ],
+)
+def test_template_that_cannot_be_simulated_keeps_the_node(template, cause):
+    plan = plan_move(template)
+
+    assert plan.commands == ()
+    assert any(cause in reason.message for reason in plan.nodes[0].skip_reasons)
+
+
+@pytest.mark.parametrize(
+    ("running", "template", "listed", "risks"),
+    [
+        ("volcano", "default-scheduler", (), 1),
+        ("default-scheduler", "volcano", (), 1),
+        ("volcano", "volcano", ("volcano",), 0),
+        ("default-scheduler", "", (), 0),
+    ],
+)
+def test_other_scheduler_is_a_risk(running, template, listed, risks):
+    settings = Settings(equivalent_schedulers=listed)
+    plan = plan_move({"schedulerName": template}, {"schedulerName": running}, settings=settings)
+
+    [command] = plan.commands
+    assert [risk.kind for risk in command.risks].count("not-simulated") == risks
+
+
+def test_ephemeral_volume_needs_storage_that_is_not_simulated():
+    volumes = [{"name": "scratch", "ephemeral": {}}, {"name": "tmp", "emptyDir": {}}]
+
+    assert "volume scratch is" in unsimulated.describe_new_volumes(
+        View(), owned({"volumes": volumes})
+    )
+    assert not unsimulated.describe_new_volumes(View(), owned({"volumes": volumes[1:]}))
+
+
+def test_moved_pod_is_drawn_at_the_size_of_its_replacement():
+    plan = plan_move(sized(c="700m"))
+
+    assert [pod.cpu for node in plan.nodes for pod in node.pods] == [100]
+    assert [pod.cpu for pods in moved_pods_by_node(plan).values() for pod in pods] == [700]
 
 
 def test_custom_stateful_set_is_not_recovered_before_its_pod_is_ready():

@@ -12,9 +12,11 @@ from tests.support import builders
 from tests.support.builders import IDENTITY, at, machine, moment, node, owner, pod
 from tests.support.policy import priced_cluster
 from unmoor.analysis.explain.eviction import build_drain_section
-from unmoor.lifecycle.effects import Evict, Publish
+from unmoor.lifecycle.effects import Acknowledge, Evict, Observe, Patch, Publish
+from unmoor.lifecycle.interruption import controller as interruption
 from unmoor.lifecycle.termination import controller, drain
 from unmoor.model import names
+from unmoor.model.cloudprovider.interruption import Interruption, InterruptionKind
 from unmoor.model.config.settings import Settings
 from unmoor.model.core.meta import ObjectMeta
 from unmoor.model.core.workload import ReplicaSet, StatefulSet, WorkloadSpec
@@ -148,6 +150,44 @@ def test_exemptions():
     assert evicted(*command(phase=DisruptionPhase.LAUNCHING), *PAIR) == both
     reclaimed = machine("m-b", node_name="b", annotations={names.RECLAIM_AT: at(20).isoformat()})
     assert evicted(*command(), *PAIR, reclaimed) == ["web-2"]
+
+
+def interrupt(kind, *objects):
+    """Return the effects of a notice for node b, other than events."""
+    notice = Interruption(id="1", kind=kind, instance_ids=("b",))
+    delivery = Observation(result=notice, at=moment(1))
+    view = make_view(*objects, observations={(QueryKind.INTERRUPTION, "1"): delivery})
+    effects = interruption.reconcile(view, "1", None, moment(1)).effects
+    return [effect for effect in effects if not isinstance(effect, Publish)]
+
+
+@pytest.mark.parametrize("deleted_at", [None, builders.NOW])
+@pytest.mark.parametrize("kind", [InterruptionKind.SCHEDULED_CHANGE, InterruptionKind.TERMINATING])
+def test_an_interruption_ends_a_wait_that_has_begun(kind, deleted_at):
+    draining = (*command(), workload("web", 2), PAIR[1])
+    claim = machine("m-b", node_name="b", deleted_at=deleted_at)
+    assert evicted(*draining, claim) == []
+
+    [patch] = interrupt(kind, *draining, claim)
+
+    assert isinstance(patch, Patch)
+    marked = machine("m-b", node_name="b", deleted_at=deleted_at, **patch.body["metadata"])
+    assert evicted(*draining, marked) == ["web-2"]
+    assert not any(isinstance(e, Patch) for e in interrupt(kind, *draining, marked))
+
+
+@pytest.mark.parametrize(
+    ("kind", "pods", "effect"),
+    [
+        (InterruptionKind.STOPPING, PAIR, Observe),
+        (InterruptionKind.REBALANCE, PAIR, Acknowledge),
+        (InterruptionKind.TERMINATING, (), Acknowledge),
+    ],
+    ids=["unconfirmed stop", "advice", "our own termination"],
+)
+def test_notices_that_do_not_end_the_wait(kind, pods, effect):
+    claim = machine("m-b", node_name="b", deleted_at=builders.NOW)
+    assert [type(e) for e in interrupt(kind, *command(), *pods, claim)] == [effect]
 
 
 def test_the_rule_applies_to_nodes_that_are_not_deleted():

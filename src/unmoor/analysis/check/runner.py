@@ -14,6 +14,7 @@ _CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
     pdbs.check_pdbs,
     workloads.check_bare_pods,
     workloads.check_jobs,
+    workloads.check_schedulers,
     workloads.check_cordon_tolerations,
     workloads.check_grace_periods,
     workloads.check_protected_nodes,

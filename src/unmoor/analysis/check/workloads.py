@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 
 from unmoor.analysis.check.finding import CheckContext, Finding
 from unmoor.analysis.explain import remedies
@@ -20,7 +21,7 @@ from unmoor.model.core.pod import Pod
 from unmoor.model.duration import format_duration
 from unmoor.model.formatting import format_names, join_limited, pluralize
 from unmoor.model.kinds import DAEMON_SETS, NODES
-from unmoor.policy.disruption import do_not_disrupt, job_failure
+from unmoor.policy.disruption import do_not_disrupt, job_failure, unsimulated
 from unmoor.policy.pods import tolerates_cordon
 from unmoor.policy.termination import drain
 
@@ -54,6 +55,17 @@ def check_jobs(cluster: CheckContext) -> Iterator[Finding]:
         nodes = (pod.node_name for pod in pods)
         yield cluster.make_finding(
             "eviction-fails-job", name, describe(pods[0]), job_failure.REMEDY, nodes
+        )
+
+
+def check_schedulers(cluster: CheckContext) -> Iterator[Finding]:
+    """Find workloads whose scheduler is not simulated, unless their pods are protected."""
+    describe = partial(unsimulated.describe_other_scheduler, cluster.view)
+    exposed = (pod for pod in cluster.evictable if describe(pod) and not _is_protected(pod))
+    for name, pods in cluster.group_by_workload(exposed).items():
+        nodes = (pod.node_name for pod in pods)
+        yield cluster.make_finding(
+            "scheduler-not-simulated", name, describe(pods[0]), unsimulated.SCHEDULER_REMEDY, nodes
         )
 
 

@@ -12,6 +12,8 @@ from msgspec import UNSET, UnsetType
 from unmoor.analysis.plan import schema
 from unmoor.analysis.plan.projection import Projection
 from unmoor.analysis.plan.schema import BudgetUse, PlanMove, PlanRisk, RiskKind
+from unmoor.engine.pods.replacement import predict_replacement
+from unmoor.engine.pods.requests import pod_requests
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.model import kinds, names, resources
 from unmoor.model.core.meta import Key, parse_key
@@ -22,7 +24,13 @@ from unmoor.model.formatting import HOURS_PER_MONTH
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.policy import pods
-from unmoor.policy.disruption import budget_accounting, job_failure, pdb_deadlock, rollout
+from unmoor.policy.disruption import (
+    budget_accounting,
+    job_failure,
+    pdb_deadlock,
+    rollout,
+    unsimulated,
+)
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.cost import get_disruption_cost
 from unmoor.policy.disruption.savings import compute_saving_usd_per_h, sum_usd
@@ -98,7 +106,7 @@ def execute_and_describe(
         nodes=tuple(pods_by_node),
         node_refs=command.nodes,
         replacements=tuple(_describe_replacements(projection, command, launched)),
-        moves=tuple(_describe_moves(command, evicted, launched)),
+        moves=tuple(_describe_moves(projection, command, evicted, launched)),
         saving_per_hour=round_hourly(saving),
         saving_per_month=to_monthly(saving),
         worst_case_saving_per_hour=round_hourly(worst_case_saving),
@@ -134,12 +142,14 @@ def _describe_replacements(
 
 
 def _describe_moves(
-    command: Command, evicted: Mapping[Key, Pod], launched: Mapping[str, Node]
+    view: Projection, command: Command, evicted: Mapping[Key, Pod], launched: Mapping[str, Node]
 ) -> Iterator[PlanMove]:
     for key, to in command.plan.placements.items():
         if key in evicted:  # the others are pending pods nominated to these nodes
             destination = launched[to].name if to in launched else to
-            yield PlanMove("/".join(key), destination, evicted[key].node_name)
+            size = pod_requests(predict_replacement(view, evicted[key]))
+            cpu, memory = size.get(resources.CPU, 0), size.get(resources.MEMORY, 0)
+            yield PlanMove("/".join(key), destination, evicted[key].node_name, cpu, memory)
 
 
 def find_pending_risks(
@@ -258,6 +268,7 @@ def _find_risks(
         workload = f"{owner.qualified_kind} {owner.name}"
         message = f"the only ready pod of {workload}, which is down while the pod moves"
         yield RiskKind.SINGLE_REPLICA, message
+    yield from ((RiskKind.NOT_SIMULATED, gap) for gap in unsimulated.list_gaps(view, pod))
     if (grace_s := _get_effective_grace_s(view, node, pod)) < pod.grace_s:
         requested, available = format_duration(pod.grace_s), format_duration(grace_s)
         message = f"its grace period is {requested}, but the drain deadline leaves {available}"

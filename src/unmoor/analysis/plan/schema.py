@@ -44,11 +44,16 @@ class PlanReplacement(ReportStruct):
 
 
 class PlanMove(ReportStruct):
-    """A pod, its current node, and the node or replacement that it moves to."""
+    """A pod, its current node, and the node or replacement that it moves to.
+
+    cpu and memory are the requests of the pod that its owner creates there.
+    """
 
     pod: str
     to: str
     source: str = msgspec.field(name="from")
+    cpu: int | None = None
+    memory: int | None = None
 
 
 class PlanBinding(ReportStruct):
@@ -97,6 +102,7 @@ class RiskKind(StrEnum):
     MAY_RETURN = "may-return"
     UNSCHEDULABLE = "no-place"
     MAY_STAY_PENDING = "may-stay-pending"
+    NOT_SIMULATED = "not-simulated"
 
 
 class PlanRisk(ReportStruct):

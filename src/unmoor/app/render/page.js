@@ -73,7 +73,11 @@ function updatePod(node, pod, sign) {
 }
 
 function replay(command, sign) {
-  for (const [pod, , to] of command.moves) updatePod(nodes.get(to), pods.get(pod), sign);
+  for (const move of command.moves) {
+    const [name, , to, cpu, memory] = move;
+    move.replacement ??= cpu === null ? pods.get(name) : [name, cpu, memory];
+    updatePod(nodes.get(to), move.replacement, sign);
+  }
 }
 
 function goTo(step) {

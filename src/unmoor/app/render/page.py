@@ -95,7 +95,7 @@ def _command_data(plan: PlanDocument, command: PlanCommand) -> dict[str, object]
         "saving": plan_summary.format_saving(plan, command.saving_per_hour),
         "details": plan_summary.describe_command(plan, command, MAX_DETAILS),
         "isEstimate": command.is_estimate,
-        "moves": [(move.pod, move.source, move.to) for move in command.moves],
+        "moves": [(m.pod, m.source, m.to, m.cpu, m.memory) for m in command.moves],
     }
 
 

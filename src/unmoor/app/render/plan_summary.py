@@ -78,6 +78,7 @@ RISK_PHRASES: dict[str, str] = {
     RiskKind.MAY_RETURN: "pod may return to the node",
     RiskKind.UNSCHEDULABLE: "unschedulable pod",
     RiskKind.MAY_STAY_PENDING: "pod may stay Pending",
+    RiskKind.NOT_SIMULATED: "placement is not fully simulated",
 }
 BOUND_METHODS = {"linear-program": "a linear program", "resources": "total resource requests"}
 

@@ -29,12 +29,13 @@ BLOCK_CHARS, ASCII_CHARS = "█▒·", "#+."
 
 def moved_pods_by_node(plan: PlanDocument) -> dict[str, list[PlanPod]]:
     """Map each node's name to the moved pods that are on it when the plan ends."""
-    destinations = {move.pod: move.to for command in plan.commands for move in command.moves}
+    last_moves = {move.pod: move for command in plan.commands for move in command.moves}
     moved_in = defaultdict(list)
     for node in plan.nodes:
         for pod in node.pods:
-            if pod.name in destinations:
-                moved_in[destinations[pod.name]].append(pod)
+            if move := last_moves.get(pod.name):
+                cpu, memory = move.cpu or pod.cpu, move.memory or pod.memory
+                moved_in[move.to].append(PlanPod(pod.name, cpu, memory, pod.is_fixed))
     return dict(moved_in)
 
 

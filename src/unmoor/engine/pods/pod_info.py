@@ -391,7 +391,7 @@ def required_anti_affinity(pod: Pod, view: View) -> tuple[AffinityTerm, ...]:
 
 def _check_gates(pod: Pod) -> Iterator[FilterFailure]:
     for gate in pod.spec.scheduling_gates:
-        message = "the pod is gated"
+        message = "the pod's template has this gate" if pod.node_name else "the pod is gated"
         yield FilterFailure(Constraint.GATE, gate.name, message)
 
 

@@ -100,6 +100,10 @@ def predict_replacement(view: View, pod: Pod) -> Pod:
         ),
         volumes=_add_missing(spec.volumes, template.volumes, _get_name),
         resource_claims=_add_missing(spec.resource_claims, template.resource_claims, _get_name),
+        scheduling_gates=_add_missing(spec.scheduling_gates, template.scheduling_gates, _get_name),
+        scheduler_name=spec.scheduler_name
+        if template.scheduler_name in ("", names.DEFAULT_SCHEDULER)
+        else template.scheduler_name,
         host_network=spec.host_network or template.host_network,
     )
     if merged.resources is not None or template.resources is not None:

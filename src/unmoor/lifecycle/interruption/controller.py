@@ -32,6 +32,7 @@ from unmoor.model.state.observations import Observation, QueryKind
 from unmoor.model.state.snapshot import View
 from unmoor.policy.ownership import is_managed_machine
 from unmoor.policy.provisioning import offerings
+from unmoor.policy.termination import last_replica
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0
@@ -106,11 +107,23 @@ def _interrupt(
     """Return the next step for one Machine, or None once the notice needs no more changes to it."""
     if notice.kind is InterruptionKind.SPOT_WARNING and machine.reclaim_at is None:
         return _record_spot_warning(view, notice, machine, moment)
-    if notice.kind is InterruptionKind.REBALANCE or machine.is_deleting:
+    if notice.kind is InterruptionKind.REBALANCE:
+        return None
+    if machine.is_deleting and not _is_drained_voluntarily(view, machine):
         return None  # unmoor's own terminations also come back as notices, and are ignored here.
     if notice.kind is InterruptionKind.STOPPING:
         return _delete_if_stopped(view, notice, machine, memory, moment)
     return _delete(view, notice, machine, moment)
+
+
+def _is_drained_voluntarily(view: View, machine: NodeClaim) -> bool:
+    """Return whether a command drains the Machine's node, and may still keep a replica on it."""
+    return any(
+        pod.is_ready and not (pod.is_deleting or pod.is_daemon_or_static)
+        for node in view.nodes_by_provider_id(machine.provider_id)
+        if last_replica.get_draining_command(view, node) is not None
+        for pod in view.pods_on(node.name)
+    )
 
 
 def _record_spot_warning(
@@ -166,6 +179,15 @@ def _delete_if_stopped(
 
 
 def _delete(view: View, notice: Interruption, machine: NodeClaim, moment: Moment) -> Step[Memory]:
+    """Delete the Machine. If a command drains it, first record that the drain may not wait."""
+    if _is_drained_voluntarily(view, machine):
+        annotate = Patch(
+            ref=object_ref(machine),
+            body={"metadata": {"annotations": {names.INTERRUPTED: str(notice.kind)}}},
+            cause=f"its instance {_EVENTS[notice.kind][1]}",
+        )
+        marked = Step[Memory](effects=(annotate,), wake_at=moment.mono)
+        return join(marked, _announce(view, notice, machine)) if machine.is_deleting else marked
     labels = {"reason": "interruption", "provisioner": machine.provisioner_name}
     delete = Delete(
         ref=object_ref(machine),

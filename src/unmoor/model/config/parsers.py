@@ -29,6 +29,10 @@ def parse_text(raw: str) -> str:
     return raw
 
 
+def parse_names(raw: str) -> tuple[str, ...]:
+    return tuple(raw.replace(",", " ").split())
+
+
 def parse_bool(raw: str) -> bool:
     """Parse a boolean as Go's strconv.ParseBool does."""
     if raw in _TRUE or raw in _FALSE:

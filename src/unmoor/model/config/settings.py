@@ -151,6 +151,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         "how long a command keeps the last ready pod of a workload with several replicas, until "
         "another one is ready; off: not at all",
     ] = 300.0
+    equivalent_schedulers: Annotated[
+        tuple[str, ...],
+        "unmoor.equivalentSchedulers",
+        parsers.parse_names,
+        "comma-separated schedulers that accept the same nodes as the default one; `plan` and "
+        "`check` warn about pods of any other",
+    ] = ()
     returning_pods_threshold: Annotated[
         int,
         "unmoor.returningPodsThreshold",

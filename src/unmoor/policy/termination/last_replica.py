@@ -17,14 +17,13 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.core.node import Node
 from unmoor.model.core.pod import Pod
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.state.observations import QueryKind
 from unmoor.model.state.snapshot import View
-from unmoor.policy.termination import reclaim
 
 SETTING = "unmoor.lastReplicaWait"
 _BEFORE_DRAIN = (DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING)
@@ -95,7 +94,14 @@ def get_draining_command(view: View, node: Node) -> Disruption | None:
     command = _get_command(view, node)
     if command is None or command.phase in _BEFORE_DRAIN:
         return None
-    return command if reclaim.get_reclaim_time(view, node) is None else None
+    return None if _is_interrupted(view, node) else command
+
+
+def _is_interrupted(view: View, node: Node) -> bool:
+    return any(
+        claim.reclaim_at is not None or names.INTERRUPTED in claim.metadata.annotations
+        for claim in view.machines_by_provider_id(node.provider_id)
+    )
 
 
 def _get_command(view: View, node: Node) -> Disruption | None:
@@ -134,7 +140,7 @@ def _outlasts(view: View, other: Pod, pod: Pod) -> bool:
     if other.node_name == pod.node_name:
         return _get_age_key(other) > _get_age_key(pod)
     node = view.node(other.node_name)
-    if node is None or reclaim.get_reclaim_time(view, node) is not None:
+    if node is None or _is_interrupted(view, node):
         return False
     if node.is_deleting and get_draining_command(view, node) is None:
         return False

@@ -105,7 +105,11 @@ class LastReplicaInvariant:
         return (
             is_known
             and draining_s < tolerances.last_replica_wait_s
-            and not any(names.RECLAIM_AT in get_annotations(machine) for machine in machines)
+            and all(
+                map(
+                    {names.RECLAIM_AT, names.INTERRUPTED}.isdisjoint, map(get_annotations, machines)
+                )
+            )
             and not (evictions > tolerances.returning_pods_threshold and _tolerates_cordon(pod))
             and not self._is_deadline_near(node, pod)
         )
