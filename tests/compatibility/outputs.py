@@ -66,7 +66,8 @@ def reports(release, directory):
         "check": source,
         "history": source,
         "dump": (directory / "dump.json", "--anonymize", *source),
-        "sim replay": ("--hours", "0.1", *source),
+        # With the wait, the replay has no violation whose keys could be compared.
+        "sim replay": ("--hours", "0.1", "--setting", "unmoor.lastReplicaWait=off", *source),
         "sim cluster": ("--nodes", "1"),
         "crds": (),
         "version": (),
