@@ -48,7 +48,7 @@ rules:
   # Karpenter's Lease shows whether it is running.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [list]
+    verbs: [list, watch]
   {{- range $apis }}
   - apiGroups: [karpenter.sh]
     resources: [{{ .pools }}, {{ .claims }}{{ if eq .pools "nodepools" }}, nodeoverlays{{ end }}]

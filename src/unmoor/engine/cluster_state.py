@@ -53,11 +53,13 @@ def to_machine_name(name: str) -> str:
 class ProvisionerHold(msgspec.Struct, frozen=True):
     """The reason a provisioner launches no machines for now.
 
-    With ``allows_probe`` it launches one, to test whether the problem persists.
+    With ``allows_probe`` it launches one, to test whether the problem persists. A hold that
+    only limits the number of nodes begins after ``allowance`` more.
     """
 
     message: str
     allows_probe: bool = False
+    allowance: int = 0
 
 
 STATIC_HOLD = ProvisionerHold("it is static: spec.replicas sets its size, not pending pods")
@@ -170,6 +172,8 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
     resolved: Mapping[str, InstanceType] = {}
     """Every type by name, adjusted for the node class, regardless of the requirements."""
     volume_limits: VolumeLimits = VolumeLimits()
+    min_values: tuple[tuple[str, int], ...] = ()
+    """A machine takes a pod only if its types then still have this many values of each label."""
 
     def add_extra_overhead(self, requests: Resources, types: Iterable[str]) -> Resources:
         """Add to ``requests`` the extra overhead that all of these types have."""
@@ -183,7 +187,7 @@ class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
         """The most machines that one plan may have from this template; None is unlimited."""
         if self.problem:
             return 0
-        return None if self.hold is None else int(self.hold.allows_probe)
+        return None if self.hold is None else self.hold.allowance or int(self.hold.allows_probe)
 
     @property
     def sort_key(self) -> tuple[int, str]:

@@ -204,11 +204,19 @@ def _last_selection(view: View, template: NodeClass) -> Selection | None:
     return selection_from_status(template)
 
 
+def has_foreign_class(view: View, pool: NodePool) -> bool:
+    """Check for a pool of another controller that shares the CRDs, such as EKS Auto Mode."""
+    return bool(view.identity.class_kind) and not pool.is_aws
+
+
 def _explain_missing(view: View, pool: NodePool) -> tuple[str, str]:
     """Return the problem and remedy for a missing node template, or empty strings.
 
     Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``.
     """
+    if has_foreign_class(view, pool):
+        problem = f"its node class is not an {view.identity.class_kind}"
+        return problem, f"leave the pool to its controller, or correct {pool.terms.class_ref}"
     name = _referenced_name(pool)
     if not name or view.identity.scheme != AWS_SCHEME:
         return "", ""

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from unmoor.lifecycle.effects import MetricSample, Patch, set_conditions, with_condition
 from unmoor.model.core.meta import Condition
 from unmoor.model.karpenter.api import KarpenterApi
-from unmoor.model.karpenter.node_claim import LIFECYCLE_CONDITIONS, READY, NodeClaim
+from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, LIFECYCLE_CONDITIONS, READY, NodeClaim
 from unmoor.model.moment import Moment
 
 
@@ -80,11 +80,24 @@ def merge(
     changed = [
         replace(c, reason=api.condition_type(c.type)) if c.reason == c.type else c for c in new
     ]
+    has_progressed = any(condition.type in LIFECYCLE_CONDITIONS for condition in changed)
+    if has_progressed and api is KarpenterApi.V1 and machine.condition(CLAIM_LAUNCHED) is None:
+        changed.insert(0, false(CLAIM_LAUNCHED, "AwaitingReconciliation"))
     for condition in changed:
-        after = with_condition(after, condition, moment.wall)
-    if any(condition.type in LIFECYCLE_CONDITIONS for condition in changed):
-        after = with_condition(after, _ready_condition(after, api), moment.wall)
+        after = with_condition(after, _for_claim(machine, condition), moment.wall)
+    if has_progressed:
+        ready = _for_claim(machine, _ready_condition(after, api))
+        after = with_condition(after, ready, moment.wall)
     return after
+
+
+def _for_claim(claim: NodeClaim, condition: Condition) -> Condition:
+    """On v1, a condition has a generation, and a step that is not done is Unknown, not False."""
+    if claim.api is not KarpenterApi.V1:
+        return condition
+    is_waiting = condition.type in {*LIFECYCLE_CONDITIONS, READY} and not condition.is_true
+    status = "Unknown" if is_waiting else condition.status
+    return replace(condition, status=status, observed_generation=claim.metadata.generation)
 
 
 def _ready_condition(conditions: tuple[Condition, ...], api: KarpenterApi) -> Condition:

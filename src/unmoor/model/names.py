@@ -47,6 +47,9 @@ OUT_OF_SERVICE = "node.kubernetes.io/out-of-service"
 NETWORK_UNAVAILABLE = "node.kubernetes.io/network-unavailable"
 UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"
 
+# The taint key with which a node joins on Karpenter v1.
+UNREGISTERED = "karpenter.sh/unregistered"
+
 EPHEMERAL_TAINTS: tuple[tuple[str, str], ...] = (
     (NOT_READY, "NoSchedule"),
     (UNREACHABLE, "NoSchedule"),
@@ -61,6 +64,7 @@ STARTING_NODE_TAINTS: tuple[tuple[str, str], ...] = (
     (NOT_READY, "NoExecute"),
     (UNREACHABLE, "NoExecute"),
     (NETWORK_UNAVAILABLE, "NoSchedule"),
+    (UNREGISTERED, "NoExecute"),
 )
 """The taints that are expected on a starting node. It is initialized only once they are gone."""
 
@@ -73,6 +77,7 @@ PROVISIONER_NAME = "karpenter.sh/provisioner-name"
 NODE_POOL = "karpenter.sh/nodepool"
 REGISTERED = "karpenter.sh/registered"
 INITIALIZED = "karpenter.sh/initialized"
+DO_NOT_SYNC_TAINTS = "karpenter.sh/do-not-sync-taints"
 CAPACITY_TYPE = "karpenter.sh/capacity-type"
 SPOT = "spot"
 ON_DEMAND = "on-demand"
@@ -142,6 +147,11 @@ NODE_CLASS_HASH = "unmoor.dev/nodeclass-hash"
 
 Karpenter would take unmoor's value under one of its own keys for drift.
 """
+KARPENTER_POOL_HASH = "karpenter.sh/nodepool-hash"
+KARPENTER_CLASS_HASH = "karpenter.k8s.aws/ec2nodeclass-hash"
+"""Karpenter's own hashes, which unmoor only compares. Each has a key with the suffix "-version"."""
+INHERITED_DRIFT = "unmoor.dev/inherited-drift"
+"""On a NodeClaim that had drifted before unmoor took it over: the reason. It stays drifted."""
 LAUNCH_ATTEMPT = "unmoor.dev/launch-attempt"
 """On a Machine: the number of the launch attempt, written before the cloud is called."""
 STATIC_FIELDS = "unmoor.dev/made-from"

@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from unmoor.model import kinds, names
+from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.config import settings as config_settings
 from unmoor.model.config.settings import Settings
 from unmoor.model.karpenter.api import KarpenterApi
@@ -245,6 +246,7 @@ class Operator:
 
 
 def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorIdentity:
+    is_aws = ports.cloud is not None and ports.cloud.scheme == AWS_SCHEME
     return OperatorIdentity(
         cluster=options.cluster or options.settings.aws.cluster_name,
         scheme=ports.cloud.scheme if ports.cloud is not None else "",
@@ -255,6 +257,7 @@ def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorI
         has_interruptions=ports.interruptions is not None,
         api=options.api,
         is_beside=options.is_beside,
+        class_kind=kinds.NODE_CLASSES.kind if is_aws and options.api is KarpenterApi.V1 else "",
     )
 
 

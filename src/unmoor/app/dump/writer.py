@@ -22,6 +22,7 @@ from unmoor.app.snapshot.types import INPUT_KINDS, PROGRESS_OBJECTS, Inventory, 
 from unmoor.model import kinds, names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Ref, without_nulls
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import node_class_hash, provisioner_hash
 from unmoor.runtime.ports import Undecodable
 
@@ -29,6 +30,7 @@ WITHHELD = "not used when the dump was taken; the details are withheld"
 _HASH_FUNCTIONS: dict[str, Callable[[Any], str]] = {
     kinds.PROVISIONERS.kind: lambda provisioner: provisioner_hash(kinds.to_core(provisioner)),
     kinds.NODE_TEMPLATES.kind: lambda template: node_class_hash(kinds.to_core(template)),
+    kinds.NODE_POOLS.kind: provisioner_hash,
     kinds.NODE_CLASSES.kind: node_class_hash,
 }
 
@@ -56,7 +58,7 @@ def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> b
             )
             body["spec"]["revisions"] = {pool: new_revisions.get(old, old) for pool, old in pairs}
         annotations = body["metadata"].get("annotations", {})
-        for key in (names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH, names.NODE_CLASS_HASH):
+        for key in (k for api in KarpenterApi for k in (api.terms.pool_hash, api.terms.class_hash)):
             if annotations.get(key) in hashes:
                 annotations[key] = hashes[annotations[key]]
         if hashes:

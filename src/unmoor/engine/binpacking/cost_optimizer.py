@@ -24,6 +24,7 @@ from unmoor.engine.binpacking.instance_types import (
     PriceList,
 )
 from unmoor.engine.binpacking.new_machines import NewMachines, PackedMachine
+from unmoor.engine.cluster_state import MachineTemplate
 from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.model.core.meta import Key
 
@@ -240,6 +241,8 @@ def _find_swap_groups(machines: list[PackedMachine]) -> Iterator[list[PodSlot]]:
     groups: dict[Hashable, list[PodSlot]] = {}
     keys: dict[int, Hashable] = {}
     for index, machine in enumerate(machines):
+        if isinstance(machine.base, MachineTemplate) and machine.base.min_values:
+            continue  # A larger pod could leave it too few types.
         for number, pod_class in enumerate(machine.pod_classes):
             if pod_class.pod_info.exclusive_resources or pod_class.pod_info.volumes:
                 continue

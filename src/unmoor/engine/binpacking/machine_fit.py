@@ -13,6 +13,7 @@ from unmoor.engine.cluster_state import InFlightMachine, MachineTemplate
 from unmoor.engine.pods.exclusive_resources import find_conflicts
 from unmoor.engine.pods.volumes import count_by_driver
 from unmoor.engine.scheduling import filters
+from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.scheduling.topology import NEW_HOST
 from unmoor.model import names
 from unmoor.model.requirement import Requirements
@@ -26,6 +27,7 @@ class MachineFitter:
         self._types = req_groups.types
         self._tracker = tracker
         self._tolerated: dict[tuple[int, int], bool] = {}
+        self._meets_min_values: dict[tuple[str, bytes], bool] = {}
         self._alternatives: dict[int, tuple[tuple[int, Requirements], ...]] = {}
 
     def is_unconstrained(self, pod_class: EquivalenceClass) -> bool:
@@ -86,9 +88,18 @@ class MachineFitter:
             for domains in topology.domains:
                 if narrowed is not None:
                     narrowed = self._narrow_to_domains(topology, machine, narrowed, domains.key)
-            if narrowed is not None:
+            if narrowed is not None and self._has_min_values(machine.base, narrowed[1]):
                 return narrowed
         return None
+
+    def _has_min_values(self, base: MachineTemplate | InFlightMachine, flags: Flags) -> bool:
+        if not isinstance(base, MachineTemplate) or not base.min_values:
+            return True
+        key = (base.provisioner, flags.tobytes())
+        if key not in self._meets_min_values:
+            types = [self._types.all[index] for index in np.flatnonzero(flags)]
+            self._meets_min_values[key] = check_min_values(base.min_values, types) is None
+        return self._meets_min_values[key]
 
     def _narrow_to_domains(
         self,

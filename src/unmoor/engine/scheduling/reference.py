@@ -41,6 +41,7 @@ from unmoor.engine.scheduling.diagnosis import (
 )
 from unmoor.engine.scheduling.instance_selection import MAX_INSTANCE_TYPES, cheapest_first
 from unmoor.engine.scheduling.limits import RemainingLimits
+from unmoor.engine.scheduling.min_values import check_min_values
 from unmoor.engine.scheduling.nodes import (
     ExistingNode,
     PendingMachine,
@@ -164,6 +165,9 @@ def _fit_alternative(
     for key in topo.keys:
         if isinstance(fit, MachineFit):
             fit = _narrow_to_domains(topo, machine, fit, key, requests)
+    minimums = machine.base.min_values if isinstance(machine.base, MachineTemplate) else ()
+    if minimums and isinstance(fit, MachineFit):
+        return (failure,) if (failure := check_min_values(minimums, fit.types)) else fit
     return fit
 
 

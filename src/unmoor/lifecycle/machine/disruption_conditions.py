@@ -27,6 +27,7 @@ from unmoor.model import names
 from unmoor.model.core.meta import Condition, with_annotations
 from unmoor.model.duration import format_duration
 from unmoor.model.karpenter.api import Origin
+from unmoor.model.karpenter.drift_fields import DriftReason
 from unmoor.model.karpenter.hash import provisioner_hash
 from unmoor.model.karpenter.node_claim import (
     CLAIM_DRIFTED,
@@ -43,7 +44,11 @@ from unmoor.model.state.snapshot import View
 from unmoor.policy import observe_mode, pods
 from unmoor.policy.disruption import cost
 from unmoor.policy.drift.detection import detect_drift, is_selection_pending, needs_instance_lookup
-from unmoor.policy.drift.static import get_missing_annotations, is_drift_enabled
+from unmoor.policy.drift.static import (
+    find_inherited_drift,
+    get_missing_annotations,
+    is_drift_enabled,
+)
 from unmoor.policy.ownership import is_managed_machine, is_managed_node
 from unmoor.policy.provisioning import nomination
 
@@ -92,14 +97,17 @@ def check_drift(
     timing = view.settings.timing
     wake_at = moment.after(timing.drift_check_interval_s)
     launched = machine.condition(CLAIM_LAUNCHED)
-    if launched is None or launched.status == "False":
+    if launched is None or not launched.is_true:
         return ConditionResult(CLAIM_DRIFTED)
     if not is_drift_enabled(view.settings, machine):
         return ConditionResult(CLAIM_DRIFTED, wake_at=wake_at)
-    if provisioner.origin is not Origin.PROVISIONER and machine.has(CLAIM_DRIFTED):
-        # Karpenter set this condition, from hashes and cloud responses that unmoor cannot
-        # reproduce.
+    inherited = find_inherited_drift(view, machine, provisioner)
+    is_converted = provisioner.origin is not Origin.PROVISIONER and not provisioner.is_v1
+    if (inherited or is_converted) and machine.has(CLAIM_DRIFTED):
         return ConditionResult(CLAIM_DRIFTED, machine.condition(CLAIM_DRIFTED), wake_at)
+    if inherited:
+        condition = conditions.true(CLAIM_DRIFTED, inherited, "Karpenter's hashes differ")
+        return ConditionResult(CLAIM_DRIFTED, condition, wake_at)
     result = detect_drift(view, machine, provisioner)
     queries: tuple[Observe, ...] = ()
     obs = view.instance(machine.provider_id)
@@ -113,9 +121,12 @@ def check_drift(
         wake_at = min(wake_at, moment.after(timing.pending_pod_retry_interval_s))
     if not result.differences:
         existing = machine.condition(CLAIM_DRIFTED)
-        is_kept = existing is not None and result.is_undetermined(existing.reason)
+        is_kept = existing is not None and result.is_undetermined(
+            DriftReason.normalize(existing.reason)
+        )
         return ConditionResult(CLAIM_DRIFTED, existing if is_kept else None, wake_at, queries)
-    condition = conditions.true(CLAIM_DRIFTED, result.differences[0].reason, result.message)
+    reason = result.differences[0].reason.for_api(machine.api)
+    condition = conditions.true(CLAIM_DRIFTED, reason, result.message)
     return ConditionResult(CLAIM_DRIFTED, condition, wake_at, queries)
 
 

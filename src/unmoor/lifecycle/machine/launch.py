@@ -32,7 +32,9 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import CloudInstance, LaunchRequest, OfferingName
+from unmoor.model.core import taint
 from unmoor.model.formatting import UNKNOWN, format_usd
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import CLAIM_LAUNCHED, NodeClaim
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, exponential_delay_s
@@ -167,7 +169,9 @@ def reconcile(view: View, machine: NodeClaim, lost_responses: int, moment: Momen
     phase = determine_phase(view, machine, lost_responses, moment)
     match phase:
         case RecordingAttempt(number):
-            return Step(effects=(_record_attempt(machine, number),))
+            return _wait_for_node_class(view, machine, moment) or Step(
+                effects=(_record_attempt(machine, number),)
+            )
         case CreatingInstance(token):
             avoid = offerings.list_avoided_by(view, machine.provisioner_name, moment)
             avoid += tuple(
@@ -187,6 +191,19 @@ def reconcile(view: View, machine: NodeClaim, lost_responses: int, moment: Momen
             return _record_instance(machine, instance, moment)
         case never:
             assert_never(never)
+
+
+def _wait_for_node_class(view: View, claim: NodeClaim, moment: Moment) -> Step[int] | None:
+    """Hold back a NodeClaim while its node class cannot launch; None if it can."""
+    if claim.api is not KarpenterApi.V1:
+        return None
+    resolved = node_classes.for_machine(view, claim)
+    if not resolved.problem:
+        return None
+    message = truncate_message(f"{resolved.problem}; {resolved.remedy}")
+    waiting = conditions.false(CLAIM_LAUNCHED, "NodeClassNotReady", message)
+    retry_at = moment.after(view.settings.timing.pending_pod_retry_interval_s)
+    return Step(effects=conditions.update(claim, waiting, moment=moment), wake_at=retry_at)
 
 
 def _record_attempt(machine: NodeClaim, number: int) -> Patch:
@@ -218,6 +235,7 @@ def _launch(
         return _invalid(machine, first.field, f"{first.problem}; {first.remedy}")
     provisioner = view.provisioner(machine.provisioner_name)
     resolved_class = node_classes.for_machine(view, machine)
+    unregistered = (taint.UNREGISTERED,) if machine.api is KarpenterApi.V1 else ()
     request = LaunchRequest(
         token=token,
         cluster=view.identity.cluster,
@@ -230,7 +248,7 @@ def _launch(
         node_class=resolved_class.node_class,
         overlays=resolved_class.overlays,
         settings=view.settings.aws,
-        taints=(*spec.taints, *spec.startup_taints),
+        taints=(*spec.taints, *spec.startup_taints, *unregistered),
     )
     launch = Launch(
         machine=object_ref(machine),
@@ -348,6 +366,8 @@ def _record_instance(machine: NodeClaim, instance: CloudInstance, moment: Moment
         "capacity": resources.render(instance.capacity),
         "allocatable": resources.render(instance.allocatable),
     }
+    if machine.api is KarpenterApi.V1 and instance.image:
+        status["imageID"] = instance.image
     metrics = (MetricSample("machines_launched", {"provisioner": machine.provisioner_name}),)
     patch = conditions.update(
         machine, conditions.true(CLAIM_LAUNCHED), moment=moment, status=status, metrics=metrics

@@ -30,6 +30,7 @@ from unmoor.model.core import taint
 from unmoor.model.core.meta import Condition, OwnerReference
 from unmoor.model.core.node import Node
 from unmoor.model.core.taint import Taint
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import CLAIM_INITIALIZED, CLAIM_REGISTERED, NodeClaim
 from unmoor.model.kinds import NODE_CLAIMS
 from unmoor.model.moment import Moment
@@ -43,6 +44,7 @@ NODE_LOST = "NodeLost"
 MULTIPLE_NODES = "MultipleNodesFound"
 MACHINE_ONLY_ANNOTATIONS = frozenset(
     (
+        names.INHERITED_DRIFT,
         names.LAUNCH_ATTEMPT,
         names.LINKED,
         names.REPLACEMENT,
@@ -118,8 +120,9 @@ def registration_patch(machine: NodeClaim, node: Node) -> Patch:
             for key, value in machine.metadata.annotations.items()
             if key not in MACHINE_ONLY_ANNOTATIONS
         }
-        taints = taint.merge(node.spec.taints, machine.spec.taints)
-        taints = taint.merge(taints, machine.spec.startup_taints)
+        taints = taint.without(node.spec.taints, (taint.UNREGISTERED,))
+        if node.metadata.labels.get(names.DO_NOT_SYNC_TAINTS) != names.TRUE:
+            taints = taint.merge(taints, (*machine.spec.taints, *machine.spec.startup_taints))
         body["spec"] = {"taints": msgspec.to_builtins(taints)}
     else:
         # The node of a linked Machine keeps its own annotations, and only gets the managed-by
@@ -165,7 +168,18 @@ def restore_registration(view: View, machine: NodeClaim) -> Step[Any]:
         for node in view.nodes_by_provider_id(machine.provider_id)
         if not node.is_deleting and node.metadata.labels.get(names.REGISTERED) != names.TRUE
     )
-    return Step(effects=effects)
+    return Step(effects=effects or _remove_stale_taint(machine, own))
+
+
+def _remove_stale_taint(claim: NodeClaim, node: Node | PendingReason) -> tuple[Patch, ...]:
+    """Remove the taint of a command that Karpenter had begun before it was stopped."""
+    if claim.api is not KarpenterApi.V1 or not isinstance(node, Node) or node.is_deleting:
+        return ()
+    if not taint.has(node.spec.taints, taint.KARPENTER_DISRUPTED):
+        return ()
+    taints = msgspec.to_builtins(taint.without(node.spec.taints, (taint.KARPENTER_DISRUPTED,)))
+    cause = "its node is not being terminated"
+    return (patch_if_unchanged(node, {"spec": {"taints": taints}}, cause=cause),)
 
 
 def _was_registered(node: Node) -> bool:

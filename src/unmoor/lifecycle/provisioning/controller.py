@@ -19,7 +19,13 @@ from unmoor.engine.snapshot.builder import ClusterStateBuilder
 from unmoor.engine.solver import Solver
 from unmoor.lifecycle import live_reads
 from unmoor.lifecycle.effects import Create, MetricSample, Nominate, publish_all
-from unmoor.lifecycle.provisioning import create_backoff, events, exclusions, machine_template
+from unmoor.lifecycle.provisioning import (
+    create_backoff,
+    events,
+    exclusions,
+    machine_template,
+    pool_rules,
+)
 from unmoor.lifecycle.provisioning.create_backoff import CreateBackoff
 from unmoor.lifecycle.provisioning.events import CreatedCounts, ProvisioningResult, PublishedEvents
 from unmoor.lifecycle.step import Step, join, report_step
@@ -219,7 +225,8 @@ def build_cluster_state(
     types = offerings.mark_unavailable(types, excluded.unavailable)
     cluster = batch.state_builder.build(view, types, rescheduling=displaced, exclusions=excluded)
     nominations = nomination.get_nominations(view, cluster, demand.pods)
-    return msgspec.structs.replace(cluster, nominations=nominations)
+    templates = tuple(pool_rules.apply_to_template(view, t) for t in cluster.templates)
+    return msgspec.structs.replace(cluster, nominations=nominations, templates=templates)
 
 
 class MachineBatch:
@@ -237,7 +244,7 @@ class MachineBatch:
         self._names: dict[str, str] = {}
         self._used_names: set[str] = set()
         self._created: dict[str, CreatedCounts] = {}
-        self._types = {template.provisioner: template.resolved for template in cluster.templates}
+        self._templates = {template.provisioner: template for template in cluster.templates}
         pods = {pod.key: pod for pod in demand.pods}
         for machine in plan.machines:
             if len(self.creates) < MAX_CREATES_PER_STEP:
@@ -253,7 +260,8 @@ class MachineBatch:
         )
         self._used_names.add(name)
         self._names[machine.name] = name
-        types = self._types.get(provisioner.name, {})
+        template = self._templates[provisioner.name]
+        machine, types = pool_rules.apply_to_machine(machine, template), template.resolved
         self.creates.append(machine_template.create(view, provisioner, machine, name, types))
         counts, pods = self._created.get(provisioner.name, CreatedCounts()), machine.pods
         self._created[provisioner.name] = CreatedCounts(

@@ -19,6 +19,7 @@ from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import JSON, Key
 from unmoor.model.formatting import format_names, format_usd_per_h, pluralize
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.node_claim import (
     NodeClaim,
     NodeClaimRequirement,
@@ -169,11 +170,18 @@ def _annotations(view: View, provisioner: NodePool, planned: NewMachine) -> dict
     return {**provisioner.spec.template.metadata.annotations, **generated}
 
 
+def _is_accepted(pool: NodePool, key: str) -> bool:
+    """The schema of a NodeClaim rejects most keys of ``karpenter.sh``, which a pod may name."""
+    is_reserved = names.label_domain(key) == names.KARPENTER_GROUP
+    is_listed = key in {names.CAPACITY_TYPE, names.NODE_POOL}
+    return pool.api is not KarpenterApi.V1 or is_listed or not is_reserved
+
+
 def _spec(provisioner: NodePool, planned: NewMachine) -> NodeClaimSpec:
     requirements = [
         NodeClaimRequirement(part.key, part.operator, part.values)
         for requirement in planned.requirements
-        if requirement.key not in _OMITTED_KEYS
+        if requirement.key not in _OMITTED_KEYS and _is_accepted(provisioner, requirement.key)
         for part in requirement.to_api()
     ]
     requirements.append(NodeClaimRequirement(names.INSTANCE_TYPE, IN, planned.instance_types))

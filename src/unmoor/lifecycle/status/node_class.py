@@ -257,7 +257,8 @@ def _condition_changes(node_class: NodeClass, new: list[Condition], moment: Mome
         ready = replace(unmet[0], type=READY)
     before = after = node_class.status.conditions
     for condition in (*new, ready):
-        after = with_condition(after, condition, moment.wall)
+        current = replace(condition, observed_generation=node_class.metadata.generation)
+        after = with_condition(after, current, moment.wall)
     kept = {READY, *(condition.type for condition in new)}
     after = tuple(condition for condition in after if condition.type in kept)
     return {} if after == before else {"conditions": msgspec.to_builtins(after)}

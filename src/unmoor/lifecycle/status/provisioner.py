@@ -1,9 +1,9 @@
-"""Maintains a Provisioner's status, hash annotation and gauges.
+"""Maintains a pool's status, hash annotation and gauges.
 
-Validation errors, and requirements that no instance type meets, are reported in the ``Active``
-condition and in events. A cloud response does not trigger a reconcile, so the controller polls
-until the instance types are known. ``karpenter.sh/provisioner-hash`` is updated only while the spec
-is valid, so that a typo causes no drift.
+Validation errors, and requirements that no instance type meets, are reported in events and in a
+Provisioner's ``Active`` condition. A NodePool is Ready if it is valid and its class is ready. A cloud
+response does not trigger a reconcile, so the controller polls until the instance types are known.
+The hash is updated only while the spec is valid, so that a typo causes no drift.
 
 The spec is never written, nor is a provisioner whose instances all belong to another controller. If
 another writer overwrites the status, it is restored only after
@@ -32,12 +32,21 @@ from unmoor.lifecycle.effects import (
     with_condition,
 )
 from unmoor.lifecycle.event_dedupe import deduplicate
+from unmoor.lifecycle.status.node_class import VALIDATION_SUCCEEDED
 from unmoor.lifecycle.step import Step
-from unmoor.model import resources
+from unmoor.model import names, resources
 from unmoor.model.cloudprovider.types import InstanceType
-from unmoor.model.core.meta import Condition, find_condition
+from unmoor.model.core.meta import Condition
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.karpenter.hash import provisioner_hash
-from unmoor.model.karpenter.node_pool import ACTIVE, NodePool, node_requirements, validate
+from unmoor.model.karpenter.node_claim import READY
+from unmoor.model.karpenter.node_pool import (
+    ACTIVE,
+    NODES_LIMIT,
+    NodePool,
+    node_requirements,
+    validate,
+)
 from unmoor.model.kinds import NODE_POOLS, object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.quantity import QuantityError
@@ -46,6 +55,7 @@ from unmoor.model.resources import Resources
 from unmoor.model.state.snapshot import View
 from unmoor.model.validation import FieldError
 from unmoor.policy.disruption import annotation_errors
+from unmoor.policy.drift.static import get_node_template, get_template_name
 from unmoor.policy.provisioning import offerings
 from unmoor.policy.provisioning.resource_usage import ProvisionerUsage, compute_usage
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -53,6 +63,7 @@ from unmoor.policy.verdict import Method, Reason, Verdict
 MAX_REPORTED_ERRORS = 10
 """A final event counts the remaining errors."""
 MAX_CONDITION_ERRORS = 3
+NODE_CLASS_READY = "NodeClassReady"
 NODE_CLASS_NOT_READY = "NodeClassNotReady"
 NO_MATCHING_TYPES = "NothingOnSale"
 """The condition and event reason when no instance type meets the requirements."""
@@ -63,9 +74,11 @@ class DesiredStatus(msgspec.Struct, frozen=True):
     """The desired status and hash annotation. An empty ``hash`` keeps the annotation."""
 
     hash: str
-    active: Condition
+    conditions: tuple[Condition, ...]
     capacity: Resources
-    last_scale_time: datetime | None
+    last_scale_time: datetime | None = None
+    nodes: int = 0
+    class_generation: int = 0
 
 
 class InstanceTypeCheck(msgspec.Struct, frozen=True):
@@ -101,6 +114,8 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
         return Step(metrics=_delete_gauges(key))
     if provisioner.is_deleting or ("", key) in view.decode_errors(NODE_POOLS):
         return Step(memory=memory)  # The cached object is stale or about to be deleted.
+    if node_classes.has_foreign_class(view, provisioner):
+        return Step()
     version = provisioner.metadata.resource_version
     if memory is not None and memory.resource_version == version:
         due = memory.checked_at + view.settings.timing.provisioner_status_interval_s
@@ -111,17 +126,20 @@ def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> St
     unmet = type_check.message if type_check is not None else ""
     desired = desired_status(view, provisioner, errors, usage)
     reason = type_check.reason if type_check is not None else ""
-    if unmet:
+    if provisioner.api is KarpenterApi.V1:
+        class_problem = unmet if reason == NODE_CLASS_NOT_READY else ""
+        desired = _for_node_pool(view, provisioner, desired, class_problem, usage)
+    elif unmet:
         active = conditions.false(ACTIVE, reason, unmet)
-        desired = msgspec.structs.replace(desired, active=active)
+        desired = msgspec.structs.replace(desired, conditions=(active,))
     writes, synced, wake_at = _next_patch(view, provisioner, desired, memory, moment, usage)
     # Malformed disruption annotations block disruption, but not provisioning.
     verdicts = _verdicts(
         provisioner, (*errors, *annotation_errors.validate_annotations(provisioner))
     )
     if unmet:
-        message = f"provisioner/{key}: {unmet}"
-        field = "spec.requirements" if reason == NO_MATCHING_TYPES else "spec.providerRef"
+        message, terms = f"{provisioner.display_ref}: {unmet}", provisioner.terms
+        field = terms.requirements if reason == NO_MATCHING_TYPES else terms.class_ref
         verdicts += (_warning(provisioner, message, {"field": field}, reason),)
     events, published = deduplicate(
         view, publish_all(verdicts), memory.published if memory else {}, moment
@@ -162,7 +180,8 @@ def _check_instance_types(
         message, reason = "; ".join(problem), NODE_CLASS_NOT_READY
     else:
         mismatch = diagnosis.explain_requirements(reqs, types, defaults)
-        message, reason = mismatch and f"spec.requirements: {mismatch}", NO_MATCHING_TYPES
+        message = mismatch and f"{provisioner.terms.requirements}: {mismatch}"
+        reason = NO_MATCHING_TYPES
     return InstanceTypeCheck(reqs, defaults, listed.result, message, resolved_class, reason)
 
 
@@ -173,9 +192,41 @@ def desired_status(
     times = [time for time in (*created, provisioner.status.last_scale_time) if time is not None]
     return DesiredStatus(
         hash=provisioner_hash(provisioner) if not errors else "",
-        active=_active_condition(errors),
+        conditions=(_active_condition(errors),),
         capacity=usage.capacity,
         last_scale_time=max(times, default=None),
+    )
+
+
+def _for_node_pool(
+    view: View, pool: NodePool, desired: DesiredStatus, class_problem: str, usage: ProvisionerUsage
+) -> DesiredStatus:
+    """Return the status as v1 has it."""
+    (active,) = desired.conditions
+    resolved, node_class = node_classes.for_provisioner(view, pool), get_node_template(view, pool)
+    if resolved.problem:
+        class_problem = f"{resolved.problem}; {resolved.remedy}"
+    elif node_class is None and (name := get_template_name(pool)):
+        is_imported = names.NODE_CLASS in pool.metadata.annotations  # A replay of a dump.
+        class_problem = "" if is_imported else f"ec2nodeclass/{name} does not exist; create it"
+    parts = (
+        conditions.true(VALIDATION_SUCCEEDED)
+        if active.is_true
+        else conditions.false(VALIDATION_SUCCEEDED, "NodePoolValidationFailed", active.message),
+        conditions.false(NODE_CLASS_READY, NODE_CLASS_NOT_READY, class_problem)
+        if class_problem
+        else conditions.true(NODE_CLASS_READY),
+    )
+    failed = (conditions.false(READY, c.reason, c.message) for c in parts if not c.is_true)
+    return DesiredStatus(
+        hash=desired.hash,
+        conditions=tuple(
+            msgspec.structs.replace(condition, observed_generation=pool.metadata.generation)
+            for condition in (*parts, next(failed, conditions.true(READY)))
+        ),
+        capacity={**desired.capacity, NODES_LIMIT: usage.nodes},
+        nodes=usage.nodes,
+        class_generation=node_class.metadata.generation if node_class else 0,
     )
 
 
@@ -194,12 +245,14 @@ def _is_hash_current(provisioner: NodePool, desired: DesiredStatus) -> bool:
 
 
 def _is_status_current(provisioner: NodePool, desired: DesiredStatus) -> bool:
-    status, new = provisioner.status, desired.active
-    old = find_condition(status.conditions, ACTIVE)
+    status = provisioner.status
+    dated = (c for c in status.conditions if c.last_transition_time is not None)
+    stored = {msgspec.structs.replace(c, last_transition_time=None) for c in dated}
     return (
-        old is not None
-        and (old.status, old.reason, old.message) == (new.status, new.reason, new.message)
-        and old.last_transition_time is not None
+        stored.issuperset(desired.conditions)
+        # The CRD of an early v1 drops the next two fields, which then read as 0.
+        and status.nodes in {0, desired.nodes}
+        and status.node_class_observed_generation in {0, desired.class_generation}
         and _stored_resources(provisioner) == desired.capacity
         and status.last_scale_time == desired.last_scale_time
     )
@@ -257,7 +310,11 @@ def _status_patch(provisioner: NodePool, desired: DesiredStatus, moment: Moment)
     status: dict[str, Any] = {"resources": {**removed, **resources.render(desired.capacity)}}
     if desired.last_scale_time is not None:
         status["lastScaleTime"] = msgspec.to_builtins(desired.last_scale_time)
-    after = with_condition(before.conditions, desired.active, moment.wall)
+    if provisioner.api is KarpenterApi.V1:
+        status |= {"nodes": desired.nodes, "nodeClassObservedGeneration": desired.class_generation}
+    after = before.conditions
+    for condition in desired.conditions:
+        after = with_condition(after, condition, moment.wall)
     cause = conditions.describe_changes(before.conditions, after) or "resource usage changed"
     return set_conditions(provisioner, after, status, cause=cause)
 
@@ -270,7 +327,7 @@ def _verdicts(provisioner: NodePool, errors: tuple[FieldError, ...]) -> tuple[Ve
     more = len(errors) - MAX_REPORTED_ERRORS
     if more > 0:
         message = (
-            f"provisioner/{provisioner.name}: {more} more fields are invalid; fix the reported "
+            f"{provisioner.display_ref}: {more} more fields are invalid; fix the reported "
             "ones first"
         )
         verdicts += (_warning(provisioner, message, {}),)

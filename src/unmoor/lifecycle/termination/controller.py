@@ -33,6 +33,7 @@ from unmoor.lifecycle.termination.eviction import Memory, memory_for_node
 from unmoor.model import names
 from unmoor.model.core.node import Node
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.observations import QueryKind
@@ -188,6 +189,7 @@ def drain_options(view: View, node: Node) -> drain.DrainOptions:
         method=Method.TERMINATION,
         excludes_from_load_balancers=True,
         deadline=get_deadline(node, get_default_deadline_s(view, node)),
+        is_node_claim=view.identity.api is KarpenterApi.V1,
     )
 
 

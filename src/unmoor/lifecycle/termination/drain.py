@@ -11,6 +11,7 @@ use :func:`confirm` before acting on a finished drain, since the view may have m
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import islice
 from typing import TypeAlias, assert_never
 
 import msgspec
@@ -21,6 +22,7 @@ from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.termination import events, eviction, replica_wait
 from unmoor.lifecycle.termination.eviction import Memory
 from unmoor.model import names
+from unmoor.model.core import taint
 from unmoor.model.core.meta import Key
 from unmoor.model.core.node import Node
 from unmoor.model.disruption import MovedOwner
@@ -28,6 +30,7 @@ from unmoor.model.formatting import MAX_LISTED_NAMES
 from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.state.snapshot import View
+from unmoor.policy.disruption.do_not_disrupt import check_do_not_disrupt
 from unmoor.policy.orchestration import eviction_order
 from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.termination import drain, last_replica, reclaim
@@ -35,6 +38,7 @@ from unmoor.policy.termination.drain import DrainDeadline, DrainPlan
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 MAX_DELETIONS_PER_STEP = 1_000
+MAX_REPORTED_PROTECTED = 3
 
 
 class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,6 +49,10 @@ class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
     deadline: DrainDeadline = DrainDeadline()
     moved: tuple[MovedOwner, ...] | None = None
     """The owners of the node's pods, if the drain is voluntary although it has no Disruption."""
+    is_node_claim: bool = False
+    """The node is terminated as in Karpenter v1: it gets the disrupted taint, and pods with
+    ``karpenter.sh/do-not-disrupt`` stay until the deadline is near.
+    """
 
 
 class Cordoning(msgspec.Struct, frozen=True):
@@ -106,6 +114,8 @@ def determine_phase(
 ) -> Phase:
     takes_over = options.method is Method.DRAIN and node.has_shutdown_claim
     if not node.is_cordoned or takes_over or missing_labels(node, options):
+        return Cordoning()
+    if options.is_node_claim and not taint.has(node.spec.taints, taint.KARPENTER_DISRUPTED):
         return Cordoning()
     timing = view.settings.timing
     cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono
@@ -229,6 +239,9 @@ def _reconcile_phase(
                 labels=missing_labels(node, options),
                 cause=f"{options.method}: cordoning before the drain",
             )
+            if options.is_node_claim:
+                taints = taint.merge(node.spec.taints, (taint.KARPENTER_DISRUPTED,))
+                patch.body["spec"]["taints"] = msgspec.to_builtins(taints)
             return _to_progress(Step(effects=(patch,)), observed)
         case AwaitingLoadBalancers(until):
             wait_s = view.settings.load_balancer_wait_s
@@ -258,6 +271,35 @@ def _to_progress(step: Step[Memory], observed: eviction.EvictionUpdate) -> Drain
     return DrainProgress(combined)
 
 
+def _keep_protected(
+    view: View, node: Node, options: DrainOptions, plan: DrainPlan, moment: Moment
+) -> tuple[DrainPlan, tuple[Verdict, ...]]:
+    """Put off evicting pods with do-not-disrupt, unless the cloud is reclaiming the instance."""
+    if not options.is_node_claim or reclaim.get_remaining_s(view, node, moment) is not None:
+        return plan, ()
+    left_s = options.deadline.get_remaining_s(moment.wall)
+    kept = {
+        pod.uid: protection
+        for pod in plan.to_evict
+        if not drain.is_urgent(pod, left_s) and (protection := check_do_not_disrupt(pod, moment))
+    }
+    verdicts = tuple(
+        Verdict(
+            subject=object_ref(node),
+            method=options.method,
+            reason=Reason.DO_NOT_EVICT,
+            message=(
+                f"pod {'/'.join(protection.pod.key)} is not evicted because it has the annotation "
+                f"{protection.annotation}; {protection.remedy}"
+            ),
+            event="DisruptionBlocked",
+        )
+        for protection in islice(kept.values(), MAX_REPORTED_PROTECTED)
+    )
+    to_evict = tuple(pod for pod in plan.to_evict if pod.uid not in kept)
+    return msgspec.structs.replace(plan, to_evict=to_evict), verdicts
+
+
 def _evict(
     view: View,
     node: Node,
@@ -267,7 +309,8 @@ def _evict(
     moment: Moment,
 ) -> DrainProgress:
     memory, left_s = observed.memory, options.deadline.get_remaining_s(moment.wall)
-    plan = _select_evictions(view, node, phase.plan, memory, left_s, moment)
+    plan, protected = _keep_protected(view, node, options, phase.plan, moment)
+    plan = _select_evictions(view, node, plan, memory, left_s, moment)
     wait_step = Step(memory=memory)
     command = last_replica.get_draining_command(view, node)
     if (moved := options.moved if command is None else command.moved) is not None:
@@ -291,6 +334,7 @@ def _evict(
         *events.invalid_deadline_verdicts(node, options.method, options.deadline),
         *(verdict for _, verdict in deletions),
         *blocked,
+        *protected,
         *wait_step.verdicts,
         *events.stuck_pod_verdicts(node, options.method, plan),
     )

@@ -122,6 +122,7 @@ class Condition(ConditionState):
     """API reference: metav1.Condition. An object has at most one per type."""
 
     last_transition_time: datetime | None = None
+    observed_generation: int = 0
 
 
 C = TypeVar("C", bound=ConditionState)

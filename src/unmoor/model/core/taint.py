@@ -63,6 +63,10 @@ class Toleration(Struct):
 CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
 """A pod that tolerates this may be bound to a cordoned node."""
 DISRUPTED = Taint(key=names.DISRUPTED, effect=NO_SCHEDULE)
+UNREGISTERED = Taint(key=names.UNREGISTERED, effect=NO_EXECUTE)
+"""On v1, a node joins with this taint, which keeps pods away until it has its labels and taints."""
+KARPENTER_DISRUPTED = Taint(key=names.KARPENTER_DISRUPTED, effect=NO_SCHEDULE)
+"""On v1, this marks a node that is being terminated, for agents such as the EBS CSI driver."""
 SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
 """unmoor's taint on the nodes that it is likely to disrupt next.
 

@@ -11,6 +11,8 @@ from enum import StrEnum
 
 import msgspec
 
+from unmoor.model.karpenter.api import KarpenterApi
+
 PROVISIONER = "Provisioner"
 NODE_TEMPLATE = "AWSNodeTemplate"
 
@@ -40,6 +42,20 @@ class DriftReason(StrEnum):
     SECURITY_GROUPS = "SecurityGroupDrift"
     SUBNET = "SubnetDrift"
     NODE_TEMPLATE = "NodeTemplateDrift"
+
+    def for_api(self, api: KarpenterApi) -> str:
+        return _V1_REASONS.get(self, self) if api is KarpenterApi.V1 else self
+
+    @classmethod
+    def normalize(cls, reason: str) -> str:
+        """Return a reason of either API version as this class spells it."""
+        return next((old for old, new in _V1_REASONS.items() if new == reason), reason)
+
+
+_V1_REASONS: dict[str, str] = {
+    DriftReason.PROVISIONER: "NodePoolDrifted",
+    DriftReason.NODE_TEMPLATE: "NodeClassDrift",
+}
 
 
 _S, _D, _B = DriftClass.STATIC, DriftClass.DYNAMIC, DriftClass.BEHAVIOURAL

@@ -62,7 +62,7 @@ def is_current(text: str) -> bool:
 
 def provisioner_fields(provisioner: NodePool) -> StaticFields:
     meta, spec = provisioner.spec.template.metadata, provisioner.spec.template.spec
-    static = {
+    static: dict[str, Any] = {
         "annotations": meta.annotations,
         "labels": _normalize_labels(meta.labels),
         "taints": _normalize_taints(spec.taints),
@@ -70,6 +70,11 @@ def provisioner_fields(provisioner: NodePool) -> StaticFields:
         "kubeletConfiguration": _normalize_kubelet(spec.kubelet),
         "terminationGracePeriod": _normalize_duration(spec.termination_grace_period),
     }
+    if provisioner.is_v1:
+        # A NodeClaim has its own copy of these, so only a new node takes up a change.
+        ref = provisioner.node_class_ref
+        static["nodeClassRef"] = ref and ref.name
+        static["expireAfter"] = _normalize_duration(provisioner.expire_after)
     return _without_empty(static)
 
 

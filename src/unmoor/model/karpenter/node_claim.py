@@ -32,6 +32,7 @@ CLAIM_EMPTY = "Empty"
 That time changes only when the condition's status does (R5).
 """
 CLAIM_EXPIRED = "Expired"
+CLAIM_CONSOLIDATABLE = "Consolidatable"
 
 LIFECYCLE_CONDITIONS = (CLAIM_LAUNCHED, CLAIM_REGISTERED, CLAIM_INITIALIZED)
 """In the order in which they become true."""
@@ -91,6 +92,7 @@ class NodeClaimStatus(Struct):
 
     node_name: str = ""
     provider_id: str = field(default="", name="providerID")
+    image_id: str = field(default="", name="imageID")
     capacity: dict[str, str | int | float] = field(default_factory=dict)
     allocatable: dict[str, str | int | float] = field(default_factory=dict)
     conditions: tuple[Condition, ...] = ()

@@ -85,6 +85,8 @@ class NodePoolStatus(Struct):
     resources: dict[str, str | int | float] = field(default_factory=dict)
     last_scale_time: datetime | None = None
     conditions: tuple[Condition, ...] = ()
+    nodes: int = 0
+    node_class_observed_generation: int = 0
 
 
 class WrittenTemplate(Struct):
@@ -156,6 +158,11 @@ class NodePool(Object):
     def expire_after_s(self) -> int | None:
         """The lifetime of a new node; None if it never expires."""
         return parse_seconds(self.expire_after)
+
+    @property
+    def is_v1(self) -> bool:
+        """Whether it is a NodePool that was not converted from or to another kind."""
+        return self.api is KarpenterApi.V1 and self.origin is Origin.NODE_POOL
 
     @property
     def weight(self) -> int:

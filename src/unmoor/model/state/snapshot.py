@@ -60,6 +60,8 @@ class OperatorIdentity(msgspec.Struct, frozen=True):
     has_interruptions: bool = False
     api: KarpenterApi = KarpenterApi.V1ALPHA5
     is_beside: bool = False
+    class_kind: str = ""
+    """If set, a pool whose node class is of another kind belongs to another controller."""
 
 
 class DecodeFailure(msgspec.Struct, frozen=True):

@@ -68,7 +68,7 @@ def get_pod_protection(
     safe = pod.metadata.annotations.get(names.SAFE_TO_EVICT)
     if origin is Origin.NODE_GROUP and safe in {names.FALSE, "on-completion"}:
         return ProtectedPod(pod, names.SAFE_TO_EVICT)
-    return _check_do_not_disrupt(pod, moment)
+    return check_do_not_disrupt(pod, moment)
 
 
 def find_protected_pods(
@@ -84,7 +84,7 @@ def find_protected_pods(
     yield from filter(None, (get_pod_protection(pod, moment, origin) for pod in annotated))
     if origin is Origin.NODE_POOL:
         for pod in view.pods_on(candidate.node.name):
-            protected = _check_do_not_disrupt(pod, moment)
+            protected = check_do_not_disrupt(pod, moment)
             if protected and pod.is_daemon_or_static and not (pod.is_terminal or pod.is_deleting):
                 yield protected
 
@@ -93,7 +93,7 @@ def has_timed_protection(pod: Pod) -> bool:
     return pod.metadata.annotations.get(names.DO_NOT_DISRUPT, names.TRUE) != names.TRUE
 
 
-def _check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
+def check_do_not_disrupt(pod: Pod, moment: Moment) -> ProtectedPod | None:
     """Return the pod's protection from ``do-not-disrupt``, if it has not expired.
 
     As in Karpenter v1, a value other than "true" or a positive duration is ignored.

@@ -7,14 +7,13 @@ after the command.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from unmoor.engine import node_classes
 from unmoor.engine.results import NewMachine
-from unmoor.engine.scheduling.nodes import OFFERING_KEYS, label_values
+from unmoor.engine.scheduling.min_values import get_label_values
 from unmoor.model import names
-from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.formatting import pluralize
 from unmoor.policy.beside import limits
 from unmoor.policy.disruption.context import DisruptionContext
@@ -31,21 +30,6 @@ class PoolLimitViolation(NamedTuple):
     @property
     def evidence(self) -> dict[str, str]:
         return {"pool": self.pool, "bound": self.bound}
-
-
-def get_label_values(types: Iterable[InstanceType], key: str) -> set[str]:
-    """Return the values that a label has among the available offerings of these types."""
-    if key == names.INSTANCE_TYPE:
-        return {instance_type.name for instance_type in types}
-    if key not in OFFERING_KEYS:
-        return {instance_type.labels[key] for instance_type in types if key in instance_type.labels}
-    offerings = (
-        offering
-        for instance_type in types
-        for offering in instance_type.offerings
-        if offering.is_available
-    )
-    return set(label_values(key, offerings))
 
 
 def check_launch_limits(

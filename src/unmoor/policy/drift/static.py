@@ -95,7 +95,7 @@ def get_missing_annotations(
     desired = build_hash_annotations(view, provisioner)
     missing = [key for key in missing if key in desired]
     drifted = machine.condition(CLAIM_DRIFTED)
-    reason = drifted.reason if drifted is not None and drifted.status == "True" else ""
+    reason = DriftReason.normalize(drifted.reason) if drifted and drifted.is_true else ""
     kept = {k: existing[k] for k in missing if existing.get(k) and reasons[k] == reason}
     if not missing:
         return {}
@@ -108,7 +108,31 @@ def get_missing_annotations(
     if terms.class_hash in backfilled:
         record = msgspec.structs.replace(record, template=current.template)
     encoded = msgspec.json.encode(record, order="sorted").decode()
+    inherited = find_inherited_drift(view, machine, provisioner)
+    older |= {names.INHERITED_DRIFT: inherited} if inherited else {}
     return {**backfilled, **older, names.STATIC_FIELDS: encoded}
+
+
+def find_inherited_drift(view: View, claim: NodeClaim, pool: NodePool) -> str:
+    """Return the reason for which a NodeClaim had drifted before unmoor stamped it, or "".
+
+    unmoor cannot reproduce Karpenter's hashes, so it can never clear such a drift.
+    """
+    annotations = claim.metadata.annotations
+    if not pool.is_v1 or pool.terms.pool_hash in annotations:
+        return annotations.get(names.INHERITED_DRIFT, "")
+    if (drifted := claim.condition(CLAIM_DRIFTED)) is not None and drifted.is_true:
+        return drifted.reason or CLAIM_DRIFTED
+    for key, source, reason in (
+        (names.KARPENTER_POOL_HASH, pool, DriftReason.PROVISIONER),
+        (names.KARPENTER_CLASS_HASH, get_node_template(view, pool), DriftReason.NODE_TEMPLATE),
+    ):
+        current, version = source.metadata.annotations if source else {}, f"{key}-version"
+        is_comparable = key in annotations and key in current and version in current
+        is_comparable = is_comparable and annotations.get(version) == current[version]
+        if is_comparable and annotations[key] != current[key]:
+            return reason.for_api(claim.api)
+    return ""
 
 
 def diff_provisioner(machine: NodeClaim, provisioner: NodePool) -> tuple[str, ...]:

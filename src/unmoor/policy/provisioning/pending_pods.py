@@ -69,8 +69,8 @@ def check_provisionable(view: View, pod: Pod) -> str:
         return f"the scheduler nominated it to node {pod.nominated_to}"
     if not pod.is_unschedulable:
         return "the scheduler has not marked it Unschedulable"
-    if _opts_out(pod):
-        return f'it requires a node without the label "{names.PROVISIONER_NAME}"'
+    if _opts_out(pod, label := view.identity.api.terms.name_label):
+        return f'it requires a node without the label "{label}"'
     return ""
 
 
@@ -119,14 +119,14 @@ def _list_deleted_nodes(view: View) -> list[Node]:
     return [n for n in view.all(NODES).values() if n.is_deleting or n.provider_id in deleted]
 
 
-def _opts_out(pod: Pod) -> bool:
+def _opts_out(pod: Pod, pool_label: str) -> bool:
     """Return whether every required node affinity term excludes provisioned nodes."""
     affinity = pod.spec.affinity
     required = affinity.node_affinity.required if affinity and affinity.node_affinity else None
     terms = required.node_selector_terms if required is not None else ()
     return bool(terms) and all(
         any(
-            names.normalize_label(expression.key) == names.PROVISIONER_NAME
+            names.normalize_label(expression.key) == pool_label
             and expression.operator == DOES_NOT_EXIST
             for expression in term.match_expressions
         )

@@ -37,6 +37,7 @@ class ProvisionerUsage(msgspec.Struct, frozen=True):
 
     capacity: Resources
     is_managed: bool
+    nodes: int = 0
 
 
 def compute_usage(view: View, provisioner: str) -> ProvisionerUsage:
@@ -54,9 +55,8 @@ def compute_usage(view: View, provisioner: str) -> ProvisionerUsage:
         for name, amount in unit.items():
             capacity[name] += amount * copies
     bounded = resources.total((capacity,))
-    return ProvisionerUsage(
-        {name: bounded[name] for name in sorted(bounded) if bounded[name]}, is_managed or not count
-    )
+    total = {name: bounded[name] for name in sorted(bounded) if bounded[name]}
+    return ProvisionerUsage(total, is_managed or not count, count)
 
 
 def _list_instances(view: View, provisioner: str) -> Iterator[tuple[Node | None, NodeClaim | None]]:

@@ -175,7 +175,7 @@ def plan_drain(
         )
     tier = min((get_tier(pod) for pod in waiting if pod.uid not in returning), default=0)
     to_evict = [
-        p for p in running if get_tier(p) == tier or p.uid in returning or _is_urgent(p, left_s)
+        p for p in running if get_tier(p) == tier or p.uid in returning or is_urgent(p, left_s)
     ]
     if left_s is not None:
         to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
@@ -194,7 +194,7 @@ def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None)
     return left_s <= grace_s + 2 * view.settings.timing.workload_recovery_timeout_s
 
 
-def _is_urgent(pod: Pod, left_s: float | None) -> bool:
+def is_urgent(pod: Pod, left_s: float | None) -> bool:
     """Return whether the pod must be evicted now, because its grace period needs all the remaining
     time (E10).
     """

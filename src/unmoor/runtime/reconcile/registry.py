@@ -9,7 +9,8 @@ heartbeats of healthy nodes.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import wraps
 from typing import Any
 
 import msgspec
@@ -25,6 +26,7 @@ from unmoor.lifecycle.machine import (
     disruption_conditions,
     garbage_collection,
     lease_gc,
+    pod_events,
 )
 from unmoor.lifecycle.machine import controller as machine_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
@@ -312,13 +314,17 @@ def map_claim_to_node_class(
 def map_template_to_machines(
     view: View, old: NodeClass | None, new: NodeClass | None
 ) -> Iterable[str]:
+    pools = map_template_to_pools(view, old, new)
+    return [obj.name for owner in pools for obj in view.machines_launched_by(owner)]
+
+
+def map_template_to_pools(view: View, old: NodeClass | None, new: NodeClass | None) -> list[str]:
     name = new_or_old(old, new).name
-    provisioners = [
+    return [
         obj.name
         for obj in view.sorted(NODE_POOLS)
         if obj.node_class_ref is not None and obj.node_class_ref.name == name
     ]
-    return [obj.name for owner in provisioners for obj in view.machines_launched_by(owner)]
 
 
 def map_machine_to_provisioner(
@@ -339,7 +345,8 @@ def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> I
 
 
 def _usage_state(obj: NodeClaim | Node) -> tuple[object, ...]:
-    return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity)
+    owner = obj.managed_by if isinstance(obj, NodeClaim) else None
+    return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity, owner)
 
 
 def _existing_provisioners(view: View, names: set[str]) -> Iterable[str]:
@@ -363,6 +370,16 @@ def map_settings(view: View, old: ConfigMap | None, new: ConfigMap | None) -> It
     """Enqueue the settings ConfigMap. No other ConfigMap is watched."""
     del view, old
     return (new.key,) if new is not None else ()
+
+
+def _on_v1(kind: str, map_keys: Callable[[View, Any, Any], Iterable[Any]]) -> WatchSpec:
+    """Return a watch that enqueues nothing on v1alpha5."""
+
+    @wraps(map_keys)
+    def map_on_v1(view: View, old: Any, new: Any) -> Iterable[Any]:
+        return map_keys(view, old, new) if view.identity.api is KarpenterApi.V1 else ()
+
+    return WatchSpec(kind, map_on_v1, at_start=kind in {"NodePool", "NodeClaim"})
 
 
 def _observe_only(step: StepFunction) -> StepFunction:
@@ -402,6 +419,15 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("Pod", map_pod_to_machine, at_start=False),
             WatchSpec("NodePool", map_provisioner_to_machines),
             WatchSpec("EC2NodeClass", map_template_to_machines, at_start=False),
+        ),
+    ),
+    Reconciler(
+        name="pod-events",
+        step=pod_events.reconcile,
+        watches=(
+            _on_v1("NodeClaim", map_machine),
+            _on_v1("Pod", map_pod_to_machine),
+            _on_v1("NodePool", map_provisioner_to_machines),
         ),
     ),
     Reconciler(
@@ -469,6 +495,7 @@ RECONCILERS: tuple[Reconciler, ...] = (
             WatchSpec("NodePool", map_provisioner),
             WatchSpec("NodeClaim", map_machine_to_provisioner, at_start=False),
             WatchSpec("Node", map_node_to_provisioner, at_start=False),
+            _on_v1("EC2NodeClass", map_template_to_pools),
         ),
         resync_s=lambda view: view.settings.timing.provisioner_metrics_interval_s,
         mode=ExecutionMode.WORKER,

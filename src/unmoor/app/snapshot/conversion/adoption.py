@@ -37,7 +37,7 @@ from unmoor.runtime.cache.store import Store
 T = TypeVar("T", bound=Object)
 
 DISRUPTION_TAINTS = {
-    "karpenter.sh/disrupted": "by-karpenter",
+    names.KARPENTER_DISRUPTED: "by-karpenter",
     "karpenter.sh/disruption": "by-karpenter",
     "ToBeDeletedByClusterAutoscaler": "by-cluster-autoscaler",
 }
@@ -70,7 +70,8 @@ def adopt(store: Store, machine: NodeClaim) -> None:
     overwrite(store, with_meta(machine, **_ownership_fields(provisioner)))
     for node in store.nodes_by_provider_id(machine.provider_id):
         taint_keys = [taint.key for taint in node.spec.taints if taint.key in DISRUPTION_TAINTS]
-        annotations = {names.DISRUPTION: DISRUPTION_TAINTS[taint_keys[0]]} if taint_keys else {}
+        is_foreign = taint_keys and not node.disruption
+        annotations = {names.DISRUPTION: DISRUPTION_TAINTS[taint_keys[0]]} if is_foreign else {}
         annotations[names.MANAGED_BY] = store.identity.cluster
         labelled = with_pool_label(with_annotations(node, annotations), machine.provisioner_name)
         overwrite(store, with_meta(labelled, **_ownership_fields(machine)))

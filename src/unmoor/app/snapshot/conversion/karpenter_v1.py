@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from unmoor.app.snapshot.conversion.adoption import adopt, adopt_node, overwrite, with_pool_label
 from unmoor.app.snapshot.types import Inventory
+from unmoor.engine.scheduling.min_values import get_label_values
 from unmoor.model import karpenter_v1, kinds, names, requirement
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.core.meta import Object, with_meta
@@ -37,7 +38,6 @@ from unmoor.model.karpenter.node_pool import (
 from unmoor.model.quantity import is_quantity
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
 from unmoor.model.validation import truncate_text
-from unmoor.policy.disruption.pool_limits import get_label_values
 from unmoor.runtime.cache.store import Store
 
 CLASS_SUFFIX = ".ec2nodeclass"
