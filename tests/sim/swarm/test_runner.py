@@ -45,7 +45,7 @@ print(planted_bugs.run_swarm_seed({seed}, 1.0).trace_hash)
 
 @cache
 def run_one_hour(seed: int) -> SeedResult:
-    return planted_bugs.run_swarm_seed(seed, hours=1.0)
+    return planted_bugs.run_swarm_seed(seed, hours=1.0, api=None)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

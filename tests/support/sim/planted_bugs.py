@@ -18,6 +18,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.core.pod import Pod
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
 from unmoor.model.state.observations import Observation, QueryKind
@@ -48,10 +49,15 @@ def make_cloud(api: Api) -> Cloud:
 
 
 def run_swarm_seed(
-    seed: int, hours: float = 2.0, interceptor: Interceptor | None = None
+    seed: int,
+    hours: float = 2.0,
+    interceptor: Interceptor | None = None,
+    api: KarpenterApi | None = KarpenterApi.V1ALPHA5,
 ) -> SeedResult:
-    """Run one seed, as ``unmoor swarm`` does."""
-    return run_seed(seed, hours, cloud=make_cloud, types=TYPES_BY_NAME, interceptor=interceptor)
+    """Run one seed. The planted bugs are written for v1alpha5; with None the seed draws the API."""
+    return run_seed(
+        seed, hours, cloud=make_cloud, types=TYPES_BY_NAME, interceptor=interceptor, api=api
+    )
 
 
 # Wrappers at the ports.

@@ -43,6 +43,7 @@ from unmoor.model.cluster import (
     NodeOverrides,
 )
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.core.taint import UNREGISTERED
 from unmoor.model.karpenter.discovery import Selection, SelectorTerms
 from unmoor.model.kinds import INSTANCES
 from unmoor.model.requirement import RequirementError, Requirements
@@ -368,6 +369,8 @@ def _build_body(
         "tags": dict(request.tags),
         **attached,
     }
+    if UNREGISTERED in request.taints:  # The others are added at registration.
+        spec["taints"] = [msgspec.to_builtins(UNREGISTERED)]
     return {
         "apiVersion": INSTANCES.api_version,
         "kind": INSTANCES.kind,

@@ -1,7 +1,7 @@
 """Maintains a pool's status, hash annotation and gauges.
 
 Validation errors, and requirements that no instance type meets, are reported in events and in a
-Provisioner's ``Active`` condition. A NodePool is Ready if it is valid and its class is ready. A cloud
+Provisioner's ``Active`` condition. A NodePool is Ready if it and its class are valid. A cloud
 response does not trigger a reconcile, so the controller polls until the instance types are known.
 The hash is updated only while the spec is valid, so that a typo causes no drift.
 

@@ -25,6 +25,7 @@ from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     get_status,
     is_deleting,
+    kind_of,
     name_of,
     node_scheduling_fields,
     typed,
@@ -75,7 +76,7 @@ class ChangeLog:
         if is_irrelevant or self._is_created_by_unmoor(entry):
             return
         now = self._any_changed_at = self._truth.time_s()
-        match entry.obj["kind"]:
+        match kind_of(entry.obj):
             case "Pod":
                 if node := entry.obj["spec"].get("nodeName"):
                     self._changed_at[node] = now
@@ -98,7 +99,7 @@ class ChangeLog:
             self._signatures[signature] = (typed(pod) if cached is None else cached[0], now)
 
     def _is_created_by_unmoor(self, entry: WriteRecord) -> bool:
-        is_new = entry.obj.get("kind") == "Machine" and entry.type == "ADDED"
+        is_new = kind_of(entry.obj) == "Machine" and entry.type == "ADDED"
         return is_new and uid_of(entry.obj) in self._truth.created_machines
 
     @property
@@ -174,14 +175,15 @@ def _pod_signature(pod: JSON) -> Hashable:
 def _scheduling_fields(obj: JSON) -> Any:
     """Return the fields that affect scheduling, or None if there are none."""
     meta, status = obj["metadata"], obj.get("status") or {}
-    match obj.get("kind"):
+    match kind_of(obj):
         case "Pod" if obj["spec"].get("nodeName"):
             is_terminal = status.get("phase") in TERMINAL_POD_PHASES
             return [obj["spec"], meta.get("labels"), is_deleting(obj), is_terminal]
         case "Node":
             return node_scheduling_fields(obj)
         case "Machine":
-            status_fields = {key: value for key, value in status.items() if key != "conditions"}
+            ignored = {"conditions", "lastPodEventTime"}
+            status_fields = {k: v for k, v in status.items() if k not in ignored}
             return [status_fields, is_deleting(obj)]
         case "Provisioner" | "DaemonSet":
             return [obj.get("spec"), is_deleting(obj)]

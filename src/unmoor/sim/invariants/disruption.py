@@ -24,8 +24,10 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     has_condition,
     is_deleting,
+    kind_of,
     name_of,
     owner_uid,
+    pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS, command_method, is_cost_driven
@@ -368,7 +370,9 @@ class BudgetInvariant:
     def record(self, entry: WriteRecord, writer: str) -> None:
         del writer
         obj, now_s = entry.obj, self._truth.time_s()
-        match obj.get("kind"):
+        match kind_of(obj):
+            case "Provisioner" if obj["kind"] == "NodePool":
+                self._record_budgets(name_of(obj), json.dumps(obj["spec"]["disruption"]["budgets"]))
             case "Provisioner":
                 self._record_budgets(name_of(obj), get_annotations(obj).get(names.BUDGETS, ""))
             case "Node" if entry.type == "DELETED":
@@ -405,7 +409,7 @@ def _budget_provisioner(node: JSON) -> str:
     """Return an initialized node's Provisioner; "" for a node that does not count."""
     labels = node["metadata"].get("labels") or {}
     is_initialized = labels.get(names.INITIALIZED) == names.TRUE
-    return str(labels.get(names.PROVISIONER_NAME, "")) if is_initialized else ""
+    return pool_name(node) if is_initialized else ""
 
 
 def _resolve_node_count(nodes: Any, total: int) -> int:

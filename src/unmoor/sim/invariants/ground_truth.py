@@ -3,12 +3,14 @@
 The history is built from every write to the server, and objects are its raw JSON. Nothing here uses
 unmoor's decision code, because a checker that shares a bug with it cannot detect that bug. The
 margins excuse only what an unmoor process cannot know.
+
+The checks name kinds and conditions as v1alpha5 does. On v1, the queries and ``kind_of`` translate.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime
 from typing import Any
 
@@ -18,6 +20,7 @@ from unmoor.model import names
 from unmoor.model.cloudprovider.types import InstanceType
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.core.meta import JSON
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import KINDS, to_core
 from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.apiserver.storage import WriteRecord
@@ -60,6 +63,8 @@ class InvariantTolerances(msgspec.Struct, kw_only=True):
 
 TERMINAL_POD_PHASES = {"Succeeded", "Failed"}
 FINAL_COMMAND_PHASES = {"Succeeded", "Failed", "Cancelled"}
+_V1_KINDS = {"Machine": "NodeClaim", "Provisioner": "NodePool", "AWSNodeTemplate": "EC2NodeClass"}
+_V1ALPHA5_KINDS = {new: old for old, new in _V1_KINDS.items()}
 USER = "a user"
 """The writer recorded for changes that unmoor did not make."""
 
@@ -127,10 +132,19 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     def all(self, kind: str) -> Iterator[JSON]:
         """Yield every object of a kind, in creation order."""
-        yield from self.server.store.tables[kind].objects.values()
+        yield from self._objects(kind).values()
 
     def get(self, kind: str, name: str, namespace: str = "") -> JSON | None:
-        return self.server.store.tables[kind].objects.get((namespace, name))
+        return self._objects(kind).get((namespace, name))
+
+    @property
+    def api(self) -> KarpenterApi:
+        is_v1alpha5 = "Machine" in self.server.store.tables
+        return KarpenterApi.V1ALPHA5 if is_v1alpha5 else KarpenterApi.V1
+
+    def _objects(self, kind: str) -> Mapping[tuple[str, str], JSON]:
+        tables = self.server.store.tables
+        return tables[kind if kind in tables else _V1_KINDS[kind]].objects
 
     def typed(self, body: JSON) -> Any:
         """Decode a server object into its model type, cached per version."""
@@ -158,8 +172,7 @@ class GroundTruth(msgspec.Struct, eq=False):
         return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
     def provisioner_for(self, node: JSON) -> JSON | None:
-        labels = node["metadata"].get("labels") or {}
-        return self.get("Provisioner", labels.get(names.PROVISIONER_NAME, ""))
+        return self.get("Provisioner", pool_name(node))
 
     def instance_for(self, provider_id: str) -> JSON | None:
         return self.get("Instance", provider_id.rpartition("/")[2]) if provider_id else None
@@ -226,7 +239,7 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     def record(self, entry: WriteRecord, writer: str) -> None:
         """Record a write. ``writer`` is "" unless unmoor made it."""
-        kind = entry.obj.get("kind")
+        kind = kind_of(entry.obj)
         if self._frees_capacity(entry, writer):
             obj = entry.obj
             target = obj["spec"]["nodeName"] if obj["kind"] == "Pod" else name_of(obj)
@@ -242,7 +255,7 @@ class GroundTruth(msgspec.Struct, eq=False):
 
     def _frees_capacity(self, entry: WriteRecord, writer: str) -> bool:
         old, new = entry.old, entry.obj
-        match new.get("kind"):
+        match kind_of(new):
             case "Pod":
                 node = new["spec"].get("nodeName", "")
                 is_leaving = entry.type == "DELETED" or is_deleting(new) or not is_workload(new)
@@ -254,7 +267,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             case "Machine":
                 if old is None:
                     return not writer
-                return get_status(old) != get_status(new)
+                return _without_pod_events(old) != _without_pod_events(new)
             case _:
                 return False
 
@@ -281,8 +294,7 @@ class GroundTruth(msgspec.Struct, eq=False):
             self.created_machines[uid_of(entry.obj)] = (writer, self.time_s())
         status = entry.obj.get("status") or {}
         provider_id = status.get("providerID")
-        conditions = [(c["type"], c["status"]) for c in status.get("conditions") or ()]
-        if ("MachineInitialized", "True") in conditions:
+        if has_condition(entry.obj, "MachineInitialized"):
             self.initialized_machines.add(uid_of(entry.obj))
         if provider_id and entry.type == "DELETED":
             self.orphaned_at[provider_id] = self.time_s()
@@ -324,8 +336,30 @@ class GroundTruth(msgspec.Struct, eq=False):
         self.eviction_counts[pod["spec"].get("nodeName", ""), owner_uid(pod)] += 1
 
 
+def _without_pod_events(machine: JSON) -> JSON:
+    """Return a Machine's status without the parts that only follow its pods."""
+    status = get_status(machine)
+    conditions = [c for c in status.get("conditions") or () if c["type"] != "Consolidatable"]
+    return {**status, "lastPodEventTime": None, "conditions": conditions}
+
+
 def typed(body: JSON) -> Any:
     return to_core(msgspec.convert(body, KINDS[body["kind"]].type, strict=False))
+
+
+def kind_of(obj: JSON) -> str:
+    """Return the kind of an object or owner reference, by its name in v1alpha5."""
+    kind = str(obj.get("kind", ""))
+    return _V1ALPHA5_KINDS.get(kind, kind)
+
+
+def pool_name(obj: JSON) -> str:
+    return names.get_pool_name(obj["metadata"].get("labels") or {})
+
+
+def get_limits(pool: JSON) -> JSON:
+    limits: JSON = pool["spec"].get("limits") or {}
+    return limits if pool["kind"] == "NodePool" else limits.get("resources") or {}
 
 
 def name_of(obj: JSON) -> str:
@@ -396,13 +430,15 @@ def node_scheduling_fields(node: JSON) -> list[Any]:
 
 
 def user_owned_fields(provisioner: JSON) -> JSON:
-    """Return a Provisioner without the fields that unmoor or the server writes."""
+    """Return a pool or node class without the fields that unmoor or the server writes."""
     meta = provisioner["metadata"]
     ignored = {"annotations", "managedFields", "resourceVersion"}
+    ignored |= {"finalizers"} if provisioner["kind"] == "EC2NodeClass" else set()
     items = get_annotations(provisioner).items()
+    hashes = {names.PROVISIONER_HASH, names.NODE_POOL_HASH, names.NODE_CLASS_HASH}
     return {
         "metadata": {k: v for k, v in meta.items() if k not in ignored},
-        "annotations": {k: v for k, v in items if k != names.PROVISIONER_HASH},
+        "annotations": {k: v for k, v in items if k not in hashes},
         "spec": provisioner.get("spec"),
     }
 
@@ -426,4 +462,6 @@ def get_status(obj: JSON | None) -> JSON:
 
 def has_condition(obj: JSON | None, condition: str) -> bool:
     conditions = get_status(obj).get("conditions") or ()
+    if obj is not None and obj.get("kind") == "NodeClaim":
+        condition = condition.removeprefix("Machine")
     return any((entry["type"], entry["status"]) == (condition, "True") for entry in conditions)

@@ -20,12 +20,15 @@ from unmoor.sim.invariants.ground_truth import (
     finalizers,
     get_annotations,
     get_status,
+    has_condition,
     is_active,
     is_deleting,
     is_terminating,
     is_unschedulable,
     is_workload,
+    kind_of,
     name_of,
+    pool_name,
     uid_of,
 )
 from unmoor.sim.invariants.methods import METHODS
@@ -120,7 +123,7 @@ def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
             continue
         if truth.machines_for(f"{SIMULATED_SCHEME}:///{spec['zone']}/{name_of(instance)}"):
             continue
-        provisioner = (spec.get("labels") or {}).get(names.PROVISIONER_NAME, "")
+        provisioner = names.get_pool_name(spec.get("labels") or {})
         claimed = [n for n in truth.all("Node") if name_of(n) == name_of(instance)]
         if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
             continue
@@ -145,9 +148,7 @@ def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
 def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     """A Machine that never registers is eventually deleted."""
     for machine in truth.all("Machine"):
-        conditions = get_status(machine).get("conditions") or ()
-        true_conditions = [c["type"] for c in conditions if c["status"] == "True"]
-        if truth.is_managed_machine(machine) and "MachineRegistered" not in true_conditions:
+        if truth.is_managed_machine(machine) and not has_condition(machine, "MachineRegistered"):
             yield (
                 f"machine {name_of(machine)} never registered and was not deleted",
                 _ref(machine),
@@ -267,10 +268,9 @@ def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]
         owned = [
             obj
             for obj in (*truth.all("Machine"), *truth.all("Node"))
-            if (obj["metadata"].get("labels") or {}).get(names.PROVISIONER_NAME)
-            == name_of(provisioner)
+            if pool_name(obj) == name_of(provisioner)
         ]
-        machines = [obj for obj in owned if obj["kind"] == "Machine"]
+        machines = [obj for obj in owned if kind_of(obj) == "Machine"]
         if is_deleting(provisioner) or (owned and not any(map(truth.is_managed_machine, machines))):
             continue
         cores = {}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import timedelta
+from typing import cast
 
 import msgspec
 
@@ -62,12 +63,25 @@ def is_cost_driven(command: JSON) -> bool:
 # Emptiness.
 
 
+def _parse_seconds(text: str) -> int | None:
+    """Parse a duration in the forms that the scenarios and the defaults of v1 use."""
+    return None if text == "Never" else int(text[:-1]) * {"s": 1, "h": 3600}[text[-1]]
+
+
+def _get_empty_ttl_s(pool: JSON) -> int | None:
+    if pool["kind"] == "Provisioner":
+        return cast("int | None", pool["spec"].get("ttlSecondsAfterEmpty"))
+    disruption = pool["spec"]["disruption"]
+    is_when_empty = disruption["consolidationPolicy"] == "WhenEmpty"
+    return _parse_seconds(disruption["consolidateAfter"]) if is_when_empty else None
+
+
 def _has_ttl(provisioner: JSON) -> bool:
-    return provisioner["spec"].get("ttlSecondsAfterEmpty") is not None
+    return _get_empty_ttl_s(provisioner) is not None
 
 
 def _emptiness_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
-    ttl_s = provisioner["spec"]["ttlSecondsAfterEmpty"]
+    ttl_s = _get_empty_ttl_s(provisioner) or 0
     if any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""
     # Measured from the later of the node's creation and its last pod change.
@@ -89,6 +103,10 @@ def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:
 
 
 def _has_consolidation(provisioner: JSON) -> bool:
+    if provisioner["kind"] == "NodePool":
+        disruption = provisioner["spec"]["disruption"]
+        is_on = disruption["consolidationPolicy"] != "WhenEmpty"
+        return bool(is_on and disruption["consolidateAfter"] != "Never")
     return bool((provisioner["spec"].get("consolidation") or {}).get("enabled"))
 
 
@@ -100,12 +118,17 @@ def _never_overdue(_truth: GroundTruth, _node: JSON, _provisioner: JSON) -> str:
 
 
 def _has_lifetime(provisioner: JSON) -> bool:
+    if provisioner["kind"] == "NodePool":
+        return bool(provisioner["spec"]["template"]["spec"]["expireAfter"] != "Never")
     return provisioner["spec"].get("ttlSecondsUntilExpired") is not None
 
 
 def _expiration_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
-    ttl_s = provisioner["spec"]["ttlSecondsUntilExpired"]
-    if any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
+    ttl_s = provisioner["spec"].get("ttlSecondsUntilExpired")
+    if provisioner["kind"] == "NodePool":  # Each NodeClaim has its own lifetime.
+        claim = truth.machines_for(node["spec"]["providerID"])[0]
+        ttl_s = _parse_seconds(claim["spec"]["expireAfter"])
+    if ttl_s is None or any(_occupies_node(truth, pod) for pod in truth.pods_on(name_of(node))):
         return ""
     age_s = (truth.now() - created_at(node)).total_seconds()
     empty_s = truth.time_s() - truth.pods_changed_at.get(name_of(node), 0.0)

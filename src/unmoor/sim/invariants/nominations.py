@@ -10,6 +10,7 @@ A nomination is not checked if the state that it depends on changed shortly befo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import chain
 from math import inf
@@ -40,6 +41,7 @@ from unmoor.sim.invariants.ground_truth import (
     get_status,
     is_deleting,
     is_workload,
+    kind_of,
     name_of,
     uid_of,
 )
@@ -83,7 +85,7 @@ def extract_nominations(writer: str, record: StepRecord) -> NominationBatch | No
             case Create(ref=ref, body=body):
                 failed[ref.name] = body
             case Nominate(nominations=planned):
-                nominated = planned
+                nominated = {re.sub("^nodeclaim/", MACHINE_PREFIX, t): planned[t] for t in planned}
             case _:
                 pass
     if nominated is None:
@@ -113,9 +115,9 @@ class NominationChecker:
         truth.server.observers.append(self._observe)
 
     def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
-        if entry.obj.get("kind") in spare_capacity.SCHEDULING_KINDS:
+        if kind_of(entry.obj) in spare_capacity.SCHEDULING_KINDS:
             self._cache_key = None
-        if entry.obj.get("kind") == "Machine":
+        if kind_of(entry.obj) == "Machine":
             self._check_capacity(entry.obj)
         if entry.obj.get("kind") == "Disruption":
             self._record_command(entry)

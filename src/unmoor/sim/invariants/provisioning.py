@@ -17,6 +17,7 @@ from unmoor.sim.invariants import nominations, replacements
 from unmoor.sim.invariants.ground_truth import (
     GroundTruth,
     created_at,
+    get_limits,
     get_status,
     is_deleting,
     name_of,
@@ -99,7 +100,7 @@ class LimitsInvariant:
         """
         truth, owner = self._truth, _provisioner_name(machine)
         provisioner = truth.get("Provisioner", owner)
-        limits = ((provisioner or {}).get("spec", {}).get("limits") or {}).get("resources") or {}
+        limits = {} if provisioner is None else get_limits(provisioner)
         if not limits:
             return
         counted = {uid_of(machine)}
@@ -200,4 +201,4 @@ def _is_node_deleting(truth: GroundTruth, provider_id: str) -> bool:
 
 def _provisioner_name(obj: JSON) -> str:
     labels = obj["metadata"].get("labels") or {}
-    return str(labels.get(names.PROVISIONER_NAME, ""))
+    return names.get_pool_name(labels)

@@ -29,9 +29,11 @@ from unmoor.sim.invariants.ground_truth import (
     deleted_at,
     finalizers,
     get_annotations,
+    has_condition,
     is_deleting,
     is_terminating,
     is_workload,
+    kind_of,
     name_of,
     owner_uid,
     uid_of,
@@ -46,7 +48,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
     """
     obj = entry.old or entry.obj
     kind = obj.get("kind", "")
-    match kind:
+    match kind_of(obj):
         case "Node":
             is_managed = entry.old is not None and (
                 truth.is_managed_node(obj) or _is_unclaimed(truth, obj)
@@ -61,7 +63,7 @@ def check_ownership(truth: GroundTruth, write: AuditedWrite, entry: WriteRecord)
             is_managed = write.call.subresource == "eviction"
         case "Lease":
             is_managed = _is_managed_lease(truth, obj)
-        case "Provisioner":
+        case "Provisioner" | "AWSNodeTemplate":
             is_managed = entry.old is not None and user_owned_fields(
                 entry.old
             ) == user_owned_fields(entry.obj)
@@ -152,7 +154,7 @@ class InvariantChecker:
         tolerances = self.tolerances
         staleness_s = self.watch_stall_s(write.writer) + tolerances.watch_lag_s
         tolerances.staleness_s = max(tolerances.staleness_s, staleness_s)
-        for name, check in _CHECKS_BY_KIND.get(entry.obj.get("kind", ""), ()):
+        for name, check in _CHECKS_BY_KIND.get(kind_of(entry.obj), ()):
             self._run_check(name, check, write, entry)
         self._report_all(
             "nothing-that-is-not-ours", check_ownership(self.truth, write, entry), write, entry
@@ -407,9 +409,8 @@ def _machine_deletion_is_justified(
         ]
         yield from (f"pod {name_of(pod)} is on its node" for pod in pods)
         return
-    true_conditions = [c["type"] for c in status.get("conditions") or () if c["status"] == "True"]
     if (
-        "MachineRegistered" in true_conditions
+        has_condition(old, "MachineRegistered")
         and name_of(instance) not in checker.truth.deleted_nodes
     ):
         yield "its node is not being deleted and its instance is running"

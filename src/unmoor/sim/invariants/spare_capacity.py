@@ -37,6 +37,7 @@ from unmoor.sim.invariants.ground_truth import (
     created_at,
     get_status,
     is_deleting,
+    kind_of,
     name_of,
     uid_of,
 )
@@ -219,4 +220,4 @@ def build_true_state(
 
 
 def _is_overridden(machines: Mapping[str, JSON], obj: JSON) -> bool:
-    return obj["kind"] == "Machine" and name_of(obj) in machines
+    return kind_of(obj) == "Machine" and name_of(obj) in machines

@@ -175,4 +175,4 @@ class InterruptionInjector:
                 and not is_deleting(machine)
                 and truth.launched_at[uid_of(machine)] <= truth.time_s() - known_for_s
             ):
-                yield kinds.MACHINES.ref(name_of(machine))
+                yield Ref(machine["kind"], name_of(machine))

@@ -18,7 +18,8 @@ from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.config.timing import Timing
 from unmoor.model.core.meta import JSON, Ref
 from unmoor.model.formatting import pluralize
-from unmoor.model.names import INSTANCE_TYPE, PROVISIONER_NAME, TERMINATION_FINALIZER
+from unmoor.model.karpenter.api import KarpenterApi
+from unmoor.model.names import INSTANCE_TYPE, TERMINATION_FINALIZER
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.runtime.trace import StepRecord, describe_effect, format_trace
 from unmoor.sim import fixtures, virtual_time
@@ -31,7 +32,7 @@ from unmoor.sim.invariants.audit import AuditLog
 from unmoor.sim.invariants.ground_truth import GroundTruth, InvariantTolerances, name_of, uid_of
 from unmoor.sim.invariants.safety import InvariantChecker, InvariantViolation
 from unmoor.sim.node.kubelet import KubeletDelays
-from unmoor.sim.swarm import interruptions, spread, stalls
+from unmoor.sim.swarm import interruptions, spread, stalls, versions
 from unmoor.sim.swarm.chaos import ChaosRunner, Interceptor
 from unmoor.sim.swarm.provisioning_scenario import ShortageInjector
 from unmoor.sim.swarm.scenario import (
@@ -86,9 +87,12 @@ def run_seed(
     cloud: Callable[[Api], Cloud],
     types: Mapping[str, InstanceType],
     interceptor: Interceptor | None = None,
+    api: KarpenterApi | None = None,
 ) -> SeedResult:
-    """Run one seed. ``interceptor`` lets tests inject a bug."""
-    scenario = generate_scenario(seed, sorted(types))
+    """Run one seed. ``interceptor`` lets tests inject a bug. Without ``api``, the seed draws it."""
+    scenario = msgspec.structs.replace(
+        generate_scenario(seed, sorted(types)), karpenter_api=api or versions.draw_api(seed)
+    )
 
     async def main() -> SeedResult:
         return await SwarmRun(
@@ -121,8 +125,10 @@ class SwarmRun:
             if scenario.provisioning.boot_s is None
             else _with_boot_time(scenario.provisioning.boot_s)
         )
+        api = scenario.karpenter_api
+        features = msgspec.structs.replace(self._server_features, karpenter_api=api)
         self._env = Environment(
-            scenario.seed, cloud=cloud, types=types, delays=delays, manners=self._server_features
+            scenario.seed, cloud=cloud, types=types, delays=delays, manners=features
         )
         self._audit_log = AuditLog(self._time_s)
         self._truth = GroundTruth(
@@ -226,6 +232,7 @@ class SwarmRun:
             fixtures.manifest(kinds.NAMESPACES, NAMESPACE),
             fixtures.manifest(kinds.NAMESPACES, APPS_NAMESPACE),
             fixtures.settings_config_map(CONFIG_MAP_NAME, NAMESPACE, scenario.settings),
+            *((versions.NODE_CLASS,) if user.is_v1 else ()),
             *scenario.provisioners,
             *(
                 fixtures.machine(name, owner, cluster=CLUSTER, types=scenario.types)
@@ -311,7 +318,7 @@ class SwarmRun:
             cluster=FOREIGN_CLUSTER,
             machine=f"karpenter-{index}",
             requirements=((INSTANCE_TYPE, "In", self._scenario.types),),
-            labels={PROVISIONER_NAME: "red"} if index == 0 else {},
+            labels={self._scenario.karpenter_api.terms.name_label: "red"} if index == 0 else {},
         )
         await self._env.cloud.create(request)
 
@@ -324,8 +331,8 @@ class SwarmRun:
             node = self._truth.get("Node", name)
             if not is_first or node is None:
                 continue
-            machine, body = fixtures.machine(
-                "karpenter-0", "red", cluster="", types=self._scenario.types
+            machine, body = self._user.translate(
+                fixtures.machine("karpenter-0", "red", cluster="", types=self._scenario.types)
             )
             body["metadata"]["finalizers"] = [TERMINATION_FINALIZER]
             await api.create(machine, body)
@@ -351,10 +358,11 @@ class SwarmRun:
             f"{pluralize(writes['create Instance'], 'instance')} launched"
         )
         total = sum(n for key, n in writes.items() if not key.endswith((" Lease", " Event")))
+        claim_noun = self._scenario.karpenter_api.terms.claim_noun
         verdict = "ok" if violation is None else f"FAILED {violation}"
         summary = (
             f"seed={self._scenario.seed} {verdict}; "
-            f"{pluralize(len(self._scenario.machines), 'machine')}, {pluralize(total, 'write')}, "
+            f"{pluralize(len(self._scenario.machines), claim_noun)}, {pluralize(total, 'write')}, "
             f"{activity}; faults: {fault_summary}"
         )
         return SeedResult(

@@ -16,6 +16,7 @@ import msgspec
 from unmoor.model import kinds, names
 from unmoor.model.core.meta import JSON
 from unmoor.model.formatting import pluralize
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.sim import fixtures
 from unmoor.sim.faults.injectors import ALWAYS, ApiFaults, CloudFaults, Ratio
 from unmoor.sim.fixtures import Manifest
@@ -221,6 +222,8 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
     """Extra provisioning stress. Its objects and constraints are already included in
     ``provisioners`` and ``apps``.
     """
+    karpenter_api: KarpenterApi = KarpenterApi.V1ALPHA5
+    """On v1, the manifests are translated when they are applied."""
 
     def describe(self) -> Iterator[str]:
         provisioners = ", ".join(
@@ -228,6 +231,7 @@ class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
         )
         yield f"seed {self.seed}: {pluralize(len(self.machines), 'machine')} of {provisioners}"
         yield f"  {pluralize(self.foreign_nodes, 'unmanaged node')}; types {', '.join(self.types)}"
+        yield f"  API version: {self.karpenter_api}"
         yield f"  workloads: {', '.join(str(ref) for ref, _ in self.apps)}"
         yield from self.provisioning.describe()
         pdbs = ", ".join(f"{ref.name} {_describe_pdb(body)}" for ref, body in self.pdbs)

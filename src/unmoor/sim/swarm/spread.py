@@ -71,7 +71,7 @@ class SpreadCheck:
         )
         if has_started:
             edit = {"requirements": _in_zones(rng.choice((2, 2, 3))), "labels": {"edition": "2"}}
-            await user.api.patch(kinds.PROVISIONERS.ref(NAME), {"spec": edit})
+            await user.patch_pool(NAME, edit)
             await self._wait(self._report_stuck_drain)
         for resource in (kinds.PDBS, kinds.DEPLOYMENTS):
             await user.api.delete(resource.ref(NAME, APPS_NAMESPACE))

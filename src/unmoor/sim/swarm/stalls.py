@@ -122,8 +122,7 @@ class StallInjector:
         if len({p["spec"].get("nodeName") for p in self._list_pods()}) != 1:
             return None
         self._evictions = asyncio.Queue()
-        edit = {"spec": {"annotations": {"example.org/edition": "2"}}}
-        await user.api.patch(kinds.PROVISIONERS.ref(STUCK), edit)
+        await user.patch_pool(STUCK, {"annotations": {"example.org/edition": "2"}})
         with suppress(TimeoutError):
             async with asyncio.timeout(STEP_LIMIT_S):
                 while True:

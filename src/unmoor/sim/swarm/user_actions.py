@@ -14,6 +14,7 @@ from typing import Any
 from unmoor.model import kinds, names
 from unmoor.model.config.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.model.core.meta import JSON, Ref
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions
 from unmoor.sim import fixtures
@@ -23,7 +24,9 @@ from unmoor.sim.invariants.ground_truth import (
     controller_ref,
     get_annotations,
     is_deleting,
+    kind_of,
 )
+from unmoor.sim.swarm import versions
 from unmoor.sim.swarm.scenario import (
     APPS_NAMESPACE,
     CLUSTER,
@@ -75,10 +78,21 @@ class UserClient:
             name for name, (_, body) in self.provisioners.items() if field in body["spec"]
         )
 
+    @property
+    def is_v1(self) -> bool:
+        return self.scenario.karpenter_api is KarpenterApi.V1
+
+    def served(self, resource: Resource[Any]) -> Resource[Any]:
+        is_known = resource.kind in kinds.KINDS
+        return kinds.served_as(resource.kind, self.scenario.karpenter_api) if is_known else resource
+
+    def translate(self, manifest: Manifest) -> Manifest:
+        return versions.translate(manifest) if self.is_v1 else manifest
+
     # Reads.
 
     async def all(self, resource: Resource[Any]) -> list[JSON]:
-        return list((await self.api.list(resource.raw())).items)
+        return list((await self.api.list(self.served(resource).raw())).items)
 
     async def managed_machines(self) -> list[JSON]:
         machines = await self.all(kinds.MACHINES)
@@ -92,7 +106,7 @@ class UserClient:
 
     async def apply(self, *objects: Manifest) -> None:
         """Create objects, leaving existing ones unchanged."""
-        for ref, body in objects:
+        for ref, body in map(self.translate, objects):
             try:
                 await self.api.create(ref, body)
             except ApiError as error:
@@ -101,6 +115,11 @@ class UserClient:
 
     async def patch(self, obj: JSON, body: JSON) -> None:
         await self.api.patch(name_ref(obj), body)
+
+    async def patch_pool(self, name: str, spec: JSON) -> None:
+        """Set these fields of a Provisioner, or the corresponding ones of a NodePool."""
+        body = {"spec": versions.translate_spec(spec) if self.is_v1 else spec}
+        await self.api.patch(self.served(kinds.PROVISIONERS).ref(name), body)
 
     async def delete(self, obj: JSON, options: DeleteOptions = DeleteOptions()) -> None:
         await self.api.delete(name_ref(obj), options)
@@ -128,7 +147,7 @@ def name_ref(obj: JSON) -> Ref:
 def machine_name(node: JSON) -> str:
     """Return the name of the node's Machine, or ""."""
     owners = node["metadata"].get("ownerReferences") or []
-    return next((str(owner["name"]) for owner in owners if owner["kind"] == "Machine"), "")
+    return next((str(owner["name"]) for owner in owners if kind_of(owner) == "Machine"), "")
 
 
 MAX_MACHINES = 9
@@ -228,7 +247,7 @@ async def delete_provisioner(user: UserClient) -> None:
     background = DeleteOptions(propagation="Background")
     foreground = DeleteOptions(propagation="Foreground")
     options = user.rng.choice((background, foreground))
-    await user.api.delete(kinds.PROVISIONERS.ref(name), options)
+    await user.api.delete(user.served(kinds.PROVISIONERS).ref(name), options)
     await user.clock.sleep(user.rng.uniform(30, 600))
     await user.apply(user.provisioners[name])
 
@@ -237,16 +256,17 @@ async def change_ttl(user: UserClient) -> None:
     """Change the emptiness TTL of a Provisioner that has one."""
     with_ttl = user.provisioners_with(EMPTY_TTL)
     if with_ttl:
-        provisioner = await user.api.get(kinds.PROVISIONERS.ref(user.rng.choice(with_ttl)))
-        await user.patch(provisioner, {"spec": {EMPTY_TTL: user.rng.randint(0, 400)}})
+        name = user.rng.choice(with_ttl)
+        await user.api.get(user.served(kinds.PROVISIONERS).ref(name))
+        await user.patch_pool(name, {EMPTY_TTL: user.rng.randint(0, 400)})
 
 
 async def edit_provisioner(user: UserClient) -> None:
     """Edit a Provisioner so that its nodes drift."""
     name = user.rng.choice(sorted(user.provisioners))
-    provisioner = await user.api.get(kinds.PROVISIONERS.ref(name))
+    await user.api.get(user.served(kinds.PROVISIONERS).ref(name))
     edition = str(user.rng.randint(1, 3))
-    await user.patch(provisioner, {"spec": {"annotations": {"example.org/edition": edition}}})
+    await user.patch_pool(name, {"annotations": {"example.org/edition": edition}})
 
 
 async def edit_settings(user: UserClient) -> None:
@@ -421,11 +441,8 @@ class RandomUser(UserClient):
     async def remove_blockers(self) -> None:
         """Remove whatever would block drains forever or keep starting new ones."""
         for provisioner in await self.all(kinds.PROVISIONERS):
-            if (
-                provisioner["spec"].get(EXPIRATION_TTL, RECOVERY_EXPIRATION_TTL_S)
-                < RECOVERY_EXPIRATION_TTL_S
-            ):
-                await self.patch(provisioner, {"spec": {EXPIRATION_TTL: RECOVERY_EXPIRATION_TTL_S}})
+            if (name := provisioner["metadata"]["name"]) in self.provisioners_with(EXPIRATION_TTL):
+                await self.patch_pool(name, {EXPIRATION_TTL: RECOVERY_EXPIRATION_TTL_S})
         for pdb in await self.all(kinds.PDBS):
             await self.delete(pdb)
         for pod in await self.all(kinds.PODS):
