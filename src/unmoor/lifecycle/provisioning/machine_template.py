@@ -36,8 +36,8 @@ HASH_CHARS = 10
 MAX_PREFIX_CHARS = 200
 MAX_ANNOTATED_PODS = 100
 """Only the largest pods are listed in the Machine's annotation."""
-PROVISIONING_REASON = "provisioning"
-"""The ``reason`` label of ``machines_created``."""
+PROVISIONING_REASON, STATIC_REASON = "provisioning", "static"
+"""Values of the ``reason`` label of ``machines_created``."""
 _OMITTED_KEYS = frozenset((names.INSTANCE_TYPE, names.HOSTNAME))
 """Requirement keys that are written separately, or have no value before the node exists."""
 
@@ -56,7 +56,9 @@ class MachinePurpose(msgspec.Struct, frozen=True):
     @property
     def annotations(self) -> dict[str, str]:
         values = {
-            names.REPLACEMENT: "" if self.reason == PROVISIONING_REASON else names.TRUE,
+            names.REPLACEMENT: ""
+            if self.reason in {PROVISIONING_REASON, STATIC_REASON}
+            else names.TRUE,
             names.REPLACEMENT_FOR: self.command,
             names.REPLACED_TYPES: ",".join(self.replaced_types),
         }

@@ -74,7 +74,7 @@ def simulate(
         plan = simulation.simulate_removal([candidate.node.name]).plan
         if any(machine.provisioner == template.provisioner for machine in plan.machines):
             yield SchedulingOutcome(plan)
-        elif (empty := _build_empty_machine(template, len(plan.machines))) is not None:
+        elif (empty := build_empty_machine(template, len(plan.machines))) is not None:
             yield SchedulingOutcome(replace(plan, machines=(*plan.machines, empty)))
 
 
@@ -98,7 +98,7 @@ def _keep_size(template: MachineTemplate, type_name: str) -> MachineTemplate:
     return replace(template, types=tuple(larger) or template.types)
 
 
-def _build_empty_machine(template: MachineTemplate, number: int) -> NewMachine | None:
+def build_empty_machine(template: MachineTemplate, number: int) -> NewMachine | None:
     choices = cheapest_first(template.types, template.requirements, template.daemon_overhead, None)
     if not choices:
         return None

@@ -30,6 +30,7 @@ from unmoor.lifecycle.machine import (
 )
 from unmoor.lifecycle.machine import controller as machine_controller
 from unmoor.lifecycle.provisioning import controller as provisioning_controller
+from unmoor.lifecycle.provisioning import static_pools
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service, pod_cleanup
 from unmoor.lifecycle.status import node_class, provisioner, settings, undecodable
 from unmoor.lifecycle.step import Step
@@ -344,6 +345,17 @@ def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> I
     return _existing_provisioners(view, names | {machine.provisioner_name for machine in machines})
 
 
+def map_member_to_static_pool(
+    view: View, old: NodeClaim | Node | None, new: NodeClaim | Node | None
+) -> Iterable[str]:
+    if old is not None and new is not None:
+        before, after = ((obj.is_deleting, obj.metadata.annotations) for obj in (old, new))
+        if before == after:
+            return ()
+    pools = (view.provisioner(obj.provisioner_name) for obj in (old, new) if obj is not None)
+    return sorted({pool.name for pool in pools if pool is not None and pool.is_static})
+
+
 def _usage_state(obj: NodeClaim | Node) -> tuple[object, ...]:
     owner = obj.managed_by if isinstance(obj, NodeClaim) else None
     return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity, owner)
@@ -459,6 +471,16 @@ RECONCILERS: tuple[Reconciler, ...] = (
         ),
         is_singleton=True,
         mode=ExecutionMode.URGENT_WORKER,
+    ),
+    Reconciler(
+        name="static-pools",
+        step=static_pools.reconcile,
+        watches=(
+            _on_v1("NodePool", map_provisioner),
+            _on_v1("NodeClaim", map_member_to_static_pool),
+            _on_v1("Node", map_member_to_static_pool),
+        ),
+        mode=ExecutionMode.WORKER,
     ),
     Reconciler(
         name="interruption",

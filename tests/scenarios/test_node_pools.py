@@ -1,0 +1,312 @@
+"""The controller on karpenter.sh/v1, in virtual time, against the schemas of the v1 CRDs."""
+
+from contextlib import asynccontextmanager
+from functools import wraps
+
+import pytest
+
+from tests.support.model import v1_manifests
+from tests.support.scenarios import objects
+from tests.support.scenarios.virtual_cluster import FAST_DELAYS
+from tests.support.sim.cluster import TYPES_BY_NAME
+from unmoor.cloud.simulated.provider import SimulatedCloud
+from unmoor.model import kinds, names
+from unmoor.runtime.operator import OperatorOptions
+from unmoor.runtime.ports import DeleteOptions
+from unmoor.sim import fixtures
+from unmoor.sim.apiserver.options import ServerFeatures
+from unmoor.sim.environment import ControllerProcess, Environment
+from unmoor.sim.virtual_time import run
+
+POOL, CLASS = kinds.NODE_POOLS.ref("default"), kinds.NODE_CLASSES.ref("default")
+WEB = kinds.DEPLOYMENTS.ref("web", "default")
+NO_DISRUPTION = {"consolidateAfter": "Never", "budgets": [{"nodes": "0"}]}
+
+
+class Cluster:
+    def __init__(self, env):
+        self.env, self.api, self.get, self.sleep = env, env.api, env.server.get, env.clock.sleep
+        self.unmoor = ControllerProcess(env, OperatorOptions(cluster="demo", lease=None))
+
+    def all(self, resource):
+        return list(self.env.server.store.tables[resource.kind].objects.values())
+
+    async def create_pool(self, types=("m5.large",), claim=None, min_values=None, **spec):
+        allowed = {"key": names.INSTANCE_TYPE, "operator": "In", "values": list(types)}
+        allowed |= {"minValues": min_values} if min_values else {}
+        on_demand = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
+        claim = v1_manifests.node_claim(requirements=[allowed, on_demand], **claim or {})
+        spec = {"template": {"spec": claim["spec"]}, "disruption": NO_DISRUPTION} | spec
+        await self.api.create(POOL, v1_manifests.node_pool(**spec))
+
+    async def deploy(self, replicas, cpu="1500m", annotations=None):
+        pod = fixtures.pod_template("web", annotations or {})
+        pod["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
+        await self.api.create(
+            *fixtures.workload(kinds.DEPLOYMENTS, "web", "default", pod, replicas=replicas)
+        )
+        await self.sleep(30)
+
+    def bound_pods(self):
+        return [pod for pod in self.all(kinds.PODS) if pod["spec"].get("nodeName")]
+
+    def drift_reasons(self):
+        found = (conditions(claim).get("Drifted") for claim in self.all(kinds.NODE_CLAIMS))
+        return [condition and condition["reason"] for condition in found]
+
+
+@asynccontextmanager
+async def running_cluster():
+    features = ServerFeatures(karpenter_api="v1", evaluates_cel=True)
+    env = Environment(
+        0, cloud=SimulatedCloud, types=TYPES_BY_NAME, delays=FAST_DELAYS, manners=features
+    )
+    async with env:
+        cluster = Cluster(env)
+        await env.api.create(*objects.namespace("karpenter"))
+        await env.api.create(CLASS, v1_manifests.ec2_node_class())
+        await cluster.unmoor.start()
+        yield cluster
+        cluster.unmoor.raise_if_crashed()
+        await cluster.unmoor.stop()
+
+
+def scenario(test):
+    """Run an async function of the cluster as a test in virtual time."""
+
+    async def main():
+        async with running_cluster() as cluster:
+            await test(cluster)
+
+    @wraps(test)
+    def wrapper():
+        run(main())
+
+    del wrapper.__wrapped__  # pytest would take the parameter for a fixture.
+    return wrapper
+
+
+def conditions(obj):
+    return {c["type"]: c for c in obj.get("status", {}).get("conditions", ())}
+
+
+def statuses(obj):
+    return {kind: condition["status"] for kind, condition in conditions(obj).items()}
+
+
+def taint_keys(node):
+    return {taint["key"] for taint in node["spec"].get("taints") or ()}
+
+
+def ref(obj):
+    return kinds.KINDS[obj["kind"]].ref(obj["metadata"]["name"])
+
+
+@scenario
+async def test_status_labels_and_taints_are_those_of_v1(cluster):
+    writes = []
+    cluster.env.server.observers.append(lambda _, entry: writes.append(entry.obj))
+    await cluster.create_pool()
+    await cluster.deploy(1)
+
+    pool, (claim,), (node,) = cluster.get(POOL), *map(cluster.all, (kinds.NODE_CLAIMS, kinds.NODES))
+    assert statuses(pool) == dict.fromkeys(
+        ("ValidationSucceeded", "NodeClassReady", "Ready"), "True"
+    )
+    assert (pool["status"]["nodes"], pool["status"]["resources"]["nodes"]) == (1, "1")
+    steps = ("Launched", "Registered", "Initialized", "Ready")
+    history = [statuses(obj) for obj in writes if obj["kind"] == "NodeClaim" and statuses(obj)]
+    assert history[0] == dict.fromkeys(steps, "Unknown")
+    assert history[-1] == dict.fromkeys(steps, "True")
+    for obj in (pool, claim, cluster.get(CLASS)):
+        assert {c["observedGeneration"] for c in conditions(obj).values()} == {1}
+    assert claim["status"]["imageID"].startswith("ami-")
+    labels = node["metadata"]["labels"]
+    assert (labels[names.NODE_POOL], labels[names.EC2_NODE_CLASS]) == ("default", "default")
+    assert names.PROVISIONER_NAME not in labels
+    assert names.UNREGISTERED in taint_keys(next(obj for obj in writes if obj["kind"] == "Node"))
+    assert not taint_keys(node)
+
+    writes.clear()
+    await cluster.sleep(400)
+    assert not [obj for obj in writes if obj["kind"] in {"NodePool", "NodeClaim", "EC2NodeClass"}]
+
+
+@scenario
+async def test_consolidate_after_counts_from_the_last_pod_that_left(cluster):
+    await cluster.create_pool(disruption={"consolidateAfter": "2m"})
+    await cluster.deploy(1)
+    await cluster.sleep(120)
+    (claim,) = cluster.all(kinds.NODE_CLAIMS)
+    assert statuses(claim)["Consolidatable"] == "True"
+
+    await cluster.api.patch(WEB, {"spec": {"replicas": 0}})
+    await cluster.sleep(110)
+
+    kept = cluster.get(ref(claim))
+    assert kept["status"]["lastPodEventTime"] > claim["status"]["lastPodEventTime"]
+    assert "Consolidatable" not in statuses(kept)
+    assert not cluster.all(kinds.DISRUPTIONS)
+    await cluster.sleep(90)
+    assert not cluster.all(kinds.NODE_CLAIMS)
+
+
+@scenario
+async def test_provisioning_stops_at_the_node_limit(cluster):
+    await cluster.create_pool(limits={"nodes": "2"})
+    await cluster.deploy(4)
+    assert len(cluster.all(kinds.NODE_CLAIMS)) == 2
+    assert any("limits.nodes" in event["message"] for event in cluster.all(kinds.EVENTS))
+
+    await cluster.api.patch(POOL, {"spec": {"limits": {"nodes": "3"}}})
+    await cluster.sleep(30)
+    assert len(cluster.bound_pods()) == 3
+
+
+@scenario
+async def test_pods_are_packed_so_that_min_values_is_met(cluster):
+    await cluster.create_pool(("m5.large", "m5.xlarge", "m5.2xlarge"), min_values=2)
+    await cluster.deploy(4)  # Only an m5.2xlarge could hold them all.
+
+    assert len(cluster.bound_pods()) == 4
+    offered = [
+        req["values"]
+        for claim in cluster.all(kinds.NODE_CLAIMS)
+        for req in claim["spec"]["requirements"]
+        if req["key"] == names.INSTANCE_TYPE
+    ]
+    assert offered == [["m5.xlarge", "m5.2xlarge"]] * 2
+
+
+@scenario
+async def test_a_pod_that_fits_too_few_types_stays_pending_with_the_reason(cluster):
+    await cluster.create_pool(("m5.large", "m5.xlarge"), min_values=2)
+    await cluster.deploy(1, cpu="3")
+
+    assert not cluster.all(kinds.NODE_CLAIMS)
+    assert any("minValues is 2" in event["message"] for event in cluster.all(kinds.EVENTS))
+
+
+@scenario
+async def test_a_pool_launches_nothing_until_its_class_exists(cluster):
+    await cluster.create_pool(claim={"nodeClassRef": v1_manifests.CLASS_REF | {"name": "late"}})
+    await cluster.deploy(1)
+    assert not cluster.all(kinds.NODE_CLAIMS)
+    assert "ec2nodeclass/late does not exist" in conditions(cluster.get(POOL))["Ready"]["message"]
+
+    await cluster.api.create(kinds.NODE_CLASSES.ref("late"), v1_manifests.ec2_node_class("late"))
+    await cluster.sleep(40)
+    assert len(cluster.bound_pods()) == 1
+
+
+@scenario
+async def test_a_deleted_node_keeps_a_protected_pod_until_its_grace_period_ends(cluster):
+    await cluster.create_pool(claim={"terminationGracePeriod": "10m"})
+    await cluster.deploy(1, annotations={names.DO_NOT_DISRUPT: "true"})
+    (claim,), (node,), (pod,) = map(cluster.all, (kinds.NODE_CLAIMS, kinds.NODES, kinds.PODS))
+
+    await cluster.api.delete(ref(claim), DeleteOptions())
+    await cluster.sleep(560)
+
+    assert names.DISRUPTED in taint_keys(cluster.get(ref(node)))
+    assert [p["metadata"] for p in cluster.all(kinds.PODS)] == [pod["metadata"]]
+    await cluster.sleep(100)
+    assert not cluster.env.server.has(ref(node))
+
+
+@scenario
+async def test_editing_expire_after_drifts_nodes_until_the_edit_is_undone(cluster):
+    await cluster.create_pool()
+    await cluster.deploy(1)
+    for value, reason in (("1s", "NodePoolDrifted"), ("720h", None)):
+        await cluster.api.patch(POOL, {"spec": {"template": {"spec": {"expireAfter": value}}}})
+        await cluster.sleep(10)
+
+        assert cluster.drift_reasons() == [reason]
+        assert "Expired" not in conditions(cluster.all(kinds.NODE_CLAIMS)[0])
+
+
+@scenario
+async def test_a_static_pool_keeps_its_size(cluster):
+    await cluster.create_pool(replicas=3)
+    await cluster.deploy(4)
+    assert (len(cluster.all(kinds.NODES)), len(cluster.bound_pods())) == (3, 3)
+
+    await cluster.api.patch(WEB, {"spec": {"replicas": 0}})
+    await cluster.api.delete(ref(cluster.all(kinds.NODES)[0]), DeleteOptions())
+    await cluster.sleep(60)
+    assert len(cluster.all(kinds.NODES)) == 3
+
+    await cluster.api.patch(WEB, {"spec": {"replicas": 1}})
+    await cluster.sleep(10)
+    (pod,) = cluster.bound_pods()
+    await cluster.api.patch(POOL, {"spec": {"replicas": 1}})
+    await cluster.sleep(60)
+    assert [node["metadata"]["name"] for node in cluster.all(kinds.NODES)] == [
+        pod["spec"]["nodeName"]
+    ]
+
+
+@scenario
+async def test_a_drifted_static_pool_is_replaced_one_for_one(cluster):
+    await cluster.create_pool(replicas=2, disruption={"consolidateAfter": "0s"})
+    await cluster.deploy(1)
+
+    await cluster.api.patch(POOL, {"spec": {"template": {"metadata": {"labels": {"a": "b"}}}}})
+    await cluster.sleep(300)
+
+    assert [n["metadata"]["labels"].get("a") for n in cluster.all(kinds.NODES)] == ["b", "b"]
+    created = [e for e in cluster.all(kinds.DISRUPTIONS) if e["status"]["phase"] == "Succeeded"]
+    assert len(created) == 2
+
+
+def karpenter_hash(value):
+    return {names.KARPENTER_POOL_HASH: value, f"{names.KARPENTER_POOL_HASH}-version": "v3"}
+
+
+async def hand_to_karpenter(cluster):
+    """Make the three claims look like Karpenter's: current, Drifted, and with an old hash."""
+    await cluster.api.patch(POOL, {"metadata": {"annotations": karpenter_hash("1")}})
+    claims = cluster.all(kinds.NODE_CLAIMS)
+    for obj, value in zip((*claims, *cluster.all(kinds.NODES)), "112112", strict=True):
+        annotations = dict.fromkeys(obj["metadata"]["annotations"]) | karpenter_hash(value)
+        await cluster.api.patch(ref(obj), {"metadata": {"annotations": annotations}})
+    drifted = v1_manifests.CONDITIONS[0] | {"type": "Drifted", "reason": "AMIDrift"}
+    status = {"conditions": [*claims[1]["status"]["conditions"], drifted]}
+    await cluster.api.patch(ref(claims[1]), {"status": status}, subresource="status")
+    for instance in cluster.all(kinds.INSTANCES):
+        untagged = {"metadata": {"labels": None}, "spec": {"cluster": "", "token": ""}}
+        await cluster.api.patch(ref(instance), untagged)
+    tainted = {"spec": {"taints": [{"key": names.DISRUPTED, "effect": "NoSchedule"}]}}
+    await cluster.api.patch(ref(cluster.all(kinds.NODES)[0]), tainted)
+
+
+@pytest.mark.slow
+@scenario
+async def test_takeover_keeps_instances_and_drifts_only_what_had_drifted(cluster):
+    await cluster.create_pool()
+    await cluster.deploy(3)
+    await cluster.unmoor.stop()
+    await hand_to_karpenter(cluster)
+    before = cluster.all(kinds.NODE_CLAIMS)
+    await cluster.unmoor.start()
+    await cluster.sleep(60)
+    assert cluster.all(kinds.NODE_CLAIMS) == before
+
+    for claim in before:
+        await cluster.api.patch(
+            ref(claim), {"metadata": {"annotations": {names.MANAGED_BY: "demo"}}}
+        )
+    await cluster.sleep(900)
+
+    assert cluster.drift_reasons() == [None, "AMIDrift", "NodePoolDrifted"]
+    for old, new in zip(before, cluster.all(kinds.NODE_CLAIMS), strict=True):
+        assert old["metadata"]["annotations"].items() < new["metadata"]["annotations"].items()
+    assert not any(instance["spec"].get("terminate") for instance in cluster.all(kinds.INSTANCES))
+    assert not any(map(taint_keys, cluster.all(kinds.NODES)))
+
+    await cluster.api.patch(POOL, {"spec": {"disruption": {"budgets": [{"nodes": "1"}]}}})
+    await cluster.sleep(600)
+    assert cluster.drift_reasons() == [None] * 3
+    assert cluster.env.server.has(ref(before[0]))
+    assert len(cluster.bound_pods()) == 3
