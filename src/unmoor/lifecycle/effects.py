@@ -351,11 +351,15 @@ def set_conditions(
     *,
     cause: str,
 ) -> Patch:
-    # The schema of v1 requires a message, even an empty one.
-    required = {"message": ""} if getattr(obj, "api", None) is KarpenterApi.V1 else {}
-    written = [required | msgspec.to_builtins(condition) for condition in conditions]
-    new_status = {**(status or {}), "conditions": written}
+    new_status = {**(status or {}), "conditions": encode_conditions(obj, conditions)}
     return patch_if_unchanged(obj, {"status": new_status}, subresource="status", cause=cause)
+
+
+def encode_conditions(obj: Object, conditions: Iterable[Condition]) -> list[dict[str, Any]]:
+    """The schemas of v1 require a status and a message, even if they have their default values."""
+    is_v1 = getattr(obj, "api", None) is KarpenterApi.V1
+    required = {"status": "Unknown", "message": ""} if is_v1 else {}
+    return [required | msgspec.to_builtins(condition) for condition in conditions]
 
 
 def with_condition(

@@ -20,6 +20,7 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     add_finalizer,
+    encode_conditions,
     patch_if_unchanged,
     patch_metadata,
     remove_finalizer,
@@ -261,7 +262,7 @@ def _condition_changes(node_class: NodeClass, new: list[Condition], moment: Mome
         after = with_condition(after, current, moment.wall)
     kept = {READY, *(condition.type for condition in new)}
     after = tuple(condition for condition in after if condition.type in kept)
-    return {} if after == before else {"conditions": msgspec.to_builtins(after)}
+    return {} if after == before else {"conditions": encode_conditions(node_class, after)}
 
 
 def _describe_empty(node_class: NodeClass, empty: EmptySelector) -> str:

@@ -11,14 +11,17 @@ from tests.support.aws.account import SELECTOR, Account
 from tests.support.aws.kubelets import Kubelets
 from tests.support.controlplane import ControlPlane, binaries_or_skip
 from tests.support.e2e.deployment import DEPLOY, UNMOOR, service_account_kubeconfig
+from tests.support.model import v1_manifests
 from tests.support.scenarios import objects
 from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
 from unmoor.model import kinds
-from unmoor.model.crds.definitions import all_crds
+from unmoor.model.crds.definitions import all_crds, karpenter_crds
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.runtime.clock import SystemClock
+from unmoor.sim.swarm import versions
 
 QUEUE = "interruptions"
 USER_DATA_SECRET = "s3cret-join-token"
@@ -34,12 +37,12 @@ AWS_SETTINGS = {
 
 @pytest.fixture(scope="module")
 def plane(tmp_path_factory):
+    """The CRDs of both versions are installed, and each test chooses one with --api."""
     binaries_or_skip()
     with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
         started.wait_for_service_account()
-        started.create(*all_crds())
-        crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        started.kubectl("wait", "--for=condition=Established", *crds)
+        started.create(*all_crds(), *karpenter_crds("v1"))
+        started.kubectl("wait", "--for=condition=Established", "crds", "--all")
         for file in ("namespace.yaml", "rbac.yaml"):
             started.kubectl("apply", f"--filename={DEPLOY / file}")
         started.create(objects.settings("karpenter", **SETTINGS | AWS_SETTINGS)[1])
@@ -47,7 +50,8 @@ def plane(tmp_path_factory):
 
 
 class ControllerProcess:
-    def __init__(self, kubeconfig, log):
+    def __init__(self, kubeconfig, log, api):
+        self.api = api
         self.log, self._kubeconfig, self._process = log, kubeconfig, None
 
     async def start(self):
@@ -55,6 +59,7 @@ class ControllerProcess:
         with self.log.open("a") as log:
             self._process = await asyncio.create_subprocess_exec(
                 *(UNMOOR, "run", *arguments, "--identity=e2e", "--log-level=debug"),
+                f"--api={self.api}",
                 env=os.environ | {"KUBECONFIG": str(self._kubeconfig)},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -83,12 +88,47 @@ class Cluster(ScenarioCluster):
         """Create a namespace, a node template and a Provisioner, all with this name."""
         fields = {"amiFamily": "AL2023", "userData": f"#!/bin/sh\necho {USER_DATA_SECRET}"}
         fields |= {"subnetSelector": SELECTOR, "securityGroupSelector": SELECTOR}
+        if self.unmoor.api is KarpenterApi.V1:
+            await self._create_node_pool(name, fields | (template or {}), spec)
+            return
         await self.apply(
             objects._object(kinds.NODE_TEMPLATES, name, spec=fields | (template or {}))
         )
         await self.create_pool(
             name, providerRef={"name": name}, labels={objects.POOL_LABEL: name}, **spec
         )
+
+    async def _create_node_pool(self, name, template, spec):
+        node_class = v1_manifests.ec2_node_class(
+            name,
+            role=None,
+            instanceProfile="nodes",
+            userData=template["userData"],
+            kubelet=spec.get("kubeletConfiguration"),
+            amiSelectorTerms=[{"alias": f"{template['amiFamily'].lower()}@latest"}],
+            subnetSelectorTerms=[{"tags": template["subnetSelector"]}],
+            securityGroupSelectorTerms=[{"tags": template["securityGroupSelector"]}],
+        )
+        ref, pool = versions.translate(
+            objects.provisioner(name, labels={objects.POOL_LABEL: name}, **spec)
+        )
+        claim = pool["spec"]["template"]["spec"]
+        claim["nodeClassRef"] = versions.CLASS_REF | {"name": name}
+        claim["requirements"] = spec.get("requirements") or claim["requirements"]
+        await self.apply(
+            objects.namespace(name), (kinds.NODE_CLASSES.ref(name), node_class), (ref, pool)
+        )
+
+    def served(self, resource):
+        return kinds.served_as(resource.kind, self.unmoor.api)
+
+    async def list_objects(self, resource, *args, **kwargs):
+        return await super().list_objects(self.served(resource), *args, **kwargs)
+
+    async def apply(self, *manifests):
+        """A namespace may be left from the same test on the other version."""
+        kept = [m for m in manifests if m[0].kind != "Namespace" or not await self.find(m[0])]
+        return await super().apply(*kept)
 
     def send(self, body):
         self.aws.boto("sqs").send_message(QueueUrl=self._queue_url, MessageBody=body)
@@ -112,22 +152,30 @@ class Cluster(ScenarioCluster):
     async def delete_pools(self):
         for resource in (kinds.PROVISIONERS, kinds.NODE_TEMPLATES):
             for item in await self.list_objects(resource):
-                await self.delete(resource.ref(item.name))
+                await self.delete(self.served(resource).ref(item.name))
         await self.until_instances("all instances are terminated", lambda live: not live)
-        for resource in (kinds.MACHINES, kinds.NODES):
+        for resource in (kinds.MACHINES, kinds.NODES, kinds.NODE_TEMPLATES):
             await self.wait_until_gone(
-                *(resource.ref(item.name) for item in await self.list_objects(resource))
+                *(kinds.object_ref(item) for item in await self.list_objects(resource))
             )
 
 
+@pytest.fixture(params=["v1", "v1alpha5"])
+def api(request):
+    return request.param
+
+
 @pytest.fixture
-async def cluster(aws, plane, tmp_path):
+async def cluster(aws, plane, tmp_path, api):
     """After each test: no instance is left, nothing crashed, and no secret was written."""
-    controller = ControllerProcess(service_account_kubeconfig(plane), tmp_path / "unmoor.log")
+    controller = ControllerProcess(
+        service_account_kubeconfig(plane), tmp_path / "unmoor.log", KarpenterApi(api)
+    )
     access = config_loader.load(path=str(plane.kubeconfig))
-    async with KubeApi(access, clock=SystemClock(), random=Random(0)) as api:
-        harness = Cluster(api, Account(aws, objects.CLUSTER), controller)
-        kubelets = asyncio.create_task(Kubelets(api, harness.clock, harness.account).run())
+    async with KubeApi(access, clock=SystemClock(), random=Random(0)) as client:
+        harness = Cluster(client, Account(aws, objects.CLUSTER), controller)
+        harness.account.add_role("node", "nodes")
+        kubelets = asyncio.create_task(Kubelets(client, harness.clock, harness.account).run())
         await controller.start()
         try:
             yield harness

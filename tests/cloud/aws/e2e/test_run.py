@@ -30,7 +30,9 @@ async def deploy(cluster, pool, replicas, cpu="1", **pod):
     )
 
 
-@pytest.mark.parametrize("family", ["AL2023", "Bottlerocket", "AL2"])
+@pytest.mark.parametrize(
+    ("api", "family"), [("v1", "AL2023"), ("v1", "Bottlerocket"), ("v1alpha5", "AL2")]
+)
 async def test_pending_pods_get_instances_that_join_from_their_user_data(cluster, family):
     pool = f"join-{family.lower()}"
     taint = {"key": "dedicated", "value": "web", "effect": "NoSchedule"}
@@ -47,7 +49,7 @@ async def test_pending_pods_get_instances_that_join_from_their_user_data(cluster
     machines = await cluster.list_objects(kinds.MACHINES)
     nodes = [await cluster.node(await cluster.wait_for_node(machine.name)) for machine in machines]
     assert sorted(node.name for node in nodes) == sorted(cluster.account.live_instances())
-    assert all(names.NODE_TEMPLATE_HASH in item.metadata.annotations for item in machines)  # T415
+    assert all(item.terms.class_hash in item.metadata.annotations for item in machines)  # T415
     assert [node.status.capacity["pods"] for node in nodes] == ["2", "2"]
     assert all("dedicated" in {taint.key for taint in node.spec.taints} for node in nodes)
     assert all(names.INSTANCE_FAMILY in node.metadata.labels for node in nodes)
@@ -176,14 +178,15 @@ async def test_broken_pool_is_reported_and_deleting_a_provisioner_terminates_eve
     await cluster.wait_for_pods("doomed", "web", 3)
     assert len(cluster.account.live_instances()) == 3
     messages = await cluster.events("NothingSelected", "broken")
-    assert "spec.subnetSelector" in messages[0]
+    assert "spec.subnetSelector" in messages[-1]
 
-    await cluster.delete(kinds.PROVISIONERS.ref("doomed"))
+    await cluster.delete(cluster.served(kinds.PROVISIONERS).ref("doomed"))
 
     await cluster.until_instances("all instances are terminated", lambda live: not live)
     assert len(cluster.aws.fleets.launches) == 3
 
 
+@pytest.mark.parametrize("api", ["v1alpha5"])
 async def test_t419_inline_provider_launches_and_deleting_the_node_terminates(cluster):
     subnet, group = cluster.account.subnets["us-east-1b"], cluster.account.group
     provider = {
