@@ -208,7 +208,7 @@ async def test_a_deleted_node_keeps_a_protected_pod_until_its_grace_period_ends(
     await cluster.api.delete(ref(claim), DeleteOptions())
     await cluster.sleep(560)
 
-    assert names.DISRUPTED in taint_keys(cluster.get(ref(node)))
+    assert names.KARPENTER_DISRUPTED in taint_keys(cluster.get(ref(node)))
     assert [p["metadata"] for p in cluster.all(kinds.PODS)] == [pod["metadata"]]
     await cluster.sleep(100)
     assert not cluster.env.server.has(ref(node))
@@ -277,7 +277,7 @@ async def hand_to_karpenter(cluster):
     for instance in cluster.all(kinds.INSTANCES):
         untagged = {"metadata": {"labels": None}, "spec": {"cluster": "", "token": ""}}
         await cluster.api.patch(ref(instance), untagged)
-    tainted = {"spec": {"taints": [{"key": names.DISRUPTED, "effect": "NoSchedule"}]}}
+    tainted = {"spec": {"taints": [{"key": names.KARPENTER_DISRUPTED, "effect": "NoSchedule"}]}}
     await cluster.api.patch(ref(cluster.all(kinds.NODES)[0]), tainted)
 
 
