@@ -8,7 +8,7 @@ is launched twice for the same pods and a crash costs only one pass.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
 import msgspec
@@ -260,8 +260,9 @@ class MachineBatch:
         )
         self._used_names.add(name)
         self._names[machine.name] = name
-        template = self._templates[provisioner.name]
-        machine, types = pool_rules.apply_to_machine(machine, template), template.resolved
+        types: Mapping[str, InstanceType] = {}
+        if (template := self._templates.get(provisioner.name)) is not None:
+            machine, types = pool_rules.apply_to_machine(machine, template), template.resolved
         self.creates.append(machine_template.create(view, provisioner, machine, name, types))
         counts, pods = self._created.get(provisioner.name, CreatedCounts()), machine.pods
         self._created[provisioner.name] = CreatedCounts(

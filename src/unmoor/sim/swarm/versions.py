@@ -27,11 +27,8 @@ NODE_CLASS = fixtures.manifest(
         "securityGroupSelectorTerms": _DISCOVERY,
     },
 )
-_AS_A_PROVISIONER = (
-    {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]},
-    {"key": names.ARCH, "operator": "In", "values": ["amd64"]},
-)
-"""Two requirements that a Provisioner has by default, and a NodePool does not."""
+_ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
+"""A Provisioner has this requirement by default, and a NodePool does not."""
 
 
 def draw_api(seed: int) -> KarpenterApi:
@@ -64,7 +61,7 @@ def translate_spec(old: JSON) -> JSON:
     """Return the fields of a NodePool's spec that stand for these fields of a Provisioner's."""
     claim: JSON = {key: old[key] for key in ("taints",) if key in old}
     if "requirements" in old:
-        claim["requirements"] = [*old["requirements"], *_AS_A_PROVISIONER]
+        claim["requirements"] = [*old["requirements"], _ON_DEMAND]
     if "ttlSecondsUntilExpired" in old:
         claim["expireAfter"] = f"{old['ttlSecondsUntilExpired']}s"
     disruption = {}

@@ -17,7 +17,7 @@ from tests.support.scenarios.cluster import ScenarioCluster
 from tests.support.scenarios.settings import SETTINGS
 from unmoor.kube.client import KubeApi
 from unmoor.kube.config import loader as config_loader
-from unmoor.model import kinds
+from unmoor.model import kinds, names
 from unmoor.model.crds.definitions import all_crds, karpenter_crds
 from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.runtime.clock import SystemClock
@@ -25,7 +25,13 @@ from unmoor.sim.swarm import versions
 
 QUEUE = "interruptions"
 USER_DATA_SECRET = "s3cret-join-token"
+DEFAULT_REQUIREMENTS = (
+    {"key": names.ARCH, "operator": "In", "values": ["amd64"]},
+    {"key": names.INSTANCE_CATEGORY, "operator": "In", "values": ["c", "m", "r"]},
+)
+ON_DEMAND = {"key": names.CAPACITY_TYPE, "operator": "In", "values": [names.ON_DEMAND]}
 AWS_SETTINGS = {
+    "unmoor__driftBakeTime": "0s",
     "aws__defaultInstanceProfile": "nodes",
     "aws__interruptionQueueName": QUEUE,
     "timing__discoveryTTL": "1s",
@@ -114,7 +120,9 @@ class Cluster(ScenarioCluster):
         )
         claim = pool["spec"]["template"]["spec"]
         claim["nodeClassRef"] = versions.CLASS_REF | {"name": name}
-        claim["requirements"] = spec.get("requirements") or claim["requirements"]
+        claim["requirements"] = [*spec.get("requirements", ()), *DEFAULT_REQUIREMENTS]
+        if all(req["key"] != names.CAPACITY_TYPE for req in claim["requirements"]):
+            claim["requirements"].append(ON_DEMAND)
         await self.apply(
             objects.namespace(name), (kinds.NODE_CLASSES.ref(name), node_class), (ref, pool)
         )
