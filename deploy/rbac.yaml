@@ -37,7 +37,7 @@ rules:
   # Karpenter's Lease shows whether it is running.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [list]
+    verbs: [list, watch]
   - apiGroups: [karpenter.sh]
     resources: [nodepools, nodeclaims, nodeoverlays]
     verbs: [get, list, watch]
