@@ -64,7 +64,7 @@ def test_commands_continue_until_no_saving_remains() -> None:
     assert replaced.is_estimate
     assert "USD" not in replaced.reason  # only the saving row may state an amount
     assert replaced.start_seconds == empty.duration_seconds
-    assert replaced.moves == (PlanMove("shop/web-1", "replacement-0", "a"),)
+    assert replaced.moves == (PlanMove("shop/web-1", "replacement-0", "a", 1000, 0),)
     assert replaced.replacements[0].instance_types == ("small", "medium")
     assert (plan.before.price_per_hour, plan.after.price_per_hour) == (1.8, 0.1)
     assert (plan.is_complete, plan.end) == (True, "no further savings")

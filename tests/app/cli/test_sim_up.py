@@ -21,6 +21,7 @@ from unmoor.app.manifests.reader import read_manifests
 from unmoor.model import names
 from unmoor.model.core.meta import JSON
 from unmoor.model.crds.definitions import all_crds
+from unmoor.model.karpenter.api import KarpenterApi
 from unmoor.model.kinds import (
     DEPLOYMENTS,
     DISRUPTIONS,
@@ -30,6 +31,7 @@ from unmoor.model.kinds import (
     NODES,
     PODS,
     Resource,
+    for_api,
 )
 from unmoor.model.kinds import PROVISIONERS as OWNERS
 from unmoor.runtime.clock import SystemClock
@@ -257,7 +259,7 @@ async def test_dump_of_one_cluster_seeds_another(tmp_path: Path) -> None:
                 "kind": f"{name}List",
                 "items": await first.list_all(kind),
             }
-            for name, kind in KINDS.items()
+            for name, kind in for_api(KarpenterApi.V1ALPHA5).items()
         ]
         placements = {
             obj["metadata"]["uid"]: obj["spec"]["nodeName"] for obj in await first.list_all(PODS)
@@ -327,7 +329,7 @@ async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) ->
                 "kind": f"{name}List",
                 "items": await first.list_all(kind),
             }
-            for name, kind in KINDS.items()
+            for name, kind in for_api(KarpenterApi.V1ALPHA5).items()
             if name != "Instance"
         ]
         await first.stop()
