@@ -7,32 +7,30 @@ labels, so one more pod is cheap in a large cluster. The cache can be dropped at
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import compress
-from typing import TypeAlias
 
 from unmoor.engine.cluster_state import StateNode
-from unmoor.engine.kube_scheduler.score import HARD_AFFINITY_WEIGHT, bound_pod_requests
-from unmoor.engine.pods.affinity_terms import AffinityTerm, PodSelector, build_term, content_key
+from unmoor.engine.kube_scheduler.pod_counts import PodCounts
+from unmoor.engine.kube_scheduler.score import bound_pod_requests, incoming_pod_requests
+from unmoor.engine.pods.affinity_terms import content_key
 from unmoor.engine.pods.pod_info import (
     PodInfo,
     SpreadConstraint,
     build_pod_info,
     max_relaxation,
-    required_anti_affinity,
 )
 from unmoor.engine.pods.volumes import get_claim_names
 from unmoor.engine.scheduling import filters
 from unmoor.engine.scheduling.nodes import ExistingNode, PodUsageCache
+from unmoor.engine.scheduling.pod_signatures import PodSignatures
 from unmoor.engine.scheduling.topology import is_node_eligible
 from unmoor.engine.snapshot.state_node import get_nominated_pods, get_volume_limits
 from unmoor.model import resources
 from unmoor.model.core.node import Node
 from unmoor.model.core.node_selector import FIELD_NAME
 from unmoor.model.core.pod import Pod
-from unmoor.model.core.pod_spec import PodAffinity
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Resources
@@ -40,18 +38,38 @@ from unmoor.model.state.snapshot import View
 
 MIN_REBUILD_CLASSES = 4_000
 """The cache is rebuilt when the number of pod classes exceeds this and has doubled."""
-_PodClass: TypeAlias = tuple[str, bytes, bool]
-"""Pods that no selector can tell apart: namespace, labels, and whether they are terminating."""
+MAX_NODE_VARIANTS = 4
+"""The number of versions of a node that are cached, such as with and without a cordon."""
 
 
 class SchedulerPodCache(PodUsageCache):
-    """A ``PodUsageCache`` that also caches each pod's scoring requests and PodInfo."""
+    """A ``PodUsageCache`` that also holds what the caches of several simulations share."""
 
     def __init__(self) -> None:
         super().__init__()
         self._scored: dict[int, Resources] = {}
         self._view: View | None = None
         self._pod_infos: dict[tuple[int, int | None], tuple[Pod, PodInfo]] = {}
+        self._node_infos: dict[str, list[tuple[NodeInfo, View | None]]] = {}
+        self._counts: tuple[PodSignatures, PodCounts] | None = None
+
+    def build_node_info(self, node: StateNode, view: View) -> NodeInfo:
+        """Return a NodeInfo that the caller may modify. ``view`` must be immutable."""
+        variants = self._node_infos.setdefault(node.name, [])
+        needed_view = view if node.volume_limits or node.nominated else None
+        for info, used_view in variants:
+            if used_view is needed_view and info.state_node == node:
+                return info.copy()
+        variants[:] = [(NodeInfo(node, view, self), needed_view), *variants][:MAX_NODE_VARIANTS]
+        return variants[0][0].copy()
+
+    def count_pods(self, nodes: Iterable[StateNode], view: View) -> PodCounts:
+        """Return counts that the caller may modify, derived from those of the previous call."""
+        signatures = self.get_signatures(view)  # They are replaced when Namespaces change.
+        if self._counts is None or self._counts[0] is not signatures:
+            self._counts = signatures, PodCounts()
+        self._counts[1].set_nodes(nodes, signatures, view)
+        return self._counts[1].copy()
 
     def scoring_requests(self, pod: Pod) -> Resources:
         """Return a bound pod's requests as LeastAllocated counts them."""
@@ -62,6 +80,11 @@ class SchedulerPodCache(PodUsageCache):
         if key not in self._scored:
             self._scored[key] = _safe_scoring_requests(pod)
         return self._scored[key]
+
+    def incoming_requests(self, pod: Pod) -> Resources:
+        """Return an incoming pod's requests as LeastAllocated counts them."""
+        is_same = pod.spec.resources is None  # They differ only in pod-level resources.
+        return self.scoring_requests(pod) if is_same else incoming_pod_requests(pod)
 
     def get_pod_info(self, pod: Pod, view: View, relaxation: int | None = None) -> PodInfo:
         """Return the PodInfo with ``relaxation`` preferences dropped, or all of them for None.
@@ -91,39 +114,17 @@ class NodeInfo(ExistingNode):
         )
         self.requested = resources.subtract(node.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
+        self.resource_scores: dict[Hashable, tuple[int, int]] = {}
+        """The cached resource scores by pod size. Copies share them until they take a pod."""
 
     def assume(self, info: PodInfo, usage: SchedulerPodCache) -> None:
         self.add_pod(info)
+        self.resource_scores = {}
         self.non_zero_requested = resources.add(
             self.non_zero_requested, usage.scoring_requests(info.pod)
         )
         self.requested = resources.subtract(self.state_node.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
-
-
-class TermIndex:
-    """Affinity terms of bound pods, each distinct one once, with its total weight on each node."""
-
-    def __init__(self) -> None:
-        self._terms: dict[str | None, dict[Hashable, tuple[AffinityTerm, Counter[str]]]] = {}
-        """Terms by namespace; a term that does not select exactly one namespace is under None."""
-
-    def add(self, term: AffinityTerm, pods: Mapping[str, int], weight: int) -> None:
-        """Add ``weight`` for each pod in ``pods``, a count by node name. A negative weight
-        subtracts.
-        """
-        content = term.content
-        terms = self._terms.setdefault(_single_namespace(term.pod_selector), {})
-        _, nodes = terms.setdefault(content, (term, Counter()))
-        _add(nodes, pods, weight)
-        if not nodes:
-            del terms[content]
-
-    def selecting(self, pod: Pod) -> Iterator[tuple[AffinityTerm, Counter[str]]]:
-        """Yield the terms that select the pod, with their weights by node name."""
-        for namespace in (pod.namespace, None):
-            terms = self._terms.get(namespace, {}).values()
-            yield from (entry for entry in terms if entry[0].pod_selector.matches_pod(pod))
 
 
 class Cache:
@@ -133,16 +134,10 @@ class Cache:
         """Start stale, so that the first refresh reads everything."""
         self.view = view
         self.nodes: dict[str, NodeInfo] = {}
-        self.anti_affinity_terms = TermIndex()
-        """The required anti-affinity terms of the bound pods."""
-        self.scoring_terms = TermIndex()
-        self._usage = SchedulerPodCache()
+        self.pods = PodCounts()
+        self.usage = SchedulerPodCache()
         self._stale: set[str] = set()
         self._is_stale = True
-        self._pod_counts: dict[_PodClass, Counter[str]] = {}
-        self._labels: dict[str | None, list[tuple[_PodClass, dict[str, str]]]] = {}
-        """The pod classes and their labels by namespace; the key None holds all of them."""
-        self._selected: dict[object, tuple[int, list[_PodClass]]] = {}
         self._max_classes = MIN_REBUILD_CLASSES
         self._values: dict[str, list[str | None]] = {}
         self._representatives: dict[frozenset[str], list[NodeInfo]] = {}
@@ -154,20 +149,15 @@ class Cache:
         cls, view: View, state_nodes: Iterable[StateNode], usage: SchedulerPodCache
     ) -> Cache:
         """Build a cache of these nodes, in this order, instead of the view's."""
-        cache, signatures = cls(view), usage.get_signatures(view)
-        replicas: dict[Hashable, tuple[Pod, dict[str, int]]] = {}
-        for node in state_nodes:
-            cache.nodes[node.name] = NodeInfo(node, view, usage)
-            for pod, signature in zip(node.pods, signatures.for_node(node, view), strict=True):
-                _, nodes = replicas.setdefault((signature, id(pod.spec.affinity)), (pod, {}))
-                nodes[node.name] = nodes.get(node.name, 0) + 1
-        for pod, nodes in replicas.values():
-            cache._count(pod, nodes)
+        cache = cls(view)
+        cache.nodes = {node.name: usage.build_node_info(node, view) for node in state_nodes}
+        cache.pods = usage.count_pods((node.state_node for node in cache.nodes.values()), view)
+        cache.usage = usage
         return cache
 
     def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
         """Return a cached PodInfo. Only for ``from_nodes`` caches, whose view is immutable."""
-        return self._usage.get_pod_info(pod, self.view, relaxation)
+        return self.usage.get_pod_info(pod, self.view, relaxation)
 
     def invalidate(self, node: str) -> None:
         """Mark a node stale after it or one of its pods has changed."""
@@ -194,14 +184,14 @@ class Cache:
 
     def refresh(self, assumed: Iterable[tuple[str, PodInfo]]) -> None:
         """Rebuild the stale nodes. ``assumed`` are bound pods that the view does not show yet."""
-        if self._is_stale or len(self._pod_counts) > self._max_classes:
+        if self._is_stale or self.pods.class_count > self._max_classes:
             self._reset()
         if not self._stale:
             return
         self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
         stale, self._stale = self._stale, set()
-        if self._usage.count > 2 * len(self.view.all(PODS)):
-            self._usage = SchedulerPodCache()
+        if self.usage.count > 2 * len(self.view.all(PODS)):
+            self.usage = SchedulerPodCache()
         is_sorted = stale <= self.nodes.keys()
         for name in sorted(stale):
             self._rebuild(name)
@@ -218,7 +208,7 @@ class Cache:
         if node is None:
             self.nodes.pop(name, None)
         else:
-            info = self.nodes[name] = NodeInfo(self._to_state_node(node), self.view, self._usage)
+            info = self.nodes[name] = NodeInfo(self._to_state_node(node), self.view, self.usage)
             for pod in info.pods:
                 if removed.pop(id(pod), None) is None:
                     self._count(pod, {name: 1})
@@ -226,15 +216,14 @@ class Cache:
             self._count(pod, {name: -1})
 
     def _reset(self) -> None:
-        self._max_classes = max(MIN_REBUILD_CLASSES, 2 * sum(map(bool, self._pod_counts.values())))
-        self.nodes, self._pod_counts, self._labels, self._selected = {}, {}, {}, {}
-        self.anti_affinity_terms, self.scoring_terms = TermIndex(), TermIndex()
+        self._max_classes = max(MIN_REBUILD_CLASSES, 2 * self.pods.used_class_count)
+        self.nodes, self.pods = {}, PodCounts()
         self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
     def assume(self, name: str, info: PodInfo) -> None:
         """Add a pod that the view does not show on the node yet."""
-        self.nodes[name].assume(info, self._usage)
+        self.nodes[name].assume(info, self.usage)
         self._count(info.pod, {name: 1})
 
     def terminate(self, pod: Pod) -> None:
@@ -327,46 +316,8 @@ class Cache:
         results = {node: predicate(node) for node in dict.fromkeys(representatives)}
         return list(compress(self.nodes.values(), map(results.__getitem__, representatives)))
 
-    def count(
-        self, selector: PodSelector, *others: PodSelector, with_terminating: bool
-    ) -> dict[str, int]:
-        """Count the pods that match all selectors, by node name; nodes with none are omitted."""
-        classes = self._select_classes(selector)
-        for other in others:
-            classes = list(filter(set(self._select_classes(other)).__contains__, classes))
-        counts: dict[str, int] = {}
-        for pod_class in classes:
-            if with_terminating or not pod_class[2]:
-                for name, pods in self._pod_counts[pod_class].items():
-                    counts[name] = counts.get(name, 0) + pods
-        return counts
-
-    def _select_classes(self, selector: PodSelector) -> list[_PodClass]:
-        content, entries = selector.content, self._labels.get(_single_namespace(selector), [])
-        seen, selected = self._selected.get(content, (0, []))
-        for pod_class, labels in entries[seen:]:
-            if selector.selects(pod_class[0], labels):
-                selected.append(pod_class)
-        self._selected[content] = (len(entries), selected)
-        return selected
-
     def _count(self, pod: Pod, pods: Mapping[str, int], *, is_terminating: bool = False) -> None:
-        """Adjust the counts of this pod's class by ``pods``, keyed by node name."""
-        pod_class = (
-            pod.namespace,
-            content_key(pod.metadata.labels),
-            is_terminating or pod.is_deleting,
-        )
-        counts = self._pod_counts.get(pod_class)
-        if counts is None:
-            counts = self._pod_counts[pod_class] = Counter()
-            for namespace in (pod.namespace, None):
-                self._labels.setdefault(namespace, []).append((pod_class, pod.metadata.labels))
-        _add(counts, pods, 1)
-        for term in required_anti_affinity(pod, self.view):
-            self.anti_affinity_terms.add(term, pods, 1)
-        for term, weight in _scoring_terms(pod, self.view):
-            self.scoring_terms.add(term, pods, weight)
+        self.pods.add(pod, pods, self.view, is_terminating=is_terminating)
 
     def _to_state_node(self, node: Node) -> StateNode:
         pods = self.view.pods_on(node.name)
@@ -384,32 +335,6 @@ class Cache:
             nominated=get_nominated_pods(self.view, node.name),
             volume_limits=get_volume_limits(self.view.get(CSI_NODES, node.name)),
         )
-
-
-def _single_namespace(selector: PodSelector) -> str | None:
-    """Return the selector's namespace, or None unless there is exactly one."""
-    namespaces = selector.namespaces
-    return min(namespaces) if namespaces is not None and len(namespaces) == 1 else None
-
-
-def _add(counts: Counter[str], pods: Mapping[str, int], weight: int) -> None:
-    for name, count in pods.items():
-        counts[name] = counts.get(name, 0) + count * weight
-        if not counts[name]:
-            del counts[name]
-
-
-def _scoring_terms(pod: Pod, view: View) -> list[tuple[AffinityTerm, int]]:
-    """Return the pod's terms that count in the InterPodAffinity score, with their weights."""
-    affinity = pod.spec.affinity
-    if affinity is None:
-        return []
-    pod_affinity = affinity.pod_affinity or PodAffinity()
-    pod_anti_affinity = affinity.pod_anti_affinity or PodAffinity()
-    weighted = [(term, HARD_AFFINITY_WEIGHT) for term in pod_affinity.required]
-    weighted += [(term.pod_affinity_term, term.weight) for term in pod_affinity.preferred]
-    weighted += [(term.pod_affinity_term, -term.weight) for term in pod_anti_affinity.preferred]
-    return [(build_term(pod, term, view), weight) for term, weight in weighted]
 
 
 def _safe_scoring_requests(pod: Pod) -> Resources:

@@ -112,11 +112,11 @@ def topology_from_cache(info: PodInfo, cache: Cache) -> Topology:
         return build_topology(info, cache.view, list(cache.nodes.values()), {})
 
     def count_selected(key: str, *terms: AffinityTerm) -> DomainCounts:
-        pods = cache.count(*(term.pod_selector for term in terms), with_terminating=True)
+        pods = cache.pods.count(*(term.pod_selector for term in terms), with_terminating=True)
         return _add_to_domains(DomainCounts(), key, pods, cache)
 
     inverse: dict[str, DomainCounts] = {}
-    for term, pods in cache.anti_affinity_terms.selecting(info.pod):
+    for term, pods in cache.pods.anti_affinity_terms.selecting(info.pod):
         _add_to_domains(inverse.setdefault(term.key, DomainCounts()), term.key, pods, cache)
     pod_anti_affinity = [
         (term.key, count_selected(term.key, term)) for term in info.pod_anti_affinity
@@ -163,7 +163,7 @@ def count_pods_by_domain(
     if selector is None or selector.is_empty:
         return {}
     domains, counts = cache.domains(info, spread, keys), dict[str, int]()
-    for name, pods in cache.count(spread.pod_selector, with_terminating=False).items():
+    for name, pods in cache.pods.count(spread.pod_selector, with_terminating=False).items():
         if (domain := domains.get(name)) is not None:
             counts[domain] = counts.get(domain, 0) + pods
     return counts

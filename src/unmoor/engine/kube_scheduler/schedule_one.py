@@ -6,7 +6,7 @@ Only required constraints filter; preferences count in the score.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -34,7 +34,7 @@ from unmoor.model.core.pod_spec import (
 )
 from unmoor.model.core.workload import ReplicaSet, StatefulSet
 from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
-from unmoor.model.resources import PODS
+from unmoor.model.resources import CPU, MEMORY, PODS, Resources
 from unmoor.model.state.snapshot import View
 
 MAX_FULLY_SCORED_NODES = 100
@@ -101,23 +101,15 @@ def score_nodes(
     info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
 ) -> dict[ScorePlugin, kube_scheduler_score.Scores]:
     """Return each plugin's unweighted scores for the nodes."""
-    pod = info.pod
-    requests = kube_scheduler_score.incoming_pod_requests(pod)
-    fit = [
-        kube_scheduler_score.least_allocated(
-            node.non_zero_requested, node.state_node.allocatable, requests
-        )
-        for node in nodes
-    ]
-    balanced = [
-        kube_scheduler_score.balanced_allocation(
-            node.requested, info.requests, node.state_node.allocatable
-        )
+    requests = cache.usage.incoming_requests(info.pod)
+    size = tuple(part.get(name, 0) for part in (requests, info.requests) for name in (CPU, MEMORY))
+    pairs = [
+        node.resource_scores.get(size) or _score_resources(node, size, requests, info)
         for node in nodes
     ]
     scores: dict[ScorePlugin, kube_scheduler_score.Scores] = {
-        ScorePlugin.FIT: fit,
-        ScorePlugin.BALANCED: balanced,
+        ScorePlugin.FIT: [fit for fit, _ in pairs],
+        ScorePlugin.BALANCED: [balanced for _, balanced in pairs],
     }
     plugins: tuple[
         tuple[ScorePlugin, Callable[[PodInfo, Sequence[NodeInfo], Cache], list[int]]], ...
@@ -128,6 +120,18 @@ def score_nodes(
         (ScorePlugin.TAINTS, _score_taints),
     )
     return scores | {plugin: score(info, nodes, cache) for plugin, score in plugins}
+
+
+def _score_resources(
+    node: NodeInfo, size: Hashable, requests: Resources, info: PodInfo
+) -> tuple[int, int]:
+    """Return the two resource scores, and cache them on the node under the pod's ``size``."""
+    allocatable = node.state_node.allocatable
+    scores = node.resource_scores[size] = (
+        kube_scheduler_score.least_allocated(node.non_zero_requested, allocatable, requests),
+        kube_scheduler_score.balanced_allocation(node.requested, info.requests, allocatable),
+    )
+    return scores
 
 
 def _count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
@@ -241,9 +245,9 @@ def _score_pod_affinity(info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) 
     for terms, sign in ((pod_affinity.preferred, 1), (pod_anti_affinity.preferred, -1)):
         for preferred in terms:
             term = build_term(pod, preferred.pod_affinity_term, cache.view)
-            for name, pods in cache.count(term.pod_selector, with_terminating=True).items():
+            for name, pods in cache.pods.count(term.pod_selector, with_terminating=True).items():
                 add_score(cache.nodes[name], term.key, sign * preferred.weight * pods)
-    for term, weights in cache.scoring_terms.selecting(pod):
+    for term, weights in cache.pods.scoring_terms.selecting(pod):
         for name, weight in weights.items():
             add_score(cache.nodes[name], term.key, weight)
     if not domain_scores:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cached_property
+from typing import Self
 
 import msgspec
 
@@ -181,9 +182,9 @@ class ExistingNode:
         value = self.state_node.labels.get(key)
         return frozenset() if value is None else frozenset((value,))
 
-    def copy(self) -> ExistingNode:
+    def copy(self) -> Self:
         """Return a copy that can take pods independently."""
-        clone: ExistingNode = ExistingNode.__new__(ExistingNode)
+        clone = object.__new__(type(self))
         clone.__dict__.update(self.__dict__)
         clone.pods, clone.exclusive_resources = list(self.pods), list(self.exclusive_resources)
         clone.attached = {driver: set(handles) for driver, handles in self.attached.items()}

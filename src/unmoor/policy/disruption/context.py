@@ -133,7 +133,8 @@ class DisruptionContext:
 
     @cached_property
     def usage(self) -> SchedulerPodCache:
-        return SchedulerPodCache()
+        shared = self._simulator.usage_cache
+        return shared if isinstance(shared, SchedulerPodCache) else SchedulerPodCache()
 
     @cached_property
     def candidate_cache(self) -> CandidateCache:

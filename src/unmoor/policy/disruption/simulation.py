@@ -345,7 +345,7 @@ class SimulationCache:
     ) -> None:
         """``builder`` and ``usage_cache`` may be shared with other users in the same thread."""
         self._builder = builder or ClusterStateBuilder()
-        self._usage_cache = usage_cache
+        self.usage_cache = usage_cache
         self._pending_what_if: RemovalSimulator | None = None
         self._last: _CachedSimulation | None = None
         self._first_pass_at: float | None = None
@@ -427,14 +427,14 @@ class SimulationCache:
         solver, self._pending_what_if = self._pending_what_if, None
         if pending.pods:
             solver = _create_or_update(
-                solver, state, previous.usage_cache if previous else self._usage_cache
+                solver, state, previous.usage_cache if previous else self.usage_cache
             )
             state = _with_nominated_pods(state, pending.pods, solver.place_pending(pending.pods))
             self._pending_what_if = solver
         return _create_or_update(
             previous,
             _exclude_unready(_close_nodes(state, closed)),
-            solver.usage_cache if solver else self._usage_cache,
+            solver.usage_cache if solver else self.usage_cache,
         )
 
 

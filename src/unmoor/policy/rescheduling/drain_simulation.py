@@ -141,7 +141,7 @@ class PodBinder:
 
     def _depends_on_others(self, info: PodInfo) -> bool:
         """Return whether pods on the drained nodes can make other nodes infeasible."""
-        is_repelled = any(self._during.anti_affinity_terms.selecting(info.pod))
+        is_repelled = any(self._during.pods.anti_affinity_terms.selecting(info.pod))
         return bool(info.pod_affinity or info.pod_anti_affinity or info.spreads or is_repelled)
 
     def _select_node(self, info: PodInfo, allowed: Iterable[str]) -> str | None:
