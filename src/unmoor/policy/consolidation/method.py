@@ -153,7 +153,7 @@ def _restrict_repack(ctx: DisruptionContext, removal: Removal) -> Collection[str
 
 
 def _shrink_until_allowed(ctx: DisruptionContext, removal: Removal) -> Removal | None:
-    """Return the removal, or one without the nodes that deadlock or are too much to simulate."""
+    """Return the removal, or one without the nodes that the drain prediction objects to."""
     for _ in range(MAX_SHRINK_ATTEMPTS):
         prediction = _predict(ctx, removal)
         if not (omitted := prediction.nodes_to_omit):

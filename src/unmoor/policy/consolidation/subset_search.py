@@ -203,6 +203,11 @@ class _SubsetSearch:
             batch = self._precheck.select_greedily(
                 remaining, already_removed=selected, max_nodes=min(batch_size, slots)
             )
+            # A node that cannot be deleted alone is ruled out without moving the whole set's pods.
+            stuck = [node for node in batch if not self._is_deletable_alone(node)]
+            if stuck and budget.spend(stuck):
+                remaining = _exclude(remaining, stuck)
+                continue
             if not batch or not budget.spend([*selected, *batch]):
                 break
             removal = try_removal(self._ctx, [*selected, *batch])
@@ -220,6 +225,10 @@ class _SubsetSearch:
             else:
                 remaining = _exclude(remaining, batch)
         return best
+
+    def _is_deletable_alone(self, node: Candidate) -> bool:
+        outcome = self._simulate_packed([node])
+        return outcome.is_feasible and not outcome.machines
 
 
 def _limit_moved_pods(selected: Sequence[Candidate]) -> list[Candidate]:

@@ -12,7 +12,7 @@ from unmoor.engine.results import SchedulingResult
 from unmoor.model.core.meta import Key
 from unmoor.model.core.pod import Pod
 from unmoor.model.disruption import EvictionPriority
-from unmoor.model.kinds import NODES
+from unmoor.model.kinds import NODES, PODS
 from unmoor.model.state.snapshot import View
 from unmoor.policy.disruption.context import DisruptionContext
 from unmoor.policy.disruption.simulation import is_reschedulable
@@ -88,8 +88,12 @@ class DrainPrediction:
             return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
         if self.deadlock is not None:
             return self.deadlock
-        message = unschedulable_check.describe_unschedulable(self._ctx, self._request)
-        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message) if message else None
+        risk = self._pending_risk
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, risk.message) if risk else None
+
+    @cached_property
+    def _pending_risk(self) -> unschedulable_check.PendingRisk | None:
+        return unschedulable_check.find_pending_risk(self._ctx, self._request)
 
     @cached_property
     def deadlock(self) -> RemovalRejection | None:
@@ -121,9 +125,16 @@ class DrainPrediction:
     @property
     def nodes_to_omit(self) -> Collection[str]:
         """The nodes without which a rejected drain may be accepted. Empty if none are known."""
-        if self._over_budget or self.deadlock is None:
+        view = self._ctx.view
+        if self._over_budget:
             return self._over_budget
-        return (self.deadlock.evidence[HELD_NODE],)
+        if self.deadlock is not None:
+            return (self.deadlock.evidence[HELD_NODE],)
+        # In a small cluster, retries could use up the scores that the final set's check needs.
+        if len(view.all(NODES)) <= MAX_FULLY_SCORED_NODES or self._pending_risk is None:
+            return ()
+        sources = {view.all(PODS)[key].node_name for key in self._pending_risk.pods}
+        return sources.intersection(self._request.node_names)
 
     @cached_property
     def _over_budget(self) -> Collection[str]:

@@ -13,7 +13,8 @@ In small clusters, all of consolidation's removals are simulated.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -49,20 +50,27 @@ from unmoor.policy.rescheduling.order_search import OrderSearchMode
 from unmoor.policy.termination import drain
 
 
-def describe_unschedulable(ctx: DisruptionContext, request: Drain) -> str:
-    """Return why a moved pod would stay Pending, or "".
+class PendingRisk(NamedTuple):
+    """Moved pods that would stay Pending, and why one of them would."""
+
+    message: str
+    pods: Collection[Key]
+
+
+def find_pending_risk(ctx: DisruptionContext, request: Drain) -> PendingRisk | None:
+    """Return the moved pods that would stay Pending, if any.
 
     Unless the drain is cost-driven, a pod counts only if it also fits on no new machine.
     """
     view, simulation, request = ctx.view, ctx.simulation, replace(request, tainted=())
     if simulation is None:
-        return ""
+        return None
     moved = _list_moved(view, request)
-    if message := _check_pending_competitors(ctx, simulation, request, moved):
-        return message
+    if risk := _check_pending_competitors(ctx, simulation, request, moved):
+        return risk
     result = order_search.simulate_best_order(ctx, request) if request.is_cost_driven else None
     if result is None and not list_pods_to_simulate(ctx, request):
-        return ""
+        return None
     forced = (
         result
         or order_search.find_best_order(
@@ -71,16 +79,16 @@ def describe_unschedulable(ctx: DisruptionContext, request: Drain) -> str:
             OrderSearchMode.IF_UNSCHEDULABLE,
         ).result
     )
-    message = _check_separated_peers(simulation, request, forced)
-    if message or not view.settings.simulate_drains:
-        return message
-    if forced.binder.on_down_node:
-        return _describe_down_node(*min(forced.binder.on_down_node.items()))
-    for pod in forced.unschedulable:
-        if result is not None or _needs_existing_node(ctx, pod):
-            return _describe_fragmentation(pod)
-    pinned = filter(has_ephemeral_volume, forced.binder.returned if request.is_cost_driven else ())
-    return next(map(_describe_pinned_volume, pinned), "")
+    risk = _check_separated_peers(simulation, request, forced)
+    if risk or not view.settings.simulate_drains:
+        return risk
+    if on_down_node := forced.binder.on_down_node:
+        return PendingRisk(_describe_down_node(*min(on_down_node.items())), on_down_node)
+    returned = forced.binder.returned if request.is_cost_driven else ()
+    stuck = [p for p in forced.unschedulable if result is not None or _needs_existing_node(ctx, p)]
+    pods = stuck or list(filter(has_ephemeral_volume, returned))
+    describe = _describe_fragmentation if stuck else _describe_pinned_volume
+    return PendingRisk(describe(pods[0]), [pod.key for pod in pods]) if pods else None
 
 
 def _list_moved(view: View, request: Drain) -> list[Pod]:
@@ -168,15 +176,15 @@ def _describe_pinned_volume(pod: Pod) -> str:
 
 def _check_pending_competitors(
     ctx: DisruptionContext, simulation: SchedulingSimulation, request: Drain, moved: Sequence[Pod]
-) -> str:
-    """Return why a pod that is already pending would take a moved pod's place, or "".
+) -> PendingRisk | None:
+    """Return the moved pods whose place a pod that is already pending would take.
 
     Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue.
     """
     view = ctx.view
     competitors = _find_competitors(ctx, simulation, moved)
     if not competitors:
-        return ""
+        return None
     node_names, usage = request.node_names, ctx.usage
     state_nodes = list_nodes(simulation, request.plan).values()
     remaining = [node for node in state_nodes if node.name not in node_names]
@@ -193,13 +201,14 @@ def _check_pending_competitors(
         if not (bound := [pod for pod in pods if pod.key in binder.placements]):
             continue
         if unschedulable := simulate_remainder(simulation, request, binder).unschedulable:
-            return (
+            message = (
                 f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
                 f"{'/'.join(bound[0].key)}, now Pending because of podAntiAffinity or topology "
                 "spread, would be bound first and block it; relax that constraint, or remove the "
                 "pending pods"
             )
-    return ""
+            return PendingRisk(message, unschedulable)
+    return None
 
 
 def _find_competitors(
@@ -234,7 +243,7 @@ def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
 
 def _check_separated_peers(
     simulation: SchedulingSimulation, request: Drain, result: SimulationResult
-) -> str:
+) -> PendingRisk | None:
     view, binder = simulation.state.view, result.binder
     unbound = [pod for pod in result.unschedulable if _get_required_affinity(pod)]
     bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
@@ -243,8 +252,12 @@ def _check_separated_peers(
         unschedulable = simulate_remainder(simulation, request, binder).unschedulable
         separated = [pod for pod in unbound if pod.key in unschedulable]
     if not separated:
-        return ""
-    pod = min(separated, key=lambda pod: pod.key)
+        return None
+    message = _describe_separation(view, min(separated, key=lambda pod: pod.key), bound, binder)
+    return PendingRisk(message, [pod.key for pod in separated])
+
+
+def _describe_separation(view: View, pod: Pod, bound: Sequence[Pod], binder: PodBinder) -> str:
     prefix = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
     if not (peers := _find_peers(view, pod, bound)):
         return (
