@@ -1,8 +1,9 @@
 """Finds what blocks further savings, such as a PDB or a setting, and estimates what removing each
 blocker would save.
 
-Blockers are removed one at a time, each from a copy of the cluster as the plan leaves it, and
-planning continues for the nodes that it blocked. The workload cooldown is ignored there, since
+Blockers are removed one at a time, each from a copy of the cluster as the plan leaves it, and the
+methods search the nodes that it blocked. Except in a small cluster, the first command that moves
+pods ends the estimate, which is then a minimum. The workload cooldown is ignored there, since
 after a large plan it would hide every saving; the estimate therefore assumes a long wait. With
 ``PlanScope.price_all_blockers``, the blocker is instead removed before the first command and
 everything is planned again.
@@ -50,6 +51,8 @@ MAX_NODE_PASSES = 4_000
 """Limits the work for all blockers together: by default, planning passes times nodes stays below
 this.
 """
+MAX_FULLY_ESTIMATED_NODES = 40
+"""If a plan ends with more nodes, each blocker's estimate stops at its first large command."""
 BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     removal.SPOT_TO_SPOT_SETTING: (True, "set it to true, and accept more interruptions"),
     removal.MIN_SAVINGS_SETTING: (
@@ -108,7 +111,7 @@ def rank_blockers(
             f"{cause.name}"
         )
         exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
-        remedy = cause.remedy
+        remedy, is_partial = cause.remedy, False
         if not exact and saving and (passes > 1 or planner.scope.price_all_blockers):
             steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
             scope = replace(planner.scope, deleted=(), steps=steps)
@@ -117,15 +120,17 @@ def rank_blockers(
             if not (is_cooling := planner.is_complete and cause.name == cooldown.WORKLOAD_SETTING):
                 scope = replace(scope, nodes=frozenset(unblocked[cause]))
             no_cooldown = _override_setting(cooldown.WORKLOAD_SETTING, 0.0)
+            is_short = len(prices) > MAX_FULLY_ESTIMATED_NODES and not scope.price_all_blockers
             continuation = Planner(
                 _apply_edits(projection, [no_cooldown, *edits[cause]]),
                 scope,
                 planner.caches,
-                is_scored=is_cooling,
+                is_scored=is_cooling and not is_short,
             )
-            savings = [command.saving_per_hour for command in continuation]
-            passes -= len(savings) + 1
-            if continuation.is_complete:
+            savings, is_complete = _collect_savings(continuation, is_short=is_short)
+            passes -= len(savings) + continuation.is_complete
+            is_partial = not is_complete and (sum_usd(savings) or 0.0) > 0
+            if is_complete or is_partial:
                 saving, is_simulated = sum_usd(savings), True
             if continuation.is_final and not savings and unblocked[cause] == [*blocked[cause]]:
                 remedy = _describe_next_obstacle(continuation.verdicts, unblocked[cause][0])
@@ -139,9 +144,27 @@ def rank_blockers(
                 *amounts,
                 is_simulated,
                 exact is not None,
+                is_partial and exact is None,
             )
         )
     return tuple(sorted(blockers, key=_sort_key))
+
+
+def _collect_savings(continuation: Planner, *, is_short: bool) -> tuple[list[float | None], bool]:
+    """Return the saving of each command, and whether no further command follows.
+
+    With ``is_short``, stop after a command that moves pods, unless a node budget limited it.
+    """
+    savings, left = [], set(continuation.scope.nodes)
+    for command in continuation:
+        savings.append(command.saving_per_hour)
+        left.difference_update(command.nodes)
+        if continuation.scope.nodes and not left:
+            return savings, True
+        is_limited = any(b.kind != kinds.PDBS.kind and b.used >= b.allowed for b in command.budgets)
+        if is_short and command.moves and not is_limited and (sum_usd(savings) or 0.0) > 0:
+            break
+    return savings, continuation.is_complete
 
 
 def _describe_next_obstacle(verdicts: tuple[Verdict, ...], node: str) -> str:

@@ -210,7 +210,8 @@ class PlanBlocker(ReportStruct):
     The saving is in addition to the plan's. Without isSimulated it is an upper bound: the price of
     the nodes that nothing else blocks. With isReplanned it is the difference to a full plan without
     the blocker, and may be negative. Otherwise it is an estimate for removing the blocker after the
-    last command, once workload cooldowns have expired.
+    last command, once workload cooldowns have expired. With isPartial, the estimate covers only the
+    first commands that follow, and later ones may save more.
     """
 
     kind: str
@@ -222,6 +223,7 @@ class PlanBlocker(ReportStruct):
     saving_per_month: float | None
     is_simulated: bool
     is_replanned: bool = False
+    is_partial: bool = False
 
 
 class PlanPod(ReportStruct):

@@ -403,9 +403,8 @@ def describe_blocker_saving(plan: PlanDocument, blocker: PlanBlocker) -> str:
         )
     if blocker.saving_per_month == 0:
         return "no saving by itself"
-    amount = (
-        f"{'' if blocker.is_simulated else 'at most '}{format_monthly(blocker.saving_per_month)}"
-    )
+    bound = "at least " if blocker.is_partial else "" if blocker.is_simulated else "at most "
+    amount = f"{bound}{format_monthly(blocker.saving_per_month)}"
     if blocker.is_simulated and not blocker.is_replanned:
         amount += " (estimated with --wait 1h)"
     elif not blocker.is_simulated:
