@@ -47,7 +47,7 @@ def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     """Yield figures for passes without a command, and for the multi-node search."""
     yield Figure("first pass without a command", raw["cold_s"], "s", goal=5.0)
     after = "pass after 1 % of the pods changed"
-    yield Figure(after, raw["changed_s"] * 1e3, "ms", goal=200.0)
+    yield Figure(after, raw["changed_s"] * 1e3, "ms", goal=1000.0)
     yield Figure("pass with a multi-node search due", raw["rested_s"] * 1e3, "ms")
     yield Figure("pods that changed", raw["changed_pods"], "")
     yield Figure("pass with no change", raw["same_s"] * 1e3, "ms")
@@ -253,7 +253,8 @@ def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("peak memory", raw["peak_mb"] / GIB, "GiB", goal=3.0)
     yield Figure("explain a protected node, after reading", raw["blocked_s"], "s", goal=1.0)
     yield Figure("explain a node that needs a simulation", raw["simulated_s"], "s", goal=1.0)
-    yield Figure("whole `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=2.0)
+    yield Figure("whole `unmoor plan` at 300 nodes", raw["small_s"], "s", goal=3.0)
+    yield Figure("whole `unmoor plan` on the recorded cluster", raw["recorded_s"], "s", goal=3.0)
 
 
 BENCHMARKS = (

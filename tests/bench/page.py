@@ -101,7 +101,11 @@ MISS_REASONS = {
     (
         "planning",
         "whole `unmoor plan` at 300 nodes",
-    ): "each command needs a search, and each blocker a plan of its own",
+    ): "each command needs a search and drain simulations, and each blocker a search",
+    (
+        "planning",
+        "whole `unmoor plan` on the recorded cluster",
+    ): "each command needs a search, and drain simulations that score every node for every pod",
     ("interruption", "warning to launch, first after startup"): _GIL,
     ("interruption", "warning to launch, slowest"): f"{_GIL}, and waits for its own running pass",
 }

@@ -30,6 +30,13 @@ from unmoor.sim.clusters import generator
 from unmoor.sim.clusters.profile import ClusterProfile
 
 SMALL = 300
+DATA = Path(__file__).parent.parent / "data"
+DISRUPTION = "nodepool/default.spec.disruption"
+RECORDED_ARGS = (
+    *("--from", DATA / "karpenter-n100.json.gz", "--prices", DATA / "karpenter-n100-types.json"),
+    *("--set", f"{DISRUPTION}.consolidationPolicy=WhenEmptyOrUnderutilized"),
+    *("--set", f"{DISRUPTION}.consolidateAfter=0s"),
+)
 
 
 def write_dump(file: Path, nodes: int, pods: int) -> None:
@@ -55,7 +62,10 @@ def measure(nodes: int, pods: int) -> dict[str, float]:
         with ProcessPoolExecutor(1) as writer:
             writer.submit(write_dump, large, nodes, pods).result()
             writer.submit(write_dump, small, min(nodes, SMALL), 0).result()
-        return _measure_large(large) | {"small_s": _measure_cli_s(small)}
+        return _measure_large(large) | {
+            "small_s": _measure_cli_s("--from", small),
+            "recorded_s": _measure_cli_s(*RECORDED_ARGS),
+        }
 
 
 def _measure_large(file: Path) -> dict[str, float]:
@@ -105,10 +115,10 @@ def _measure_explain(snapshot: ClusterSnapshot, plan: PlanDocument) -> dict[str,
     return figures
 
 
-def _measure_cli_s(file: Path) -> float:
+def _measure_cli_s(*args: str | Path) -> float:
     before = os.times()
     program = Path(sys.executable).with_name("unmoor")
-    subprocess.run([program, "plan", "--from", file], check=True, capture_output=True)
+    subprocess.run([program, "plan", *args], check=True, capture_output=True)
     after = os.times()
     return (
         after.children_user + after.children_system - before.children_user - before.children_system
